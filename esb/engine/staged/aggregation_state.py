@@ -54,8 +54,9 @@ encode_decisions = msgspec.msgpack.Encoder().encode
 
 
 class Arrival(NamedTuple):
-    """A stored message in front of an aggregating step, with the name of its group. `former` is the name that
-    format 1 gave the group, if that differs."""
+    """A stored message that waits at an aggregating step, with the name of the group that it belongs to. `former` is
+    the name that format 1 of the configuration gave the group, if that differs.
+    """
 
     row: OpenMessage
     planner: Planner
@@ -65,7 +66,9 @@ class Arrival(NamedTuple):
     former: GroupKey | None = None
 
     def resume(self) -> Resumed:
-        """The message with its stored decisions, since a batch that has failed plans it again."""
+        """Returns the message, ready to continue, with a fresh copy of its stored decisions. The copy is needed because
+        a batch that has failed plans the message again.
+        """
         return Resumed(self.planner, self.row, self.message, self.stop, decisions_of(self.row))
 
 
@@ -83,7 +86,9 @@ class FinishedGroup(Struct, frozen=True, kw_only=True):
 
 
 def find_arrival(planner: Planner, row: OpenMessage, json: Codec) -> Arrival | Progress:
-    """The group of a message, or the progress of a message that skips the step or ends in front of it."""
+    """Restores a message at its aggregating step, and computes the name of its group. Returns its progress instead if
+    the message skips the step or ends in front of it.
+    """
     waiting = restore(planner, row, json)
     if isinstance(waiting, NextPlan):
         return waiting.progress
@@ -101,15 +106,18 @@ def find_arrival(planner: Planner, row: OpenMessage, json: Codec) -> Arrival | P
 
 
 def mark_known(progress: Progress, step: str) -> Progress:
-    """Notes that this step has seen the message, if the message is held or may still be held."""
+    """Records in the trace that this step has seen the message, so that a release does not make it its own duplicate.
+    Changes only the progress of a message that is held or may still be held.
+    """
     if not progress.stage and progress.state not in HELD_STATES:
         return progress
     return replace(progress, trace=with_known_to(progress.trace or progress.message.trace, [step]))
 
 
 def _was_seen(arrival: Arrival) -> Literal["yes", "no", "unknown"]:
-    """Whether the step has seen this message before its release. Of a message that an older esb has held only the
-    name of its last step tells."""
+    """Returns whether the step has seen this message before it was held and released. For a message that an older esb
+    has held, the answer is derived from the name of its last step, and may be "unknown".
+    """
     decisions = decisions_of(arrival.row)
     if arrival.name.step in decisions.known_to:
         return "yes"
@@ -125,8 +133,9 @@ def _was_seen(arrival: Arrival) -> Literal["yes", "no", "unknown"]:
 
 
 def replan_arrival(arrival: Arrival, planner: Planner, json: Codec) -> Arrival:
-    """The message as another configuration plans it up to the same step and group. Unchanged when that configuration
-    does not lead it there."""
+    """Plans the message with another configuration up to the same step and group. Returns it unchanged if that
+    configuration does not lead it there.
+    """
     try:
         stop = find_step(planner, arrival.name.step)
     except MessageError:
@@ -138,7 +147,7 @@ def replan_arrival(arrival: Arrival, planner: Planner, json: Codec) -> Arrival:
 
 
 def group_key(key: str, headers: Mapping[str, str]) -> str:
-    """The key of a group. Test messages get groups of their own."""
+    """Returns the stored key of a group. A test message gets a suffix, so that it never joins real messages."""
     return f"{key}{_PROBE_MARK}{headers[PROBE_HEADER]}" if PROBE_HEADER in headers else key
 
 
@@ -153,18 +162,20 @@ def split_uid(name: GroupKey) -> str:
 
 
 def group_name(planner: Planner, stop: int, key: str) -> GroupKey:
-    """The name of a group of this step. A group of parts has version 0, since it continues under any configuration
-    until the split message ends."""
+    """Returns the full name (route, step, key, version) of a group of the step at index `stop`. A group of parts has
+    version 0, since it continues under any configuration until the split message ends.
+    """
     route = planner.route
     step: Fold = route.steps[stop].step
     return GroupKey(route.spec.name, route.step_name(stop), key, 0 if step.of_parts else step.version)
 
 
 class AggregationBatch:
-    """The changes of one transaction. Messages and expired groups are added; `changes` returns the rows to commit.
+    """Computes in memory how messages and timeouts change aggregation groups, for one transaction.
 
-    `standing` are the groups on disk. `lasts` returns whether the running configuration continues the state of a step;
-    otherwise its groups end at once. `current` returns the planners that a route's messages are planned with now.
+    Messages and expired groups are added, and `changes` returns the rows to commit. `groups` are the groups on disk.
+    `lasts` returns whether the running configuration continues the state of a step. Otherwise its groups end at once.
+    `current` returns the planners that a route's messages are planned with now.
     """
 
     def __init__(
@@ -192,8 +203,9 @@ class AggregationBatch:
         self._released_items: list[GroupItem] = []
 
     def _with_group_config(self, arrival: Arrival) -> Arrival:
-        """During a canary two configurations plan messages side by side. All messages of one group are planned by the
-        one that began it."""
+        """Plans the message again with the configuration that began its group, if that is another running one. During a
+        canary two configurations plan messages side by side, but all messages of one group need the same.
+        """
         group = self._groups.get(arrival.name)
         if group is None or group.config_hash == arrival.planner.route.config_hash:
             return arrival
@@ -204,7 +216,9 @@ class AggregationBatch:
         return arrival if other is None else replan_arrival(arrival, other, self._json)
 
     def add(self, received: Arrival, *, last: bool = False) -> None:
-        """Adds the next message. `last`: no other part of its group will come."""
+        """Passes the next message to its aggregating step, and records the changes of the message and its group. `last`
+        says that no other part of the group will come, which makes the group due at once.
+        """
         arrival = self._with_group_config(received)
         row, planner, stop, message, name, _ = arrival
         step: Fold = planner.route.steps[stop].step
@@ -258,13 +272,16 @@ class AggregationBatch:
             self._update_group(replace(self._groups[name], due=self._now))
 
     def _encode_item(self, message: Message, item: Any) -> bytes:
+        """Encodes an item of a group as JSON, followed by the types that JSON would lose."""
         tree = message.annotated(item)
         data = self._json.encode(tree)
         types = encode_types(tree, marks_of(message))
         return data + TYPES_MARK + types if types else data
 
     def _progress_of(self, arrival: Arrival, folded: Folded, uid: str) -> Progress:
-        """The progress of the message itself."""
+        """Turns the step's decision into the progress of the message: it is gathered, waits, continues, or is dropped
+        or parked.
+        """
         row = arrival.row
         step = arrival.name.step
         if folded.fate == "taken":
@@ -301,6 +318,7 @@ class AggregationBatch:
         self._update_group(replace(group, state=packed, due=due))
 
     def _update_group(self, group: AggregationGroup) -> None:
+        """Records the new state of a group. A group without a state is over, so later messages begin a new one."""
         self._changed[(group.name, group.number)] = group
         if group.state is None:
             self._groups.pop(group.name, None)
@@ -310,8 +328,9 @@ class AggregationBatch:
     def close_group(
         self, group: AggregationGroup, planner: Planner, stop: int, details: Mapping[str, Any] = {}
     ) -> int | None:
-        """Handles a group whose time or last part has come. Returns the place up to which waiting messages are
-        released."""
+        """Calls the step's timeout handler for a group whose time or last part has come, and applies its decision.
+        Returns the place in the group up to which waiting messages are released, or None if none are.
+        """
         step: Fold = planner.route.steps[stop].step
         folded = step.on_timeout(_decode_state(group), self._now)
         if folded.due is not None and folded.due <= self._now and not folded.ends and folded.frees is None:
@@ -320,7 +339,9 @@ class AggregationBatch:
         return folded.frees
 
     def close_whole_group(self, group: AggregationGroup, planner: Planner, stop: int, counts: PartCounts) -> None:
-        """Ends a group of parts to which no other will come. Its message is quarantined if it lacks a part."""
+        """Ends a group of parts to which no further part will come. The message that is made of the group is
+        quarantined if it lacks a part.
+        """
         lacks_part = group.held + counts.dropped + counts.passed != counts.parts
         if lacks_part and _PROBE_MARK in group.name.key:  # a live test has discarded its failed parts
             self.drop_group(group)
@@ -381,7 +402,7 @@ class AggregationBatch:
             self._made_messages.append((origin.last, new))
 
     def release_message(self, group: AggregationGroup, item: GroupItem, progress: Progress) -> None:
-        """Releases a waiting message."""
+        """Takes a waiting message out of its group, and records the progress with which it continues."""
         self._released_items.append(item)
         self.progress.append(progress)
         now = self._changed.get((group.name, group.number), group)
@@ -409,12 +430,14 @@ class AggregationBatch:
     def _build_unjoined(
         self, finished: FinishedGroup, origin: GroupOrigin, items: NewBody, types: bytes, error: Exception
     ) -> NewMessage:
+        """Builds the failed message of a group whose items could not be joined. Its body is the array of the items."""
         message = self._empty_message(replace(finished, details={**finished.details, UNJOINED: True}), origin)
         decisions = origin.begin_decisions(finished.planner.route.step_name(finished.stop), types)
         body = replace(items, media=message.media_type)
         return finished.planner.end_with_error(message.with_(raw=items.data or b""), body, "gathered", decisions, error)
 
     def _empty_message(self, finished: FinishedGroup, origin: GroupOrigin) -> Message:
+        """Returns the message of a complete group with its headers and `gathered` variables, but without a body."""
         details = {
             "key": finished.group.name.key,
             "count": finished.group.held,
@@ -439,6 +462,9 @@ class AggregationBatch:
         )
 
     def _build_message(self, finished: FinishedGroup, origin: GroupOrigin, members: Sequence[GroupItem]) -> NewMessage:
+        """Joins the items of a group into one message, and plans it from the next step on. If the step cannot join
+        them, the message ends with that error.
+        """
         if UNATTENDED_KEY in origin.source and members:
             self._with_corrected[origin.uid] = [item.message for item in members]
         values = [item.value for item in members if item.value is not None]
@@ -464,7 +490,7 @@ class AggregationBatch:
         return planner.plan_after(message, body, "gathered", stop, decisions, listener)
 
     def changes(self) -> AggregationCommit:
-        """All changes, to be written in one transaction."""
+        """Returns all changes of the batch, to be written in one transaction."""
         items = [item for items in self._items.values() for item in items]
         return AggregationCommit(
             progress=self.progress,
@@ -501,8 +527,9 @@ def aggregate_alone(
 
 
 def empty_group(name: GroupKey, row: OpenMessage, planner: Planner, json: Codec) -> AggregationGroup:
-    """The group of a split message of which no part has arrived. It has the headers and variables from before the
-    split."""
+    """Creates an empty group for a split message of which no part has reached the aggregating step. The group has the
+    headers and variables from before the split.
+    """
     source = row.source
     headers = row.headers
     route = planner.route

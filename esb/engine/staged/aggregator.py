@@ -100,6 +100,7 @@ class Aggregator:
         await self._loop.run(self._process_in_turn)
 
     async def _process_in_turn(self) -> float | None:
+        """Processes all waiting messages and due groups while it holds the lock `turn`."""
         async with self.turn:
             return await self._process_all()
 
@@ -129,6 +130,7 @@ class Aggregator:
         process: Callable[[Sequence[T]], Awaitable[None]],
         on_failure: Callable[[T, Exception], Awaitable[None]],
     ) -> None:
+        """Processes the items together, and one by one after a failure, so that a bad item does not stop the others."""
         await process_isolated(items, process, on_failure, lambda: self._store.refusal is not None)
 
     async def _on_message_failure(self, row: OpenMessage, error: Exception) -> None:
@@ -160,8 +162,7 @@ class Aggregator:
         await self._commit(batch)
 
     async def _end_removed_steps(self) -> None:
-        """After a change of the configuration: ends the groups of steps that no longer exist, or exist in another
-        version."""
+        """Ends the groups of steps that a change of the configuration has removed, or given another version."""
         if self._known_configs == self._running_configs():
             return
         self._known_configs = self._running_configs()
@@ -217,11 +218,16 @@ class Aggregator:
         await self._process_isolated(safe, self._aggregate, self._on_message_failure)
 
     def _batch_of(self, progress: Sequence[Progress]) -> AggregationBatch:
+        """Returns a batch that has this progress and changes no group."""
         batch = self._new_batch({})
         batch.progress += progress
         return batch
 
     async def _aggregate(self, rows: Sequence[OpenMessage]) -> None:
+        """Adds these messages to their groups, and commits the result.
+
+        Skips the messages of routes that are not ready.
+        """
         if not (rows := [row for row in rows if row.route not in self._held_routes]):
             return
         found, lost = await self._context.find_planners(rows)
@@ -239,7 +245,9 @@ class Aggregator:
             await self._commit(batch)
 
     async def _join_former_groups(self, items: list[Arrival | Progress]) -> list[Arrival | Progress]:
-        """Leads each message to the group that format 1 has opened for its key, if there is one."""
+        """Assigns each message to the group that format 1 of the configuration has opened for its key, if that group
+        still exists.
+        """
         arrivals = [item for item in items if isinstance(item, Arrival)]
         if not (names := {item.former for item in arrivals if item.former is not None}):
             return items
@@ -247,7 +255,9 @@ class Aggregator:
         return [self._choose_group(item, known) if isinstance(item, Arrival) else item for item in items]
 
     def _choose_group(self, item: Arrival, known: set[GroupKey]) -> Arrival:
-        """A message keeps the `former` name while it has to look for that group, or its own, on another node."""
+        """Chooses between the `former` and the current name of a message's group. The former wins if it is `known`. A
+        message keeps both names while it has to look for either group on another node.
+        """
         if item.former is not None and item.former in known:
             return item._replace(name=item.former, former=None)
         has_arrived = Stage.parse(item.row.stage).kind == "fold-here" and self._is_local(item.row.route, item.name)
@@ -265,6 +275,7 @@ class Aggregator:
         return Progress(message=item.row, deliveries=[delivery])
 
     def _find_arrivals(self, found: Sequence[tuple[Planner, OpenMessage]]) -> list[Arrival | Progress]:
+        """Finds the group of each message, within the time limit of its route. Runs in a thread."""
         guard = self._context.watchdog.guard_in_thread
         json = self._context.json
         return [
@@ -275,7 +286,9 @@ class Aggregator:
         ]
 
     def _add_items(self, batch: AggregationBatch, items: Sequence[Arrival | Progress], complete: set[str]) -> None:
-        """Adds the messages in their order. `complete` are the split messages whose parts are all made."""
+        """Adds the messages to the batch in their order. `complete` has the ids of the split messages whose parts are
+        all made.
+        """
         for item in items:
             if isinstance(item, Progress):
                 batch.progress.append(item)
@@ -314,6 +327,9 @@ class Aggregator:
                 await self._process_isolated([row], self._end_split_group, self._on_message_failure)
 
     async def _end_split_group(self, rows: Sequence[OpenMessage]) -> None:
+        """Ends one split message whose parts have all arrived or ended, and closes the group of its parts. After an
+        error in its input the message is quarantined, and the group is kept.
+        """
         [row] = rows
         planner = await self._context.find_planner(row.route, row.config_hash)
         if planner is None:
@@ -359,7 +375,9 @@ class Aggregator:
             )
 
     async def _recount_awaited_parts(self) -> None:
-        """The commit that postpones a group undoes the wake-up by a part that has ended since the count."""
+        """Makes each postponed group due again if it no longer waits for a failed part. A part may have ended since the
+        first count, and the commit that postponed the group has then undone its wake-up.
+        """
         for name in list(self._awaiting):
             if not (await self._store.read(awaited_parts.count_parts, split_uid(name))).awaited:
                 await self._store.write(partial(awaited_parts.make_due, route=name.route, key=name.key))
@@ -368,6 +386,7 @@ class Aggregator:
     # Groups whose time has come
 
     async def _end_due_groups(self, due: Sequence[AggregationGroup]) -> None:
+        """Ends, postpones or parks each group whose time has come, and commits all in one batch."""
         batch = self._new_batch({group.name: group for group in due})
         for group in due:
             if group.name.version == 0 and await self._keep_or_drop(batch, group):
@@ -397,6 +416,9 @@ class Aggregator:
         return False
 
     async def _end_due_group(self, batch: AggregationBatch, group: AggregationGroup, planner: Planner) -> None:
+        """Applies the timeout of one group, and releases one page of the waiting messages that the step frees. If the
+        step is removed or fails, all messages are released and the group ends.
+        """
         stop = find_step(planner, group.name.step)
         is_removed = not self._is_continued(group.name)
         last_place = LAST_PLACE
@@ -432,7 +454,7 @@ class Aggregator:
             batch.release_message(group, item, await self._release(row, group.name.step))
 
     async def _release(self, row: OpenMessage, step: str) -> Progress:
-        """Plans a released message from the step after, with the configuration that accepted it."""
+        """Continues a message that leaves its group, from the next step on, with the configuration that accepted it."""
         planner = await self._context.find_planner(row.route, row.config_hash)
         if planner is None:
             return config_lost(row)
@@ -460,7 +482,7 @@ class Aggregator:
 
 
 def _are_duplicates(lost_parts: Sequence[LostPart]) -> bool:
-    """Whether parts were lost, and only because they came before."""
+    """Whether some parts did not reach the group, and all of those were dropped as duplicates."""
     return bool(lost_parts) and all(item.state == "dropped" and item.cause == "duplicate" for item in lost_parts)
 
 

@@ -1,6 +1,8 @@
-"""The quick way of a split with `size`, for a route that treats all rows alike. One row is planned as usual, and is the
-model. Of the others the steps make only the body (`StepMembers.for_rows`), and they share the plan of the model. A row
-for which that fails gets a plan of its own."""
+"""The fast path of a split with `size`, for a route that treats all rows alike.
+
+One row is planned as usual, and is the model. For the other rows the steps compute only the body
+(`StepMembers.for_rows`), and these rows share the plan of the model. A row for which that fails gets a plan of its own.
+"""
 
 from __future__ import annotations
 
@@ -38,8 +40,11 @@ def treats_rows_alike(route: CompiledRoute) -> bool:
 
 
 class AlikeRows:
-    """Plans the rows of one message. `begin` prepares a row for a plan of its own. Only rows with this `source` can
-    share the plan of the model; it is None without a model."""
+    """Plans the rows of one split message quickly, by reusing the plan of one model row for the others.
+
+    `begin` prepares a row for a plan of its own. Only rows whose source fields are the object `source` can share the
+    plan of the model. `source` is None while there is no model.
+    """
 
     def __init__(self, planner: Planner, begin: Callable[[Part, bool, int], Unplanned]) -> None:
         self._planner = planner
@@ -87,6 +92,9 @@ class AlikeRows:
                 row.part = None  # its memory is used again for the next rows, while it is still in the cache
 
     def _run_steps(self, items: list[Row | Unplanned], call: GuardedCall) -> None:
+        """Converts the body of each row in place, step by step. Replaces a row that needs its own plan by an
+        `Unplanned`.
+        """
         size = max([len(row.raw) for row in items if type(row) is Row], default=0)
         meter = call.meter
         for work, convert in self._steps:
@@ -111,7 +119,9 @@ class AlikeRows:
                         renewed_s = None
 
     def _write_at_once(self, rows: list[Row]) -> bool:
-        """Returns False if each row must be written alone, for example to find the one with an error."""
+        """Encodes the bodies of all rows in one call of the writing step. Returns False if each row must be written
+        alone, for example to find the one with an error.
+        """
         trees: list[Any] = [row.data for row in rows]
         bodies = None
         if self._write_rows is None:
@@ -131,20 +141,24 @@ class AlikeRows:
         return bodies is not None
 
     def _keep_doubt(self, guess: Guess) -> None:
+        """Marks the current row for a plan of its own if this guess is an open doubt."""
         self._needs_own_plan |= self._planner.doubts.is_open(Doubt.of(guess), self._pattern)
 
     def _fill_keys(self, body: Any) -> Any:
+        """Computes the business keys of the current row, and returns its body unchanged."""
         self._scope["body"] = body
         self._row.keys = fill_business_keys(self._planner.route.part_keys, self._scope)
         return body
 
     def _find_order_keys(self, body: bytes) -> bytes:
+        """Computes the current row's order key for each target, and returns its body unchanged."""
         self._row.order_keys = {name: find({}, body) for name, find in self._finders.items()}
         if None in self._row.order_keys.values():
             raise LookupError("a row without an order key has another plan")
         return body
 
     def _begin_alone(self) -> Unplanned:
+        """Prepares the current row for a plan of its own."""
         assert self._row.part is not None
         return self._begin(self._row.part, self._row.place[2], self._row.place[0])
 

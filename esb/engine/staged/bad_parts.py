@@ -18,6 +18,8 @@ _NAMED_FINDINGS: Final = 3
 
 
 class TooManyBadParts(MessageError):
+    """A split message is held as a whole, because more of its parts are invalid than `max_bad` allows."""
+
     code = "M920"
 
 
@@ -41,6 +43,7 @@ class BadParts:
                     self._findings += _findings(part)[:1]
 
     def error(self) -> TooManyBadParts:
+        """Returns the error that holds the whole message, with the counts and the first invalid parts."""
         more = ", ..." if self.bad > _NAMED_PARTS else ""
         counts = f"{self.bad} of {self.total} rows are invalid ({self.bad / self.total:.1%})"
         text = f"held back whole by {MAX_BAD}: {counts}: {', '.join(self._named)}{more}"
@@ -49,12 +52,15 @@ class BadParts:
 
 
 def _describe(part: NewMessage) -> str:
+    """Returns the place of an invalid part, with its first broken rule or its error code."""
     decisions = unpack_values(part.trace)
     causes = [*filter(None, broken_rules(decisions)), part.reason.partition(" ")[0]]
     return f"{name_part(part.part, part.trace)} ({causes[0]})"
 
 
 def _findings(part: NewMessage) -> list[str]:
-    """The findings of a field list without their values. Any other error can quote a value anywhere in its text."""
+    """Returns a part's violations of a field list (M370) without their values. Other errors are left out, because they
+    can quote a value anywhere in their text.
+    """
     errors = [item for item in unpack_values(part.trace).get("errors", ()) if item.get("code") == "M370"]
     return [f"{item['place']} {item['message'].partition('; it is ')[0]}" for item in errors]

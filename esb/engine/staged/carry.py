@@ -48,7 +48,9 @@ class Carried(NamedTuple):
 
 
 class Carry:
-    """Gives the parts of one reading of a message their `Carried`, as their `outer`. `split` is the opened step."""
+    """Evaluates the `carry` expressions of a split for each part, during one reading of a message. The result is a
+    `Carried`, which replaces the `outer` of the part. `split` is the opened step.
+    """
 
     def __init__(self, split: Any, message: Message, json: Codec) -> None:
         self._split = split
@@ -63,12 +65,15 @@ class Carry:
         self._paths = [self._paths_of(program) for program in split.carry.values()]
 
     def _paths_of(self, program: Any) -> frozenset[Keys]:
+        """Returns the paths in the body that an expression reads. The empty path stands for the whole body."""
         if not isinstance(program, ScopedProgram):
             return frozenset({()})
         return body_paths(program.program, self._message.format, type(self._message.codec).__module__)
 
     def _keep_documents(self, reader: object, read: Callable[..., T], *arguments: Any) -> T:
-        """Calls a function. The XML that it reads replaces the earlier documents of this reader."""
+        """Calls `read`, and records the XML documents that it parses. They replace the earlier documents of this
+        reader.
+        """
         noted: list[XmlDocument] = []
         result = call_with(WORK, replace(WORK.get(), documents=noted), read, *arguments)
         if noted:
@@ -76,17 +81,20 @@ class Carry:
         return result
 
     def of_tree(self, parts: Iterable[Part | BadPart]) -> Parts:
-        """The parts of a message whose body is a tree."""
+        """Yields the parts with their carried values, for a message whose whole body is in memory as a tree."""
         self._is_typed = True
         return self._with_values(parts, self._trees_in(self._message.body))
 
     def of_own_outer(self, parts: Iterable[Part | BadPart]) -> Parts:
-        """Parts whose `outer` has all that is read."""
+        """Yields the parts with their carried values, when the `outer` of each has all that the expressions read."""
         return self._with_values(parts, repeat(()))
 
     def of_stream(self, parts: Parts, content: Callable[[], Iterable[bytes]], whole: Callable[[], Message]) -> Parts:
-        """The parts of a stream. Fields that do not stand before them are read from the `content` once more; the
-        message is read as a `whole` only when that is not enough. Raises MessageError when it cannot be read."""
+        """Yields the parts of a streamed body with their carried values.
+
+        Fields that do not come before the parts are read from the `content` once more. The message is read as a `whole`
+        only when that is not enough. Raises MessageError when it cannot be read.
+        """
         for skipped, first in enumerate(parts):
             if isinstance(first, Part):
                 trees = self._trees_of_stream(first, content, whole)
@@ -97,6 +105,9 @@ class Carry:
     def _trees_of_stream(
         self, first: Part, content: Callable[[], Iterable[bytes]], whole: Callable[[], Message]
     ) -> Trees:
+        """Returns the trees that the expressions see for each part of a stream, from the cheapest source that has their
+        fields: the part's `outer`, a second pass over the content, or the whole message.
+        """
         paths = frozenset[Keys]().union(*self._paths)
         if all(self._level_of(path) < min(len(path), len(self._keys)) for path in paths):
             fields = {(level := self._level_of(path), path[level]) for path in paths}
@@ -116,24 +127,30 @@ class Carry:
         return self._trees_in(self._message.body)
 
     def _level_of(self, path: Keys) -> int:
-        """The number of names that a path shares with that of the split."""
+        """Returns how many leading names a path has in common with the path of the split."""
         shared = takewhile(lambda names: names[0] == names[1], zip(path, self._keys, strict=False))
         return len(list(shared))
 
     def _depth_of(self, paths: frozenset[Keys]) -> int:
-        """The number of names on the way to the parts that mean a part's own item. A list that the expression uses as
-        a list stays one: `size(body.Orders.Order)`. At -1 that holds for the body too."""
+        """Returns down to which depth of the split's path an expression sees only the list item that contains the part.
+
+        `paths` are the paths that the expression reads. A list that it uses as a list stays one:
+        `size(body.Orders.Order)`. At -1 that holds for the body too.
+        """
         lists = [len(path) - 1 for path in paths if path == self._keys[: len(path)]]
         deepest = max(map(self._level_of, paths), default=-1)
         return -1 if self._is_of_records else min(deepest, len(self._keys) - 1, *lists)
 
     def _trees_in(self, tree: Any) -> Trees:
+        """Yields for each part the view of the whole tree that each expression sees."""
         if self._rules.envelopes is not None and self._keys == (self._rules.messages,):
             return ([one] * len(self._paths) for one in self._rules.envelopes(tree))
         return zip(*(self._own_branches(tree, self._depth_of(paths)) for paths in self._paths), strict=False)
 
     def _own_branches(self, tree: Any, depth: int) -> Iterator[Any]:
-        """For each part the tree that has only its own items, down to this depth."""
+        """Yields for each part the tree in which every list down to `depth` is replaced by the item that contains the
+        part.
+        """
         if depth < 0:
             yield from repeat(tree)
         for branch in branches(tree, self._keys[:depth]):
@@ -141,7 +158,10 @@ class Carry:
                 yield from repeat(branch, len(self._split.items(branch, self._message.format)))
 
     def _with_values(self, parts: Iterable[Part | BadPart], trees: Trees) -> Parts:
-        """An expression is evaluated again only when its tree is another one."""
+        """Yields each part with its carried values as its `outer`.
+
+        An expression is evaluated again only when its tree is another one.
+        """
         programs = list(self._split.carry.items())
         carried = Carried()
         last: Sequence[Any] = [object()] * len(programs)
@@ -162,6 +182,7 @@ class Carry:
             yield replace(part, outer=carried)
 
     def _evaluate(self, program: Any, tree: Any, part: Part) -> Any:
+        """Evaluates one expression for a part. Returns a MessageError instead of raising it."""
         types = self._message.types_of_body
         try:
             tree = tree if types is None or self._is_typed else types.apply(tree)
@@ -170,6 +191,7 @@ class Carry:
             return error
 
     def _to_carried(self, values: Mapping[str, Any]) -> Carried:
+        """Encodes the values of the expressions, or returns a `Carried` with the first error among them."""
         for value in values.values():
             if isinstance(value, MessageError):
                 return Carried(error=value)

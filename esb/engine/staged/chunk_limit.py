@@ -1,4 +1,7 @@
-"""The most parts that a split makes in one turn. Commands name the number, and must not import the engine for it."""
+"""The largest number of parts that a split commits at once.
+
+It has its own module because commands print the number, and must not import the engine for it.
+"""
 
 from __future__ import annotations
 

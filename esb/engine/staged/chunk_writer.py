@@ -65,7 +65,9 @@ class ChunkWriter:
         store.inflight.leave(self._sent_unsaved.pop(position, 0))
 
     async def _send_first(self, progress: Progress, position: str) -> None:
-        """Sends the chunk before its commit. Until the commit has succeeded, the journal marks it as possibly sent."""
+        """Sends the parts of a chunk first, and then stores only those that were not delivered. Until the commit has
+        succeeded, the in-flight journal marks the chunk as possibly sent.
+        """
         context = self._context
         store = self._context.store
         with store.unsaved.open(progress.made, context.clock.now()) as chunk:

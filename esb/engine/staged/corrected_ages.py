@@ -1,4 +1,7 @@
-"""Decides which rows of a split keep the age of a bad row, and says so where the guard cannot protect newer values."""
+"""Gives a corrected row the age of the bad row that it replaces, so that it cannot overwrite a newer value.
+
+A notice tells the user where that protection is not possible.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from esb.message.guesses import note_guess
 
 @dataclass(eq=False, repr=False)
 class CorrectedAges:
-    """Serves the split of one message."""
+    """Finds the parts of one split message that correct earlier bad rows, and so inherit the age of those rows."""
 
     _store: StagedMessages
     _route: CompiledRoute
@@ -23,7 +26,9 @@ class CorrectedAges:
     _has_asked: bool = False
 
     async def add_to(self, chunk: Progress) -> Progress:
-        """Returns the chunk with its `corrected` parts."""
+        """Returns the chunk with `corrected` filled in: the bad row that each of its parts corrects. Reports once for
+        each message if those parts may overwrite newer values.
+        """
         corrected = await self._store.find_repeated(chunk)
         if not self._route.list_targets:  # a list is new as a whole
             corrected |= self._correction.find_corrected(chunk.made)
@@ -34,6 +39,9 @@ class CorrectedAges:
         return replace(chunk, corrected=corrected)
 
     async def _report_unguarded(self, bad_row: int) -> None:
+        """Gives a notice if a target has had rows later than `bad_row`, which corrected rows could overwrite
+        unchecked.
+        """
         targets = set(self._route.targets)
         if self._route.list_targets:
             reason = "a list is new as a whole"

@@ -37,11 +37,14 @@ SAMPLE_BYTES = 16_384
 
 
 class Correction(Struct, frozen=True):
-    """How a file corrects the earlier file `name`. `repeated` has a byte for each part, 1 if it came before;
-    without `is_exact` they are only alike. With a `doubt` it is unknown which parts are new. `replaced`, `corrects` and
-    `resembles` have the same meaning as in `SplitFile`. `faults` are the rows in the store of the bad parts that are
-    not corrected yet, and `originals` the row that each new part corrects, if that is known. With `written` the new
-    parts wait for a decision. The default corrects nothing."""
+    """Describes how a file corrects the earlier faulty file `name`: which of its parts are repeats, and which are new.
+
+    `repeated` has a byte for each part, 1 if it came before. Without `is_exact` those parts are only alike. With a
+    `doubt` it is unknown which parts are new. `replaced`, `corrects` and `resembles` have the same meaning as in
+    `SplitFile`. `faults` are the rows in the store of the bad parts that are not corrected yet, and `originals` the row
+    that each new part corrects, if that is known. With `written` the new parts wait for a decision. The default
+    corrects nothing.
+    """
 
     name: str = ""
     repeated: bytes = b""
@@ -57,11 +60,14 @@ class Correction(Struct, frozen=True):
     """The `originals` of a whole file, also of rows without writes. Returned rows get their age in another way."""
 
     def find_corrected(self, parts: Sequence[NewMessage]) -> dict[str, int]:
-        """`Progress.corrected` for these parts."""
+        """Maps the id of each part that corrects a bad part to the store row of that part, for `Progress.corrected`."""
         return {new.uid: self.ages[new.part or 0] for new in parts if new.part in self.ages} if self.ages else {}
 
     def hold_repeats(self, parts: Sequence[NewMessage], policy: DuplicatePolicy) -> Sequence[NewMessage]:
-        """The parts, of which the repeated ones are parked or dropped. With a doubt all are parked."""
+        """Returns the parts, with those that came in the earlier file parked or dropped.
+
+        With a doubt all are parked.
+        """
         if not (self.doubt or self.repeated):
             return parts
         reason = self.doubt or (
@@ -76,13 +82,16 @@ class Correction(Struct, frozen=True):
         ]
 
     def note_drops(self, name: str, policy: DuplicatePolicy) -> None:
-        """Reports that rows of the file `name` are dropped for a file of another name, such as another shop's."""
+        """Gives a notice if rows of the file `name` are dropped as repeats of a file with another name, which may be
+        another shop's.
+        """
         has_drops = policy == "drop" and self.is_exact and any(self.repeated)
         if has_drops and self.corrects and not faulty_files.is_same_name(self.name, name):
             meaning = "a file seems to correct a faulty file of another name, so its equal rows were dropped"
             note_guess(meaning, "if they were new, set once in the split and send them again", is_information=True)
 
     def _with_original(self, new: NewMessage) -> NewMessage:
+        """Links a new part to the bad part that it corrects, or parks it if it could repeat a write."""
         if self.written and new.state != "dropped":
             return new.ended("unmatched", self.written)
         row = self.originals.get(new.part or 0)
@@ -93,8 +102,9 @@ class Correction(Struct, frozen=True):
 
 
 async def find_correction(store: Store, row: OpenMessage, reader: PartReader, thread: ReaderThread) -> Correction:
-    """Compares a file with the faulty files of its folder. Raises MessageError when it is one of them, and an edit has
-    moved the parts that are made already."""
+    """Compares a file with the faulty files of its folder, and returns how it corrects one of them. Raises MessageError
+    when it is itself one of them, and an edit has moved the parts that are made already.
+    """
     origin = faulty_files.origin_of(row.route, row.source)
     if row.parts_done:
         await _require_unmoved(store, row, reader, thread)
@@ -125,8 +135,9 @@ async def find_correction(store: Store, row: OpenMessage, reader: PartReader, th
 
 
 def _guard_writes(db: sqlite3.Connection, found: Correction, returned: bytes) -> Correction:
-    """Lets the new rows wait if a bad row has made a write that its correction cannot inherit. `returned` is the head
-    of a file of returned rows, which the sender may have sorted."""
+    """Changes the correction so that it parks its new rows, if a bad row has made a write that its corrected row cannot
+    inherit. `returned` is the head of a file of returned rows, which the sender may have sorted.
+    """
     is_pruned = any(has_pruned_writes(db, row) for row in found.faults)
     if not (is_pruned or any(has_written(db, row) for row in found.faults)):
         return replace(found, originals={})
@@ -144,6 +155,7 @@ def _guard_writes(db: sqlite3.Connection, found: Correction, returned: bytes) ->
 
 
 async def _require_unmoved(store: Store, row: OpenMessage, reader: PartReader, thread: ReaderThread) -> None:
+    """Raises MessageError if an edit of a partly split file has changed the good parts that are made already."""
     own = await store.read(faulty_files.read_file, row.uid)
     if own is not None and row.size != row.source["size"]:
         made = await thread.run(reader.read_rows, row.parts_done)
@@ -152,7 +164,9 @@ async def _require_unmoved(store: Store, row: OpenMessage, reader: PartReader, t
 
 
 async def _examine(store: Store, uid: str, question: Callable[[FaultyFile], T]) -> T | None:
-    """The answer for one faulty file; None when it is forgotten. Only one is in memory: a million rows take 16 MB."""
+    """Loads one faulty file and returns the result of `question` for it, or None if the file is forgotten. Only one
+    file is in memory at a time, because a million rows take 16 MB.
+    """
     file = await store.read(faulty_files.read_file, uid)
     return None if file is None else await asyncio.to_thread(question, file)
 
@@ -166,7 +180,9 @@ def _may_match(file: FaultyFile, sample: Rows, name: str) -> bool:
 
 
 async def _choose(store: Store, uids: Sequence[str], rows: Rows, *, is_returned: bool) -> Correction:
-    """The most certain way in which these rows correct one of the files."""
+    """Returns the most certain match between these rows and one of the faulty files `uids`: exact, alike, or doubtful.
+    Without a match it returns the empty correction.
+    """
     ways = [partial(_match_exactly, rows=rows, is_returned=is_returned)]
     if not is_returned:
         ways += [partial(_match_by_likeness, rows=rows), partial(_match_with_doubt, rows=rows)]
@@ -178,7 +194,9 @@ async def _choose(store: Store, uids: Sequence[str], rows: Rows, *, is_returned:
 
 
 def _guard_shared(file: FaultyFile, way: Callable[[FaultyFile], Correction | None]) -> Correction | None:
-    """Lets the new rows wait if a row that one target has refused has gone to others."""
+    """Matches a faulty file with the function `way`, and makes the correction park its new rows if a row that one
+    target has refused has also gone to others.
+    """
     found = way(file)
     if found is None or file.shared.isdisjoint(found.faults):
         return found
@@ -190,11 +208,13 @@ def _guard_shared(file: FaultyFile, way: Callable[[FaultyFile], Correction | Non
 
 
 def _match_exactly(file: FaultyFile, rows: Rows, *, is_returned: bool) -> Correction | None:
+    """Returns how the rows correct the faulty file if their exact digests show it, else None."""
     found = compare(file, rows.digests, is_returned=is_returned)
     return None if found is None else replace(found, is_exact=found.is_exact and not file.is_parked)
 
 
 def _match_by_likeness(file: FaultyFile, rows: Rows) -> Correction | None:
+    """Returns how the rows correct the faulty file if their loose fingerprints show it, else None."""
     if not (file.likenesses and _is_changed(file, rows.digests)):
         return None
     found = compare(file, rows.likenesses, is_returned=False, by_likeness=True)
@@ -202,6 +222,7 @@ def _match_by_likeness(file: FaultyFile, rows: Rows) -> Correction | None:
 
 
 def _match_with_doubt(file: FaultyFile, rows: Rows) -> Correction | None:
+    """Returns a correction that parks all rows if they resemble the faulty file but cannot be paired, else None."""
     if file.is_decided or not (_is_changed(file, rows.digests) and _resembles(file, rows)):
         return None
     faults = [row for row in file.bad.values() if row not in file.handled]
@@ -209,7 +230,7 @@ def _match_with_doubt(file: FaultyFile, rows: Rows) -> Correction | None:
 
 
 def _is_changed(file: FaultyFile, rows: bytes) -> bool:
-    """Whether these rows lack a fault of the file."""
+    """Whether these row digests lack at least one bad row of the faulty file, or that file was cut off."""
     before = as_numbers(file.digests)
     return file.is_cut_off or bool({before[part - 1] for part in file.bad}.difference(as_numbers(rows)))
 
@@ -230,14 +251,18 @@ def _resembles(file: FaultyFile, rows: Rows) -> bool:
 
 
 def _is_reformatted(file: FaultyFile, rows: Rows) -> bool:
-    """Whether most of the first good rows are at their places, and cells of them have another format."""
+    """Whether the rows begin like the good rows of the faulty file, in the same order, but with some cells in another
+    format.
+    """
     pairs = [pair for part, pair in enumerate(zip(file.cells, rows.cells, strict=False), 1) if part not in file.bad]
     alike = [(old, new) for old, new in pairs if is_reformatted(old, new)]
     return 2 * len(alike) > len(pairs) and any(old != new for old, new in alike)
 
 
 def _describe_doubt(file: FaultyFile) -> str:
-    """The reason of the parked rows. It names the rows that were never delivered."""
+    """Returns the reason for parking all rows of a file that only resembles this faulty one. The text names the rows
+    that were never delivered.
+    """
     is_cut_off = file.is_cut_off and file.row not in file.handled
     end = f" (the first {len(file.digests) // faulty_files.DIGEST_BYTES})" if is_cut_off else ""
     sent = "parked" if file.is_parked else "sent"
@@ -249,13 +274,18 @@ def _describe_doubt(file: FaultyFile) -> str:
 
 
 def _has_moved(file: FaultyFile, digests: bytes) -> bool:
+    """Whether a good part of the faulty file has another digest at its position now."""
     pairs = zip(split_digests(file.digests), split_digests(digests), strict=False)
     return any(old not in (new, UNREAD_ROW) and part not in file.bad for part, (old, new) in enumerate(pairs, 1))
 
 
 def compare(file: FaultyFile, rows: bytes, *, is_returned: bool, by_likeness: bool = False) -> Correction | None:
-    """How these rows correct a file; None when they do not. They must have all its good rows and lack a bad one, unless
-    it was cut off. Rows that were returned to the sender must be as many as its bad ones."""
+    """Compares the row digests of a new file with a faulty file, and returns how they correct it, or None if they do
+    not.
+
+    They must have all its good rows and lack a bad one, unless it was cut off. Rows that were returned to the sender
+    must be as many as its bad ones.
+    """
     before = file.likenesses if by_likeness else file.digests
     repeated = mark_repeats(before, file.bad, rows)
     fresh = repeated.count(0)

@@ -42,16 +42,18 @@ class GroupOrigin(Struct, frozen=True, array_like=True):
     xml_losses: Losses = ()
 
     def begin_decisions(self, step: str, types: bytes) -> DecisionLog:
-        """The first decisions of the message that this step makes of the group."""
+        """Returns the initial decision log of the message that this step makes of the group."""
         return DecisionLog(after=step, marks=self.marks, types=(types, b""), xml_losses=self.xml_losses)
 
     def with_xml_losses_of(self, message: Message, item: Any) -> GroupOrigin:
-        """Adds the possible losses of the message that becomes this item."""
+        """Returns a copy that also records what may be lost of the XML of the message that becomes this item."""
         losses = list_possible_losses(message, [item, message.local]) + list_written_losses(message)
         return replace(self, xml_losses=join_losses(self.xml_losses + losses)) if losses else self
 
     def with_doubts_of(self, taken: Resumed, place: int) -> GroupOrigin:
-        """Adds the doubts of the message that becomes the item at this place."""
+        """Returns a copy that also has the doubts of the message that becomes the item at this place. Doubts beyond
+        MAX_DOUBTFUL_ITEMS are reported at once instead.
+        """
         review = taken.planner.doubts
         doubts = self.doubts
         for doubt in review.list_deferred(taken.decisions.doubts, taken.message):

@@ -1,4 +1,7 @@
-"""Saves the kept plan of a message in the transaction in which its turn begins. That spares a commit for each turn."""
+"""Saves the cached plan of an ordered message in the transaction that makes it the first of its key.
+
+That spares one commit for each message of a route with `order_by`.
+"""
 
 from __future__ import annotations
 
@@ -21,14 +24,19 @@ from esb.message.delivery_marks import RELEASED_KEY
 
 @dataclass(eq=False, repr=False)
 class KeptPlans:
-    """`_awaited_routes` have senders that wait for an outcome. `_on_saved` gets each progress that is on disk."""
+    """Commits the plans that were cached for messages while they waited for their turn in the order of their key.
+
+    `_awaited_routes` have senders that wait for an outcome. `_on_saved` gets each progress that is on disk.
+    """
 
     _context: StageContext
     _awaited_routes: Container[str]
     _on_saved: Callable[[Progress], None]
 
     def save(self, transaction: Transaction, rows: Sequence[int]) -> int:
-        """Saves the simple plans of these messages, and returns their number. The task of requests takes the others."""
+        """Saves the cached plans of these messages that only add deliveries, and returns their number. `RequestReply`
+        plans the other messages.
+        """
         changes = self._find_simple(transaction, rows)
         if not changes:
             return 0
@@ -40,7 +48,9 @@ class KeptPlans:
         return len(changes)
 
     def _find_simple(self, transaction: Transaction, rows: Sequence[int]) -> list[Progress]:
-        """Moves the work of these rows into the transaction, whose commit puts back the unused part."""
+        """Returns the progress of the messages whose cached plan is still valid and only adds deliveries. It moves the
+        cache entries of all rows into the transaction, whose commit puts back the unused ones.
+        """
         store = self._context.store
         for number in rows:
             transaction.kept.setdefault(number, store.kept.take(number))
@@ -69,6 +79,7 @@ class KeptPlans:
         )
 
     def _announce(self, changes: Sequence[Progress], due: Sequence[StoredDelivery]) -> None:
+        """Passes the new deliveries to their lanes and reports the saved progress, after the commit."""
         self._context.enqueue(due)
         for progress in changes:
             self._on_saved(progress)

@@ -1,4 +1,6 @@
-"""Keeps the answers of long sequences in memory, so that each turn reads only the newest one from the store."""
+"""Caches the replies of steps that send many requests one after the other, so that only the newest reply is read from
+the store each time.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,10 @@ _BYTES_PER_ANSWER: Final = 2000
 
 
 class KnownSequences:
-    """The oldest entries make room for new ones. A message without an entry reads all its answers again."""
+    """A cache, limited in size, of the replies that each message has had so far in a step with sequential requests.
+
+    The oldest entries make room for new ones. A message without an entry reads all its answers again.
+    """
 
     def __init__(self) -> None:
         self._entries: dict[str, tuple[StepPlace, KnownSequence, int]] = {}
@@ -29,7 +34,9 @@ class KnownSequences:
         return entry[1] if entry is not None and entry[0] == place else None
 
     def keep(self, place: StepPlace, found: StepState, turn: RequestTurn) -> None:
-        """Remembers the state before this turn, if the turn does nothing but send the only open request."""
+        """Caches the replies that a message had before this round of planning, if they are many and the round does
+        nothing but send the only open request.
+        """
         self.forget(turn.progress.message.uid)
         state, release = found
         number = turn.number

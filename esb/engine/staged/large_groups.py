@@ -22,7 +22,9 @@ MAX_GROUP_CRASHES = 2
 async def make_group_message(
     context: StageContext, batch: AggregationBatch, finished: FinishedGroup, until_commit: ExitStack
 ) -> None:
-    """Adds the message of a complete group to the batch."""
+    """Adds the message of a complete group to the batch. A group that is too large, exhausts the memory or has crashed
+    the process becomes a quarantined message.
+    """
     store = context.store
     group = finished.group
     step = finished.planner.route.steps[finished.stop]

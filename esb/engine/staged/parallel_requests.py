@@ -1,4 +1,4 @@
-"""The requests of a RemoteStep, which are all sent at once."""
+"""Plans the requests of a RemoteStep, which are all sent at once, and caches their replies."""
 
 from __future__ import annotations
 
@@ -34,6 +34,8 @@ MAX_REPLY_CACHE_BYTES = 64_000_000
 
 
 class _CachedReply(Struct, frozen=True):
+    """A reply in the cache, with its target and the time at which it was added."""
+
     since: float
     answer: Answer
     target: str
@@ -73,8 +75,11 @@ class ReplyCache:
 
 
 class NewRequest(Struct, frozen=True):
-    """A new request with its fingerprint. `made` are messages for the same commit: the one that enters a route, and
-    copies. `call` goes on in the place of the first."""
+    """A planned request that is not sent yet, with its fingerprint.
+
+    `made` are messages for the same commit: the one that enters a called route, and copies. `call` is an earlier call
+    of that route, which is resumed instead of the entering message.
+    """
 
     delivery: NewDelivery
     fingerprint: bytes
@@ -83,8 +88,10 @@ class NewRequest(Struct, frozen=True):
 
 
 class ParallelRequests:
-    """Implements `StepRequests` for a RemoteStep. `can_expire` is false after a jump of the clock, until an operator
-    agrees."""
+    """Plans the requests of a step that sends all of them at once (a RemoteStep), and applies their replies.
+
+    It implements `StepRequests`. `can_expire` is false after a jump of the clock, until an operator agrees.
+    """
 
     def __init__(self, can_expire: Callable[[], bool] = lambda: True) -> None:
         self.cache = ReplyCache()
@@ -124,7 +131,9 @@ class ParallelRequests:
     def _plan_requests(
         self, waiting: Resumed, requests: Sequence[Question], state: RequestState, now: float
     ) -> tuple[dict[str, Answer], dict[str, NewRequest]]:
-        """The replies known for requests without a stored reply, and the new requests."""
+        """Decides for each request without a stored reply whether it has a result already or must be sent. Returns the
+        results (failed, timed out, cached or from an earlier run) and the new requests, both by target.
+        """
         planner = waiting.planner
         stop = waiting.stop
         replies: dict[str, Answer] = {}
@@ -157,13 +166,17 @@ class ParallelRequests:
         return replies, new
 
     def _find_cached(self, waiting: Resumed, key: str, now: float) -> Answer | None:
-        """The cached reply to a request. A doubtful "not found" must neither hold a message nor undo its repair."""
+        """Returns the cached reply to a request, if there is one. A cached rejection is not used in a strict route or
+        for a released message, because a doubtful "not found" must neither hold a message nor undo its repair.
+        """
         cached = self.cache.get(key, waiting.step.step.reuse_seconds, now)
         asks_again = waiting.planner.spec.strict or RELEASED_KEY in waiting.row.source
         return None if cached is not None and cached.rejected and asks_again else cached
 
     def _cache_reply(self, waiting: Resumed, request: Question, reply: Answer, now: float) -> None:
-        """Plans the request again for its key, because the steps of its target may have set headers."""
+        """Caches a reply if the step allows its reuse. The request is planned again to compute the key, because the
+        steps of its target may have set headers.
+        """
         reuse_s = waiting.step.step.reuse_seconds(reply)
         if reuse_s > 0:
             planned = call_as_repeat(waiting.request, request, request_numbers(waiting.stop).start, None)
@@ -171,7 +184,9 @@ class ParallelRequests:
             self.cache.put(key, request.target, reply, now, reuse_s)
 
     def replay(self, waiting: Resumed, reply_to: ReplySource) -> dict[str, Answer] | UnknownReplies | None:
-        """The known replies, if they are enough for the step."""
+        """Collects the replies to the step's requests from `reply_to`, without sending anything. Returns
+        `UnknownReplies` if they are not enough for the step, and None if the message skips the step.
+        """
         stop = waiting.stop
         step = waiting.step.step
         requests = waiting.call(step.asks)
@@ -187,14 +202,18 @@ class ParallelRequests:
 
 
 def _hold_outdated(waiting: Resumed, state: RequestState, new_replies: Mapping[str, Answer]) -> RequestTurn:
-    """Quarantines the message. The step must not decide, because its `miss` would hide that nothing was written."""
+    """Quarantines a message whose write was not sent because it is outdated. The step must not decide, because its
+    `miss` would hide that nothing was written.
+    """
     target = state.outdated[0]
     error = PlanEnded("quarantined", f"{target}: {state.failed[target].reason}")
     return RequestTurn(waiting.end(error, state.answers).progress, new_replies)
 
 
 def _cache_key(waiting: Resumed, request: Question, delivery: NewDelivery, fingerprint: bytes) -> str:
-    """Differs for requests that differ in anything that can choose the response, such as a tenant's header."""
+    """Returns the key of a request in the reply cache. It covers everything that can choose the response, such as a
+    tenant's header.
+    """
     headers = request.message.headers if delivery.headers is None else delivery.headers
     inputs = waiting.planner.route.inputs_by_callee.get(request.target)
     values = sorted(headers.items()) if inputs is None else inputs.select(headers, request.message.source)

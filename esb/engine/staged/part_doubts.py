@@ -20,7 +20,9 @@ ReadAhead = Callable[[bytes], bool]
 
 
 class PartDoubts:
-    """The doubts of one split message. `of_parts` has them by the number of their part."""
+    """Collects the guesses that are made while one message is split, and assigns each to its part as a doubt.
+    `of_parts` has the doubts by the number of their part.
+    """
 
     def __init__(self, review: DoubtReview, whole: Message) -> None:
         self._review = review
@@ -32,7 +34,9 @@ class PartDoubts:
         self.of_parts: dict[int, tuple[Doubt, ...]] = {}
 
     def keep(self, guess: Guess) -> None:
-        """Takes a guess while it is made."""
+        """Records a guess of the reader, to be assigned with the next part. A guess that is no notice yet only leaves
+        the sign for which the rest of the body is searched.
+        """
         if guess.rows is not None and self._knows_all_rows:
             return
         if guess.is_notice:
@@ -41,13 +45,17 @@ class PartDoubts:
             self._signs.add(b"" if guess.rows is None else guess.rows.sign)
 
     def keep_early(self, guess: Guess) -> None:
-        """Takes a guess of a reading before the first part. Only one with a place concerns the whole message."""
+        """Records a guess from a pass over the body before the split, if it concerns the whole message. That is so if
+        it has a place and no rows.
+        """
         if guess.place and guess.rows is None:
             self.keep(guess)
 
     def follow(self, parts: Iterable[T], read_ahead: ReadAhead) -> Iterator[T]:
-        """Yields the parts. `read_ahead` reads them all once more, when only later rows can show that one is wrong.
-        Raises MessageError for a doubt of the whole message."""
+        """Yields the parts, and assigns to each the guesses that were made while it was read. `read_ahead` reads all
+        parts once more, when only later rows can show that one is wrong. Raises MessageError for a doubt of the whole
+        message.
+        """
         number = 0
         for number, part in enumerate(parts, 1):
             if self._new:
@@ -58,11 +66,13 @@ class PartDoubts:
         self._assign(number, is_end=True)
 
     def require_none(self) -> None:
-        """Raises MessageError for the guesses since the last part."""
+        """Raises MessageError if a guess that no part has taken must hold the whole message."""
         self._assign(0, is_end=True)
 
     def add_differing(self, doubt: Doubt, list_items: Callable[[], Sequence[Any]]) -> None:
-        """Gives a doubt about rows to the items that depend on those rows."""
+        """Assigns a doubt about input rows to the parts that would differ without those rows. `list_items` computes the
+        items of the split.
+        """
         assert doubt.rows is not None
         items = list(map(repr, list_items()))
         others = _list_others(doubt, items, list_items)
@@ -75,6 +85,7 @@ class PartDoubts:
         self._add_rows(doubt, numbers)
 
     def _read_ahead(self, read_ahead: ReadAhead, number: int) -> None:
+        """Reads the whole body to find all doubtful rows at once, and assigns their doubts."""
         has_read = read_ahead(b"|".join(self._signs))
         self._signs.clear()
         if not has_read:
@@ -84,7 +95,10 @@ class PartDoubts:
         self._assign(number, is_end=False)
 
     def _assign(self, number: int, *, is_end: bool) -> None:
-        """`number` is that of the last part that was read. The part before it is still unplanned, except at the end."""
+        """Assigns the new doubts to their parts, or to the whole message.
+
+        `number` is that of the last part that was read. The part before it is still unplanned, except at the end.
+        """
         doubts = self._new
         self._new = []
         first_unplanned = number if is_end else number - 1
@@ -100,11 +114,13 @@ class PartDoubts:
                 self._add(doubt, number)
 
     def _hold_whole(self, doubt: Doubt) -> None:
+        """Raises MessageError if this doubt must hold the whole message."""
         error = self._review.warnings.find_error([doubt], self._whole)
         if error is not None:
             raise error
 
     def _add_rows(self, doubt: Doubt, numbers: Sequence[int]) -> None:
+        """Adds a doubt, if it is still open, to each of the parts with these numbers."""
         assert doubt.rows is not None
         if self._review.is_open(doubt, self._whole):
             for number in numbers:
@@ -119,8 +135,11 @@ class PartDoubts:
 
 
 def _list_others(doubt: Doubt, items: Sequence[str], list_items: Callable[[], Sequence[Any]]) -> list[str]:
-    """The items that are made without the doubtful rows. If a step needs them as totals: those that do not change
-    when the rows come twice."""
+    """Returns the `repr` of the items that do not depend on the doubtful rows.
+
+    These are the items that are made without those rows. If a step needs the rows as totals, they are the items that do
+    not change when the rows come twice.
+    """
     assert doubt.rows is not None
     others = call_with_rows(doubt, list_items, times=0)
     if others is not None or doubt.rows.is_misread:

@@ -137,6 +137,9 @@ class PartReader:
         return call_with(WORK, work, guard, f"route {self._row.route}", self._row.size, call, *arguments)
 
     def _read_returned(self) -> bytes | None:
+        """Returns the first bytes of the body if it consists of bad rows that were returned to the sender, else
+        None.
+        """
         if _RETURNED_NAME.search(file_name(self._row.source)):
             return self.read_head(READ_BYTES)
         is_returned = CodecMembers.of(self.body.message.codec).is_returned
@@ -151,10 +154,13 @@ class PartReader:
         self._renew_pattern(self._about)
 
     def _is_waived(self) -> bool:
+        """Whether an operator has waived `max_bad` for this message."""
         return any(waiver.rule == MAX_BAD for waiver in waivers_of(self._row.source))
 
     def _require_few_bad(self, allows_bad: Callable[[int, int], bool]) -> None:
-        """Plans all parts and keeps none. Raises MessageError when too many are invalid, or the input breaks off."""
+        """Checks `max_bad` by a dry run that plans all parts and keeps none. Raises MessageError when too many are
+        invalid, or the input breaks off.
+        """
         trial = PartReader(self._planner, self._row, self._json, self._watchdog)
         trial.body.streams = self.body.streams
         trial._count = self._count
@@ -171,7 +177,9 @@ class PartReader:
             raise parts.error()
 
     def read_sample(self, size: int) -> list[Any]:
-        """The trees of the parts within the first bytes of the body, up to an error, without `start`."""
+        """Returns the trees of the parts within the first `size` bytes of the body, up to an error. It needs no
+        `start`.
+        """
         return self._guard(self._rereading, self._read_sample, size)
 
     def _read_sample(self, size: int) -> list[Any]:
@@ -186,8 +194,9 @@ class PartReader:
         return trees
 
     def _read_to_end(self) -> None:
-        """Counts the parts, and keeps their `about`, which is complete now. The time limit holds for each part, as it
-        does when the parts are made."""
+        """Reads the whole body in advance, to count the parts and to get the fields (`about`) that only its end
+        completes. The time limit holds for each part, as it does when the parts are made.
+        """
         parts = iter(self._guard(self._rereading, partial(self.body.read_parts, carries=False)))
         count = 0
         about = self._about
@@ -201,6 +210,7 @@ class PartReader:
             self.body.message = self.body.message.with_(source={**self.body.message.source, **about})
 
     def _start(self, skip: int) -> None:
+        """Opens the stream of parts, prepares the values that all parts share, and skips the first `skip` parts."""
         self._parts = with_last(self._doubts.follow(self.body.read_parts(), self.body.read_ahead))
         self._inherit_doubts()
         self.body.message = whole = self.body.message.with_(source=source_with_variables(self.body.message))
@@ -230,7 +240,7 @@ class PartReader:
             self._index += 1
 
     def _inherit_doubts(self) -> None:
-        """Finds the parts that the steps before the split have made of doubtful rows."""
+        """Passes the doubts that steps before the split had about rows on to the parts that are made of those rows."""
         for doubt in decisions_of(self._row).doubts:
             if doubt.rows is not None and not self._planner.route.streaming:
                 self._doubts.add_differing(doubt, self.body.list_items)
@@ -240,7 +250,9 @@ class PartReader:
         return content_digest(values, part.raw)[:DIGEST_BYTES]
 
     def _values(self, part: Part | BadPart, carried_form: int) -> Any:
-        """The values of a part with those that it carries: as a tree (0) or as JSON (1)."""
+        """Returns the values of a part together with its carried values, or the bytes of a bad part. `carried_form`
+        chooses the carried values as a tree (0) or as JSON (1).
+        """
         if isinstance(part, BadPart):
             return part.raw
         carried = part.outer if self._split.carry else Carried()
@@ -253,7 +265,9 @@ class PartReader:
         return b""
 
     def read_rows(self, limit: int | None = None) -> Rows:
-        """Reads the body once more, after `start`. Describes its first parts, up to an error."""
+        """Reads the body once more, and returns the digests and fingerprints of its first `limit` parts, up to an
+        error. Call it after `start`.
+        """
         digests = BytesIO()
         likenesses = BytesIO()
         likeness = LikenessDigests()
@@ -273,14 +287,17 @@ class PartReader:
         return self._split.whole or self._planner.route.counts_parts or self._is_end_needed_by_codec()
 
     def _is_end_needed_by_codec(self) -> bool:
-        """The end of a file may have control totals, or a foot that the parts get."""
+        """Whether the codec must read a streamed body to its end before any part is used. The end of a file may have
+        control totals, or a foot that the parts get.
+        """
         return self._planner.route.streaming and CodecMembers.of(read_step(self._planner).codec).whole
 
     def next_chunk(
         self, *, only_one: bool = False, most_rows: int = 0
     ) -> tuple[Sequence[NewMessage], MessageError | None, bool]:
-        """Plans the next parts. Returns them, the error that ends the input, and whether the input is finished. Small
-        rows that share a plan fill several `usual_rows`, up to `most_rows`."""
+        """Reads and plans the next chunk of parts. Returns them, the error that ends the input, and whether the input
+        is finished. A chunk of small rows that share a plan may have a multiple of `usual_rows`, up to `most_rows`.
+        """
         made: list[Any] = []
         plans = made if self._alike is None else PlannedRows(made)
         count = 1 if only_one else self.usual_rows
@@ -294,8 +311,11 @@ class PartReader:
         return plans, None, finished
 
     def _fill(self, made: list[Any], count: int, most: int) -> bool:
-        """Adds the parts of a chunk, also those before an error of the input; returns whether the input is finished.
-        They are read and planned in batches. A listener follows one part to its end before the next."""
+        """Appends the planned parts of one chunk to `made`, and returns whether the input is finished.
+
+        The parts before an error of the input are appended too. They are read and planned in batches. With a listener,
+        each part is planned to its end before the next.
+        """
         batch_parts = BATCH_PARTS if self._listener is None and self._planner.listener is None else 1
         room = MAX_CHUNK_BYTES
         max_parts = count
@@ -315,7 +335,9 @@ class PartReader:
         return self._planning.plan(parts, partial(self._planner.plan_parts, limit_time=self._limit_time))
 
     def _plan_rows(self, alike: AlikeRows, items: list[Any]) -> list[Row]:
-        """Rows share the plan of the model if they can. Without a model the last row may become one."""
+        """Plans a batch of rows, which share the plan of the model row if they can. Without a model the last row may
+        become one.
+        """
         call_with(WORK, WORK.get(), alike.plan, items, self._watchdog.thread_call)
         plans = iter(self._plan_parts([item for item in items if type(item) is Unplanned]))
         targets = self._planner.route.row_targets
@@ -325,8 +347,9 @@ class PartReader:
         return rows
 
     def _read_batch(self, parts: list[Row | Unplanned], count: int, room: int) -> tuple[bool, int]:
-        """Adds the next parts, each within a time limit of its own, until they fill `room` bytes. Returns whether the
-        input is finished, and the room that is left."""
+        """Appends up to `count` parts to `parts`, until they fill `room` bytes. Each is read within a time limit of its
+        own. Returns whether the input is finished, and the room that is left.
+        """
         call = self._watchdog.thread_call
         last = True
         begin = self._to_row if self._alike else self._to_message
@@ -352,8 +375,11 @@ class PartReader:
         return last, room
 
     def _to_row(self, part: Part | BadPart, last: bool) -> Row | Unplanned:
-        """A row can share the plan of the model if it differs from that only in its tree and its place. Its
-        `data` is its body between the steps."""
+        """Returns a part as a `Row` that shares the plan of the model row, or else prepares it for a plan of its own.
+
+        It can share the plan if it differs from the model only in its tree and its place. The `data` of the row is its
+        body between the steps.
+        """
         alike = self._alike
         index = self._index
         pattern = self._pattern
@@ -367,10 +393,13 @@ class PartReader:
         return Row(alike.model.plan, alike.model.kind, place, part.raw, {}, tree, None, part)
 
     def _has_new_about(self, part: Part) -> bool:
+        """Whether this part has other source fields (`about`) than the part before it."""
         return part.about is not self._about and bool(part.about or self._about)
 
     def _limit_time(self, parts: Sequence[Unplanned]) -> Iterator[Unplanned]:
-        """Gives each part the rest of its own time limit, which holds for all its steps together."""
+        """Yields the parts, and sets the watchdog to the remaining time of each. A part's limit holds for all its steps
+        together.
+        """
         call = self._watchdog.thread_call
         meter = call.meter
         renew = call.renew
@@ -386,6 +415,7 @@ class PartReader:
         renew(0)
 
     def _to_message(self, part: Part | BadPart, last: bool, index: int = 0) -> Unplanned:
+        """Builds the message of a part, with its id, position, doubts and carried values, ready to be planned."""
         index = index or self._index
         pattern = self._pattern
         doubts = self._doubts.of_parts.get(index, ())
@@ -429,7 +459,9 @@ class PartReader:
         return unplanned
 
     def _renew_pattern(self, about: Mapping[str, Any]) -> Message:
-        """Parts with the same `about` share their `source`, so that the store encodes it once."""
+        """Gives the template of all following parts the source fields `about`, and returns it. Parts with the same
+        `about` share their `source`, so that the store encodes it once.
+        """
         self._about = about
         self._pattern = replace(self._pattern, source={**self._whole_source, **about})
         return self._pattern

@@ -1,4 +1,5 @@
-"""Lets the pool plan the costly parts of a split, while the thread of that split reads the next ones.
+"""Plans the costly parts of a split in the pool of planner processes, while the thread of the split reads the next
+ones.
 
 A process reads each part again from its bytes, as the bus does with a stored part.
 """
@@ -49,7 +50,9 @@ class LocalParts:
 
 
 class PooledParts:
-    """Plans the batches of one split. It is made on the event loop, and used in the thread of that split."""
+    """Plans the parts of one split in the process pool when that is worth it, and otherwise in the reading thread. It
+    is made on the event loop, and used in the thread of the split.
+    """
 
     def __init__(self, planner: Planner, pool: PlanPool, watchdog: Watchdog) -> None:
         self._planner = planner
@@ -63,12 +66,15 @@ class PooledParts:
         self._offers: deque[Future[Adopters]] = deque()
 
     def begin_batch(self) -> None:
-        """Call it before the first part of a batch is read."""
+        """Decides whether the next batch of parts goes to the pool.
+
+        Call it before the first part of the batch is read.
+        """
         self._is_offering = self._pool.processes.is_forced or self._placement.are_parts_worth_pool()
         self._began = time.thread_time()
 
     def add(self, part: Unplanned) -> None:
-        """Takes a part that was just read."""
+        """Collects a part that was just read, and sends the collected parts to the pool when there are enough."""
         if self._is_offering and _is_usual(part):
             self._collected.append(_to_request(part))
             if len(self._collected) == PARTS_IN_OFFER:
@@ -89,6 +95,7 @@ class PooledParts:
             raise
 
     def _plan_measured(self, parts: Sequence[Unplanned], plan_here: PlanParts) -> list[NewMessage]:
+        """Plans the parts in this thread, and records how long reading and planning took."""
         read_at = time.thread_time()
         plans = plan_here(parts)
         if parts:
@@ -96,6 +103,7 @@ class PooledParts:
         return plans
 
     def _offer(self) -> None:
+        """Sends the collected parts to the pool, without waiting for their plans."""
         asking = self._ask(self._collected)
         self._collected = []
         try:
@@ -105,7 +113,9 @@ class PooledParts:
             asking.close()
 
     async def _ask(self, requests: Sequence[PartRequest]) -> Adopters:
-        """Runs on the event loop. Returns nothing while no process is ready."""
+        """Has a process of the pool plan these parts, and returns for each part's id a function that adopts its plan.
+        Runs on the event loop. The result is empty while no process is ready.
+        """
         demand = self._pool.demand
         demand.enter(len(requests), time.monotonic())
         try:
@@ -122,6 +132,7 @@ class PooledParts:
         }
 
     def _wait_for_answers(self) -> Adopters:
+        """Blocks until the pool has answered for all parts that were sent to it, or has taken too long."""
         adopters: Adopters = {}
         call = self._watchdog.thread_call
         while self._offers:
@@ -134,6 +145,7 @@ class PooledParts:
         return adopters
 
     def _give_up_answers(self) -> None:
+        """Forgets the open requests to the pool, and has the pool reopened."""
         self._offers.clear()
         if self._is_offering:
             with suppress(RuntimeError):  # the bus has stopped
@@ -141,13 +153,14 @@ class PooledParts:
 
 
 def choose_part_planning(planner: Planner, pool: PlanPool, watchdog: Watchdog) -> PooledParts | LocalParts:
+    """Returns the planning in the process pool if there is one and the route's parts can use it, else the local one."""
     if planner.placement.parts_fit_pool and pool.processes.size:
         return PooledParts(planner, pool, watchdog)
     return LocalParts()
 
 
 def _is_usual(part: Unplanned) -> bool:
-    """Whether a part was read without an error or a doubt, and its own bytes give it again."""
+    """Whether the pool can plan this part: it is small, has no error or doubt, and can be read again from its bytes."""
     decisions = part.context.decisions
     if part.error is not None or decisions.doubts or decisions.raw_json or decisions.xml_losses:
         return False
@@ -157,12 +170,14 @@ def _is_usual(part: Unplanned) -> bool:
 
 
 def _to_request(part: Unplanned) -> PartRequest:
+    """Returns the request to the pool for a part, which has its bytes instead of its parsed body."""
     message = part.message
     unread = replace(message, body=message.raw, codec=None, memory=None, origin=None, types=None, documents=())
     return PartRequest(unread, part.body, part.context.position, msgspec.msgpack.encode(part.context.decisions))
 
 
 def _adopt_or_plan(part: Unplanned, adopters: Adopters, plan_here: PlanParts) -> NewMessage:
+    """Returns the pool's plan of a part, or plans the part here if the pool has none."""
     adopt = adopters.get(part.message.uid)
     adopted = None if adopt is None else adopt()
     return plan_here([part])[0] if adopted is None else adopted.message

@@ -1,4 +1,4 @@
-"""Decides what becomes of a request that a released message may have made before."""
+"""Decides whether a released message sends a request again, or reuses the reply from its earlier run."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ _NAME_MARK = "\t"
 
 
 class WriteChanged(MessageError):
-    """The `earlier` write has gone out, and the `delivery` in its place has other content."""
+    """The error of a released message that would send a write again with other content. The `earlier` write has gone
+    out, and `delivery` is the one that would take its place.
+    """
 
     code = "M356"
 
@@ -32,7 +34,9 @@ class WriteChanged(MessageError):
 
 
 class Repeat(Struct, frozen=True):
-    """The delivery to send, or the `answer` that is used in its place. `call` goes on in a called route."""
+    """The decision about a request that may have been made before: send `delivery`, or use the earlier `answer`
+    instead. `call` is an earlier call of a route, which is resumed.
+    """
 
     delivery: NewDelivery
     answer: EarlierRequest | None = None
@@ -40,8 +44,11 @@ class Repeat(Struct, frozen=True):
 
 
 def request_label(steps: Sequence[CompiledStep], stop: int, target: str, name: str = "") -> str:
-    """Names the step of a request by the fields that it sets, which stay when steps are moved. Steps that are alike in
-    these and in the target are counted. `name` is that of a call in a saga."""
+    """Returns a label by which a write is recognised in a later run of its message, even if steps have moved.
+
+    The label names the step and the fields that it sets. Steps that are alike in these and in the target are numbered.
+    `name` is that of a call in a saga. All requests that only read have READ_LABEL.
+    """
     step = steps[stop]
     if not step.request_targets[target].may_change:
         return READ_LABEL
@@ -55,14 +62,21 @@ def request_label(steps: Sequence[CompiledStep], stop: int, target: str, name: s
 
 
 def has_succeeded(earlier: Answer, *, once: bool) -> bool:
-    """A "not found" is a refusal, except from a target that responds `once`: it may write and return no rows."""
+    """Whether the target has carried out an earlier request.
+
+    A "not found" is a refusal, except from a target that responds `once`: it may write and return no rows.
+    """
     return earlier.done and (earlier.status not in (404, 410) or once)
 
 
 def decide_repeat(
     waiting: Resumed, delivery: NewDelivery, fingerprint: bytes, label: str, unmatched: Sequence[EarlierRequest]
 ) -> Repeat:
-    """Raises WriteChanged when a write has gone out with other content, and no choice of the operator covers it."""
+    """Compares a request with those of the message's earlier runs, and decides whether it is sent, with which id, or
+    answered by the earlier reply.
+
+    Raises WriteChanged when a write has gone out with other content, and no choice of the operator covers it.
+    """
     if not unmatched or label == READ_LABEL:
         return Repeat(delivery)
     target = waiting.step.request_targets[delivery.target]
@@ -95,7 +109,7 @@ def _may_have_written(earlier: EarlierRequest, target: CompiledTarget) -> bool:
 def _find_earlier(
     waiting: Resumed, target: CompiledTarget, fingerprint: bytes, label: str, unmatched: Sequence[EarlierRequest]
 ) -> list[EarlierRequest]:
-    """The requests that the new one may repeat, the latest run first."""
+    """Returns the requests of earlier runs that the new request may repeat, the latest run first."""
     for at, item in enumerate(unmatched):
         if item.about == fingerprint:
             corrections = [other for other in unmatched[:at] if (other.label, other.target) == (label, target.name)]
@@ -105,7 +119,9 @@ def _find_earlier(
 
 
 def _may_be_of_step(waiting: Resumed, earlier: EarlierRequest, target: str) -> bool:
-    """Whether it went to this target and belongs to no other step, or to a target that this step had before."""
+    """Whether an earlier request may have come from the current step. It either went to this target and belongs to no
+    other step, or it went to a target that this step had before.
+    """
     steps = waiting.planner.route.steps
     label = earlier.label.partition(_NAME_MARK)[0]
     if label == request_label(steps, waiting.stop, target):
@@ -115,6 +131,7 @@ def _may_be_of_step(waiting: Resumed, earlier: EarlierRequest, target: str) -> b
 
 
 def _resumed(earlier: EarlierRequest, target: CompiledTarget, *, is_changed: bool) -> ResumedCall | None:
+    """Returns how to resume an earlier call of a route, or None if the request was no call of this target."""
     if earlier.called is None or earlier.target != target.name:
         return None
     not_found_at = target.reply_from if earlier.done else None
@@ -129,5 +146,7 @@ def _describe_change(earlier: EarlierRequest) -> str:
 
 
 def describe_choices(*, is_sure: bool) -> str:
-    """The flags that release a changed write. One with an unknown outcome has no answer to keep."""
+    """Returns the advice that names the flags for releasing a message with a changed write. A write with an unknown
+    outcome has no answer to keep.
+    """
     return f"release it with {'--keep-answers or ' if is_sure else ''}--send-changed"

@@ -35,12 +35,15 @@ class StepRequests(Protocol[State]):
     """Plans the requests of a step and applies their replies. `State` is the stored state of the requests."""
 
     def plan_turn(self, waiting: Resumed, state: State, now: float, /) -> RequestTurn | None:
-        """Plans the next requests, or continues the message with its replies; None: it waits on. Raises PlanEnded or
-        MessageError when the step fails before its first request."""
+        """Plans the next requests, or continues the message with its replies. Returns None if the message keeps
+        waiting. Raises PlanEnded or MessageError when the step fails before its first request.
+        """
         ...
 
     def replay(self, waiting: Resumed, reply_to: ReplySource, /) -> dict[str, Answer] | UnknownReplies | None:
-        """The replies that the step would get. None: the message skips the step. Raises PlanEnded or MessageError."""
+        """Returns the replies that the step would get according to `reply_to`, without sending anything. Returns None
+        if the message skips the step. Raises PlanEnded or MessageError.
+        """
         ...
 
 

@@ -64,8 +64,9 @@ CLOCK_CHECK_S = 60.0
 
 
 class Page(NamedTuple):
-    """The rows whose time is over, those that wait for no reply, and their messages. Only an empty page has the
-    `next_deadline` of a request."""
+    """One page of messages in steps with requests that can continue. `overdue` are the rows whose time is over, and
+    `ready` those that wait for no reply. Only an empty page has the `next_deadline` of a request.
+    """
 
     overdue: set[int]
     ready: Sequence[int]
@@ -103,11 +104,11 @@ class RequestReply:
         self.kept_plans = KeptPlans(context, reply_specs, self._notify)
 
     def on_outcome(self, row: StoredDelivery) -> None:
-        """The outcome of a request is on disk."""
+        """Wakes the message of a request whose outcome has been committed."""
         self.wake(row.message)
 
     def wake(self, message: int) -> None:
-        """A message has a new reply on disk, or will get none."""
+        """Schedules a message for planning, because it has a new reply on disk or will get none."""
         self._answered_rows.add(message)
         self._context.request_wakeup.set()
 
@@ -181,6 +182,7 @@ class RequestReply:
                 await self._plan_isolated([row])
 
     async def _plan_isolated(self, rows: Sequence[OpenMessage]) -> None:
+        """Plans and commits the messages together, and one by one after a failure."""
         await process_isolated(rows, self._plan_and_commit, self._on_failure)
 
     async def _on_failure(self, row: OpenMessage, error: Exception) -> None:
@@ -231,7 +233,9 @@ class RequestReply:
         return planned
 
     def _plan_stored(self, planner: Planner, row: OpenMessage, state: StepState) -> RequestTurn | None:
-        """Plans a turn with the work that the cache has. A message that stays at its step is kept for its next turn."""
+        """Plans the next round of a stored message, and reuses its cached plan or restored state if that is valid. A
+        message that stays at its step is cached for its next round.
+        """
         cache = self._store.kept
         kept = cache.take(row.row)
         if kept is not None and not cache.is_valid(kept, inputs_of(row)):
@@ -251,7 +255,9 @@ class RequestReply:
     async def plan_unstored(
         self, planner: Planner, row: OpenMessage, state: RequestState | SequenceState, restored: dict[str, Resumed]
     ) -> RequestTurn | None:
-        """Plans one turn of a request in memory: on the event loop, unless that may take long."""
+        """Plans the next round of requests for a message that is only in memory. It runs on the event loop, or in a
+        thread if it may take long.
+        """
         watchdog = self._context.watchdog
         owner = f"route {row.route}"
         size = row.size + sum(len(one.body) for step in (*row.answers.values(), state.answers) for one in step.values())
@@ -268,8 +274,9 @@ class RequestReply:
     def _plan_turn(
         self, planner: Planner, row: OpenMessage, found: StepState, restored: dict[str, Resumed]
     ) -> RequestTurn | None:
-        """Plans the next requests, or continues the message with its replies. None: it waits on. `restored` keeps
-        the message of each stage, so that the earlier steps need not run for each turn."""
+        """Plans the next requests, or continues the message with its replies. Returns None if the message keeps
+        waiting. `restored` keeps the message of each stage, so that the earlier steps need not run for each turn.
+        """
         WORK.set(planner.work_on(row.uid))
         state, release = found
         if row.stage == PLAN_IN_TURN:
@@ -284,6 +291,9 @@ class RequestReply:
         return RequestTurn(turn.progress) if isinstance(turn, NextPlan) else turn
 
     async def _commit(self, turns: Sequence[RequestTurn]) -> None:
+        """Saves the planned rounds in one transaction, passes their deliveries to the lanes, and wakes waiting
+        tasks.
+        """
         if not turns:
             return
         turns = [self._with_reply_deadline(self._hold_unawaited_refusal(turn)) for turn in turns]
@@ -304,7 +314,9 @@ class RequestReply:
         return replace(turn, progress=replace(progress, state="quarantined", reason=reason, answer=None))
 
     def _with_reply_deadline(self, turn: RequestTurn) -> RequestTurn:
-        """The turn, in which the delivery that a sender waits for expires with the sender's timeout."""
+        """Returns the turn changed so that the delivery whose outcome a sender awaits expires with that sender's
+        timeout.
+        """
         progress = turn.progress
         spec = self._reply_specs.get(progress.message.route)
         if spec is None or turn.requests:

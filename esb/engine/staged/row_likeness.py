@@ -30,7 +30,11 @@ _RUNS = ((re.compile(r"[A-Z]+"), "A"), (re.compile(r"[a-z]+"), "a"), (re.compile
 
 
 class Rows(NamedTuple):
-    """The rows of a file: their joined exact digests and `LikenessDigests`, and the cells of the first ones."""
+    """The fingerprints of a file's rows, for comparing it with another file.
+
+    `digests` are the exact digests, joined. `likenesses` are the loose ones of `LikenessDigests`. `cells` describe the
+    cells of the first rows.
+    """
 
     digests: bytes
     likenesses: bytes
@@ -38,7 +42,9 @@ class Rows(NamedTuple):
 
 
 class LikenessDigests:
-    """Makes the digests of one file's rows. It remembers recent cells, because dates, codes and amounts repeat."""
+    """Makes loose fingerprints of one file's rows, which stay equal when a spreadsheet reformats the cells. It caches
+    recent cells, because dates, codes and amounts repeat.
+    """
 
     def __init__(self) -> None:
         self._recent_meaning = lru_cache(_REMEMBERED_CELLS)(_meaning)
@@ -51,13 +57,16 @@ class LikenessDigests:
 
 
 def describe_cells(values: Any) -> list[Cell]:
-    """The digests of the meaning and of the format of each cell."""
+    """Returns two digests for each cell of a row: one of its normalized value, and one of its format."""
     return [(_hash(_meaning(text)), _hash(_format(text))) for text in islice(_cell_texts(values), _MAX_CELLS)]
 
 
 def is_reformatted(before: list[Cell], after: list[Cell]) -> bool:
-    """Whether half of the cells are alike, and the others have another format, as 4006381333931 and 4.00638E+12 do.
-    Another value in the same format shows another row."""
+    """Whether two rows are probably the same row with reformatted cells.
+
+    At least half of the cells must be alike, and the others must have another format, as 4006381333931 and 4.00638E+12
+    do. Another value in the same format shows another row.
+    """
     if len(before) != len(after):
         return False
     changed = [(old, new) for old, new in zip(before, after, strict=True) if old[0] != new[0]]
@@ -70,8 +79,12 @@ def as_numbers(digests: bytes) -> memoryview:
 
 
 def mark_repeats(before: bytes, bad: Container[int], after: bytes) -> bytearray:
-    """A byte for each row of `after`: 1 if it is a good row of `before`. Each good row marks only one, the first.
-    Rows are compared group by group, because a Counter of a million needs over 100 MB."""
+    """Compares the row digests of two files, and returns a byte for each row of `after`: 1 if it is a good row of
+    `before`.
+
+    Each good row marks only the first equal row. Rows are compared group by group, because a Counter of a million needs
+    over 100 MB.
+    """
     old = as_numbers(before)
     new = as_numbers(after)
     marks = bytearray(len(new))
@@ -85,7 +98,7 @@ def mark_repeats(before: bytes, bad: Container[int], after: bytes) -> bytearray:
 
 
 def _group_places(digests: bytes) -> list[array[int]]:
-    """The places of the rows, by the first byte of their digest."""
+    """Sorts the indexes of the rows into 256 groups, by the first byte of their digest."""
     groups = [array("I") for _ in range(256)]
     for at, first in enumerate(digests[::DIGEST_BYTES]):
         groups[first].append(at)
@@ -93,6 +106,7 @@ def _group_places(digests: bytes) -> list[array[int]]:
 
 
 def _cell_texts(values: Any) -> Iterator[str]:
+    """Yields all leaf values of a row as text, in a fixed order."""
     pending = [values]
     while pending:
         value = pending.pop()
@@ -107,6 +121,7 @@ def _cell_texts(values: Any) -> Iterator[str]:
 
 
 def _meaning(text: str) -> str:
+    """Normalizes the text of a cell, so that different spellings of one date, number or word become equal."""
     if date := _DATE.fullmatch(text.strip()):
         numbers = [int(number or 0) % 100 for number in date.groups()]
         return str(sorted(numbers[:3]) + numbers[3:])
@@ -121,6 +136,7 @@ def _meaning(text: str) -> str:
 
 
 def _format(text: str) -> str:
+    """Returns the shape of a cell's text, in which each run of capitals, small letters or digits is one symbol."""
     if _THOUSANDS.fullmatch(text.lstrip("+-")):
         return "9.999"  # 1.500 can also be a fraction, and come back as 1.5
     for run, symbol in _RUNS:

@@ -28,8 +28,11 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 class Row(Struct):
-    """A planned row. Rows of one `kind` can share a part; one without a kind stays alone. With `data` the `plan` is
-    that of another row: this one has that body in each delivery, and the `order_keys` at the targets that overwrite."""
+    """One planned row of a split with `size`, before it is joined with others into a part.
+
+    Rows of one `kind` can share a part, and a row without a kind stays alone. With `data` the `plan` is that of another
+    row: this one has `data` as its body in each delivery, and the `order_keys` at the targets that overwrite.
+    """
 
     plan: NewMessage
     kind: Hashable
@@ -44,7 +47,9 @@ class Row(Struct):
 
     @property
     def is_usual(self) -> bool:
-        """Whether its own plan has only deliveries, and no decisions such as notes."""
+        """Whether the row's own plan has only deliveries, and no decisions such as notes, so that others can share
+        it.
+        """
         return self.kind is not None and self.plan.trace == _encode(DecisionLog(part=self.place))
 
     def own_plan(self) -> NewMessage:
@@ -68,7 +73,7 @@ class Row(Struct):
         return self.order_keys.get(item.target, item.order_key) if self.order_keys else item.order_key
 
     def body_of(self, at: int) -> bytes:
-        """The body of a delivery, for a row without `data`."""
+        """Returns the body of the row's delivery with the index `at`. Only for a row without `data`."""
         return (self.plan.deliveries[at].body or self.plan.body).data or b""
 
     @property
@@ -81,8 +86,11 @@ class Row(Struct):
 
 
 class PlannedRows(Sequence[NewMessage]):
-    """The plans of `rows`. Each is made only when it is asked for, which `join_rows` does not need. That adds
-    the `trees` of the rows in each joined body."""
+    """A lazy sequence of the plans of `rows`.
+
+    Each plan is made only when it is asked for, and `join_rows` asks for none. That function fills `trees` with the
+    trees of the rows in each joined body.
+    """
 
     def __init__(self, rows: Sequence[Row]) -> None:
         self.rows = rows
@@ -98,8 +106,11 @@ class PlannedRows(Sequence[NewMessage]):
 def join_rows(
     route: CompiledRoute, plans: Sequence[NewMessage], each_alone: bool = False, span: int = 0
 ) -> list[NewMessage]:
-    """The parts for these planned rows, in the order of their first rows. A row that has ended stays alone. Each `span`
-    of rows has parts of its own, so that the length of a chunk does not change them."""
+    """Joins planned rows with the same deliveries into parts of up to `size` rows, in the order of their first rows.
+
+    A row that has ended stays alone. Each `span` of rows has parts of its own, so that the length of a chunk does not
+    change them.
+    """
     if not plans or PROBE_HEADER in plans[0].headers:
         return list(plans)
     rows = plans.rows if isinstance(plans, PlannedRows) else [read_row(new, route.row_targets) for new in plans]
@@ -114,15 +125,20 @@ def join_rows(
 
 
 def _with_line(part: NewMessage, place: str) -> NewMessage:
-    """A held row with its place in its reason. The error of a reader has it already."""
+    """Appends the row's place in its file to the reason of a held row, unless the reason names it already, as the error
+    of a reader does.
+    """
     if part.state not in HELD_STATES or re.search(rf"\b{place}\b", part.reason):
         return part
     return replace(part, reason=f"{part.reason} ({place})")
 
 
 def _group(route: CompiledRoute, rows: Sequence[Row]) -> list[list[Row]]:
-    """A row joins an earlier part only if it overtakes no row of its order key. A part has one value of a key that
-    overwrites, so a refused row can be tried again behind its part."""
+    """Divides rows into the groups that become parts: rows of one kind, at most `size` in each.
+
+    A row joins an earlier part only if it overtakes no row of its order key. A part has one value of a key that
+    overwrites, so a refused row can be tried again behind its part.
+    """
     groups: list[list[Row]] = []
     filling: dict[Hashable, int] = {}
     earliest: dict[tuple[str, str], int] = {}
@@ -142,11 +158,14 @@ def _group(route: CompiledRoute, rows: Sequence[Row]) -> list[list[Row]]:
 
 
 def _lines_of(row: Row) -> list[tuple[str, str]]:
+    """Returns the target and the order key of each ordered delivery of a row."""
     return [(item.target, key) for item in row.plan.deliveries if (key := row.order_key(item)) is not None]
 
 
 def read_row(new: NewMessage, targets: Mapping[str, CompiledTarget] | None = None) -> Row:
-    """The row with this plan of its own. Its kind is its way, its decisions without its place, and its source."""
+    """Wraps a row's own plan in a `Row`, and computes its kind. Rows are of one kind if they have the same deliveries
+    apart from bodies and keys, the same decisions apart from their place, and the same source.
+    """
     decisions = _decode(new.trace)
     way = _way_of(new, targets)
     assert decisions.part is not None
@@ -155,8 +174,9 @@ def read_row(new: NewMessage, targets: Mapping[str, CompiledTarget] | None = Non
 
 
 def _way_of(new: NewMessage, targets: Mapping[str, CompiledTarget] | None) -> bytes | None:
-    """All of a row's deliveries but their bodies and keys. None if the row causes anything else than deliveries to
-    these targets."""
+    """Returns a signature of a row's deliveries that leaves out their bodies and order keys. Returns None if the row
+    causes anything other than deliveries to these targets.
+    """
     if new.state != "open" or new.stage or new.made_messages or new.answer:
         return None
     way = []
@@ -169,7 +189,9 @@ def _way_of(new: NewMessage, targets: Mapping[str, CompiledTarget] | None) -> by
 
 
 def _count_keys(keys: BusinessKeys) -> Hashable:
-    """An erasure takes a part with only one person's key for that person's own, so no row of it may lack the key."""
+    """Describes which business keys a row has, and how many values, so that only rows that agree in this share a part.
+    An erasure takes a part with only one person's key for that person's own, so no row of it may lack the key.
+    """
     return tuple([(name, bool(it) if isinstance(it, str) else (len(it), any(it))) for name, it in keys.items()])
 
 
@@ -178,7 +200,9 @@ def _overwrites(target: CompiledTarget | None) -> bool:
 
 
 def with_any_key(route: CompiledRoute, part: NewMessage) -> NewMessage:
-    """The part in one line with all others of a split with `size`, at each target that overwrites."""
+    """Gives a part's ordered deliveries to targets that overwrite the order key ANY_KEY. So it stays in order with all
+    other parts of a split with `size`.
+    """
     targets = route.row_targets or route.list_targets
     deliveries = [
         replace(item, order_key=ANY_KEY) if item.order_key and _overwrites(targets.get(item.target)) else item
@@ -188,6 +212,7 @@ def with_any_key(route: CompiledRoute, part: NewMessage) -> NewMessage:
 
 
 def _join(rows: Sequence[Row]) -> NewMessage:
+    """Joins several rows into one part, with joined bodies, business keys and deliveries."""
     indexes, _, lasts, lines = zip(*[row.place for row in rows], strict=True)
     first = rows[0].own_plan()
     whole = rows[0].plan.parent or ""
@@ -207,7 +232,9 @@ def _join(rows: Sequence[Row]) -> NewMessage:
 
 
 def _alone(row: Row) -> NewMessage:
-    """A row that shares no part, as after a crash. It has the delivery id and the line that it would have in one."""
+    """Returns the plan of a row that is a part by itself, as after a crash. It keeps the delivery id and the line that
+    it would have in a joined part.
+    """
     plan = row.own_plan()
     if row.kind is None:
         return plan
@@ -216,7 +243,10 @@ def _alone(row: Row) -> NewMessage:
 
 
 def _join_deliveries(first: NewMessage, rows: Sequence[Row], places: DeliveryRows, own: bytes) -> Iterator[NewDelivery]:
-    """Equal bodies are stored once, also that of the part itself."""
+    """Yields the deliveries of a joined part, each with the joined bodies of its rows.
+
+    Equal bodies are stored once, also that of the part itself.
+    """
     bodies: dict[bytes, NewBody | None] = {own: None}
     for at, item in enumerate(first.deliveries):
         data, layout = join_bodies([row.body_of(at) if row.data is None else row.data for row in rows])
@@ -238,7 +268,9 @@ def join_keys(of_rows: Sequence[BusinessKeys]) -> BusinessKeys:
 
 
 def divide_part(part: OpenMessage, data: bytes) -> list[OpenMessage]:
-    """The rows of a part, each as it would be stored alone; none for any other message. Raises BodyDamaged."""
+    """Divides a stored part of many rows into its rows, each as it would be stored alone. Returns an empty list for any
+    other message. Raises BodyDamaged.
+    """
     decisions = _decode(part.trace) if part.trace else DecisionLog()
     if decisions.rows is None or decisions.part is None:
         return []
@@ -254,8 +286,11 @@ def divide_part(part: OpenMessage, data: bytes) -> list[OpenMessage]:
 
 
 def join_again(plans: Sequence[NewMessage]) -> NewMessage:
-    """The new plan of a stored part. It fails unless all rows go the same way: a replay or an update replaces whole
-    deliveries, and would lose the rows that have left one."""
+    """Joins the new plans of a stored part's rows into the new plan of that part.
+
+    The part is quarantined unless all rows get the same deliveries: a replay or an update replaces whole deliveries,
+    and would lose the rows that have left one.
+    """
     rows = list(map(read_row, plans))
     way = _way_of(plans[0], None)
     odd = next((row for row in rows if way is None or _way_of(row.plan, None) != way), None)

@@ -67,8 +67,11 @@ class RowDeliveries(Mapping[int, Delivery]):
 
 
 class RowSender:
-    """Wraps the sender of a target with the trait "rows". A row that fails leaves its part, and is then
-    tried like any delivery. Its refusal is remembered for that: a target may tell a bad row only beside good ones."""
+    """Sends parts of many rows to a target with the trait "rows", and passes other deliveries to the wrapped sender.
+
+    A row that fails leaves its part, and is then tried like any delivery. Its refusal is remembered for that attempt,
+    because a target may recognise a bad row only beside good ones.
+    """
 
     def __init__(
         self, sender: Sender, connection: TargetConnection, builder: DeliveryBuilder, bodies: BodyRows
@@ -84,6 +87,9 @@ class RowSender:
         return self._send_rows(row, task) if ROWS_KEY in row.values else self._sender.send(row, task)
 
     async def _send_rows(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
+        """Sends a part of many rows, or a single row of a split with `size`. A row that was just refused within its
+        part fails with that refusal, without a new attempt.
+        """
         rows = DeliveryRows.of(row.values)
         assert rows is not None
         kept, trees = self._bodies.kept.take(row.body_file or row.content)
@@ -106,7 +112,10 @@ class RowSender:
         raise refusal.with_message(f"{name_row(sum(rows.index_steps), rows.line)}: {refusal}")
 
     async def _send_part(self, row: StoredDelivery, deliveries: RowDeliveries, task: asyncio.Task[Any]) -> Receipt:
-        """A part of which the target has taken nothing fails as a whole, unless each row was refused."""
+        """Sends all rows of a part in one call, and notes in `row.left_rows` those that failed.
+
+        A part of which the target has taken nothing fails as a whole, unless each row was refused.
+        """
         errors = await self._try_all(row, deliveries, task)
         others = [error for error in errors.values() if not isinstance(error, Rejected)]
         if others and len(errors) == len(deliveries):
@@ -124,8 +133,11 @@ class RowSender:
     async def _try_all(
         self, row: StoredDelivery, deliveries: Mapping[int, Delivery], task: asyncio.Task[Any]
     ) -> dict[int, Exception]:
-        """The errors by the position of a row. If a stop comes when some rows are written, the others leave the part,
-        because a repeat of the whole part could write rows twice."""
+        """Passes all rows to the target, and returns the errors by the position of their row.
+
+        If a stop comes when some rows are written, the others leave the part, because a repeat of the whole part could
+        write rows twice.
+        """
         target: Any = self._connection.target
         if target is None:
             raise Unavailable("it was closed in the meantime")

@@ -29,7 +29,7 @@ UNDOES_HEADER = "undoes"
 
 
 class SequentialRequests:
-    """Implements `StepRequests` for a SerialStep."""
+    """Plans the requests of a step that sends one after the other (a SerialStep). It implements `StepRequests`."""
 
     def plan_turn(self, waiting: Resumed, state: SequenceState, now: float) -> RequestTurn | None:
         """Plans the next request, or continues the message when there is none."""
@@ -75,7 +75,9 @@ class SequentialRequests:
             return RequestTurn(progress, new_replies, {request.called: fingerprint}, labels, delivery.nr, calls)
 
     def replay(self, waiting: Resumed, reply_to: ReplySource) -> dict[str, Answer] | UnknownReplies | None:
-        """The replies, up to the first request whose reply is not known."""
+        """Collects the replies to the step's requests from `reply_to`, without sending anything. Returns
+        `UnknownReplies` at the first request whose reply is not known, and None if the message skips the step.
+        """
         replies: dict[str, Answer] = {}
         sent: dict[str, str] = {}
         while True:
@@ -95,7 +97,9 @@ class SequentialRequests:
 
 
 def _undoable_ids(waiting: Resumed, requests: Mapping[str, tuple[str, int]]) -> dict[str, str]:
-    """The ids of the requests, by their names. Pages are never undone."""
+    """Returns the delivery id of each sent request by its name, so that a later request can undo it. The result is
+    empty for a step that fetches pages, which are never undone.
+    """
     if waiting.step.effect.responses:
         return {}
     return {name: delivery_id(waiting.row.uid, target, nr, 0) for name, (target, nr) in requests.items()}

@@ -44,7 +44,9 @@ READ_BYTES = 262_144
 
 
 class SplitBody:
-    """The body of one stored message at its split. Call its methods under the watchdog, in the thread of the reader."""
+    """Reads the body of one stored message as a sequence of parts, streamed or from its tree. Call its methods under
+    the watchdog, in the thread of the reader.
+    """
 
     def __init__(self, planner: Planner, row: OpenMessage, json: Codec, watchdog: Watchdog) -> None:
         self._planner = planner
@@ -67,8 +69,10 @@ class SplitBody:
         """Whether such parts keep the `origin` of the whole message."""
 
     def read_parts(self, *, carries: bool = True) -> Iterable[Part | BadPart]:
-        """The parts: streamed from the bytes when only a read precedes the split, else taken from the tree. With
-        `carries`, and a split that has `carry`, the `outer` of each is its `Carried`."""
+        """Returns the parts of the body. They are streamed from the bytes when only a read precedes the split, and
+        otherwise taken from the tree. With `carries`, and a split that has `carry`, the `outer` of each is its
+        `Carried`.
+        """
         carries = carries and bool(self.split.carry)
         if not self._planner.route.streaming:
             self.message = _without_charset(self._message_at_split())
@@ -95,8 +99,9 @@ class SplitBody:
         return carry.of_tree(parts)
 
     def _stream(self) -> Iterator[Part | BadPart] | None:
-        """The parts from the bytes. None when the codec cannot stream them, because the path leads through a list;
-        the message has its tree then."""
+        """Streams the parts from the bytes. Returns None when the codec cannot, because the path leads through a list.
+        `message` then has its tree.
+        """
         read = read_step(self._planner)
         self.message = self.message.with_(format=read.format, codec=read.codec, types=StepMembers.of(read).tree_types)
         if read.follows_charset:
@@ -108,7 +113,9 @@ class SplitBody:
             return None if error.code == "M219" and self._read_nested_lists() else _failing(error)
 
     def _read_nested_lists(self) -> bool:
-        """Gives the message its tree, if that has a list above the parts, or the read makes a list of a single part."""
+        """Reads the whole body, and returns whether the parts must be taken from its tree. That is so if the tree has a
+        list above the parts, or the read makes a list of a single part. `message` then keeps the tree.
+        """
         read = self._planner.route.steps[(self._planner.route.split_index or 0) - 1]
         if self.split.path in ("", "rows") or not {"rows", "elements"}.isdisjoint(read.codec_traits):
             return False
@@ -121,12 +128,16 @@ class SplitBody:
         return False
 
     def _is_divided(self) -> bool:
-        """Whether the parts are more than the items of a list."""
+        """Whether the codec divides the body into parts by its own rules, instead of taking the items of a list."""
         divides = CodecMembers.of(self.message.codec).divides
         is_read = self._planner.route.streaming or type(self.message.body) is not bytes
         return is_read and divides is not None and divides(self.split.path)
 
     def _parts_of_tree(self, before: Message) -> Iterable[Part | BadPart]:
+        """Returns the parts of a message that is in memory.
+
+        They get bytes in its own format where possible, else JSON.
+        """
         if self._is_divided():
             parts = self._parts_of_bytes(before)
             with suppress(DecodeError):
@@ -145,14 +156,18 @@ class SplitBody:
         return [make_part(item, self._json.encode(item)) for item in trees]
 
     def _parts_of_bytes(self, before: Message) -> Iterator[Part | BadPart]:
-        """The parts that the codec reads from the body, after it has written it."""
+        """Encodes the body with its codec, and lets the codec read the parts from those bytes."""
         data = before.codec.encode(tree_for(before.codec, before.untyped_body()), before.memory)
         parts = before.codec.parts([data], self.split.path)
         return typed_parts(self._closed_at_end(parts), self.part_types())
 
     def _parts_with_bytes(self, before: Message, items: Sequence[Any]) -> list[Part] | None:
-        """The messages of a body with their own bytes, when the route writes them in their format again and their trees
-        hold no spelling. None when the bytes do not give exactly these items."""
+        """Returns the messages within a body as parts with bytes in their own format, or None if they are stored as
+        JSON.
+
+        They keep their bytes when the route writes them in their format again, their trees hold no spelling, and the
+        bytes give exactly these items.
+        """
         route = self._planner.route
         origin = before.origin
         if not self.split.path or self.split.path != before.tree_rules.messages or origin is None or origin.annotate:
@@ -184,7 +199,7 @@ class SplitBody:
         return message_at_stop(self._planner, self._row, data, self._json, step_index(self._row.stage))
 
     def _whole_message(self) -> Message:
-        """The message as its read would give it, also where the split streams."""
+        """Returns the message with its whole body decoded by the read step, also where the split streams."""
         if type(self.message.body) is not bytes:
             return self.message
         read = read_step(self._planner)
@@ -196,7 +211,7 @@ class SplitBody:
         return self.message.with_(body=decoded.tree, raw=raw, memory=decoded.memory, origin=decoded)
 
     def _content(self) -> Generator[bytes, None, None]:
-        """The body in pieces, behind the steps that unwrap it for a streamed split."""
+        """Yields the body in pieces, after the steps that unwrap it for a streamed split."""
         chunks: Iterable[bytes] = _chunks(self._row)
         for step in self._unwrapping:
             chunks = step.step.unwrap(chunks)
@@ -207,17 +222,20 @@ class SplitBody:
         return ContentType.parse("" if self._unwrapping else self._row.media)
 
     def _text(self) -> Iterable[bytes]:
-        """The content as the codec gets it."""
+        """Returns the content in pieces as the codec gets it: converted to UTF-8 if the read follows the charset."""
         follows_charset = read_step(self._planner).follows_charset
         return self._media().chunks_to_utf_8(self._content) if follows_charset else self._content()
 
     def _read_again(self) -> Iterator[bytes]:
-        """The content for a reader that runs ahead of the parts. Each piece has a time limit of its own."""
+        """Yields the content once more, for a reader that runs ahead of the parts. Each piece has a time limit of its
+        own.
+        """
         for chunk in self._closed_at_end(self._text()):
             self._watchdog.thread_call.renew(self._row.size)
             yield chunk
 
     def _closed_at_end(self, stream: Iterable[T]) -> Iterator[T]:
+        """Registers a stream so that `close` ends it, and returns its iterator."""
         self.streams.append(stream)
         return iter(stream)
 
@@ -228,7 +246,9 @@ class SplitBody:
             return (next(chunks, b"") if preview is None else preview(chunks))[:size]
 
     def read_ahead(self, sign: bytes) -> bool:
-        """Lets the codec see all rows, if the body has the sign. An error is reported when the parts get there."""
+        """Parses all rows in advance if the body matches the pattern `sign`, so that the codec reports all its guesses.
+        Returns False if it does not match. An error is reported only when the parts get there.
+        """
         with suppress_bad_data():
             pieces = pairwise(chain([b""], self._read_again()))
             if not any(re.search(sign, before[-_MAX_SIGN_BYTES:] + piece) for before, piece in pieces):
@@ -238,7 +258,9 @@ class SplitBody:
         return True
 
     def may_be_cut(self) -> bool:
-        """Whether the body is lines of cells, of which the last has no line end, and nothing else shows its end."""
+        """Whether a delimited file may be truncated: its last line has no line end, and nothing else shows that it is
+        complete.
+        """
         route = self._planner.route
         read = next(step for step in route.steps if step.effect.body != "same")
         has_cells = read.effect.body == "read" and "delimited" in read.codec_traits
@@ -248,8 +270,9 @@ class SplitBody:
         return not tail.rstrip(b"\0\x1a").endswith((b"\n", b"\r"))  # UTF-16, and the end mark of DOS
 
     def require_list(self) -> None:
-        """Raises MessageError when a body without parts has its list under another name. Before a `gather` it must
-        have a list: it would pass as complete."""
+        """Checks a body that gave no parts, and raises MessageError if its list seems to have another name. Before a
+        `gather` a missing list is an error too, because the message would pass as complete.
+        """
         keys = list(filter(None, self.split.path.split(".")))
         is_required = self._planner.route.rejoin_index() is not None and keys != ["rows"] and not self._has_elements()
         try:
@@ -277,8 +300,11 @@ class SplitBody:
         return any("elements" in step.codec_traits and step.step.format == self.message.format for step in steps)
 
     def learn_names(self) -> None:
-        """Shows a document with parts to the watch. A stream has no tree, so a small one is read again. Of larger ones
-        only the first is."""
+        """Lets the watch on lists learn the field names of a document that has parts, to judge later ones that have
+        none.
+
+        A stream has no tree, so a small document is read again. Of larger ones only the first is.
+        """
         path = self.split.path
         rules = self.message.tree_rules
         find_outers = CodecMembers.of(self.message.codec).outers
@@ -309,7 +335,7 @@ def _tree_of(part: Part | BadPart) -> Any:
 
 
 def _without_charset(message: Message) -> Message:
-    """The parts of a message do not keep its charset, unless that is UTF-8."""
+    """Removes the charset from the message's media type, unless it is UTF-8. The parts of a message do not keep it."""
     media = ContentType.parse(message.media_type)
     return message if media.encoding == "utf-8" else message.with_(media_type=media.without_charset)
 

@@ -93,9 +93,11 @@ def log_quarantined(progress: Progress) -> None:
 
 
 class Splitter:
-    """Continues every open message whose planning is not finished. It commits a chunk of parts at a time, and processes
-    several messages at once, but only one of a route with an ordered target (R14). A message that waits for room at a
-    target does not occupy a slot."""
+    """The task that splits stored messages into parts, and plans released messages again.
+
+    It commits a chunk of parts at a time, and processes several messages at once, but only one of a route with an
+    ordered target (R14). A message that waits for room at a target does not occupy a slot.
+    """
 
     def __init__(self, context: StageContext, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -126,6 +128,9 @@ class Splitter:
             await self._loop.run(partial(self._start_all, tasks))
 
     async def _start_all(self, tasks: asyncio.TaskGroup) -> None:
+        """Starts a task for each stored message that waits for planning, as far as the free slots and the order
+        allow.
+        """
         after = 0
         passed: set[str] = set()
         self._latest = {route: task for route, task in self._latest.items() if not task.done()}
@@ -155,8 +160,11 @@ class Splitter:
                     self._latest.update(dict.fromkeys(lines, task))
 
     async def _wait_for_turn(self, route: str) -> bool:
-        """Waits for the latest message of an ordered route or of a target's lists, or for any of a route when no slot
-        is free. False when that takes long or the message has to be tried again; the loop is then woken later."""
+        """Waits until the next message of a route, or of a target's lists, may start, and returns whether it may.
+
+        Where order matters it waits for the latest message, and otherwise for any of the route when no slot is free. It
+        returns False when that takes long or that message has to be tried again. The loop is then woken later.
+        """
         latest = self._latest.get(route)
         running = self._of_route[route]
         if latest is None and (not running or self._count_planning() < MAX_CONCURRENT):
@@ -170,7 +178,7 @@ class Splitter:
         return latest is None or latest.result() is None
 
     async def _continue_in_slot(self, row: OpenMessage, lines: Sequence[str]) -> Exception | None:
-        """Continues one message, then frees its slot. Returns the error when it must wait for the store."""
+        """Continues one message, then frees its slot. Returns the error if the message must wait for the store."""
         failure = await self._continue_or_fail(row)
         self._running.discard(row.row)
         del self._of_route[row.route][row.row]
@@ -183,7 +191,9 @@ class Splitter:
         return failure
 
     async def _continue_or_fail(self, row: OpenMessage) -> Exception | None:
-        """Continues one message. A failure affects only this one. Returns the error when it must wait for the store."""
+        """Continues one message, and quarantines it if it is damaged, causes crashes or fails unexpectedly. Returns the
+        error if the failure is temporary, so that the message must wait.
+        """
         crashes = self._context.count_own_crashes(row)
         try:
             if is_poison(crashes):
@@ -213,6 +223,7 @@ class Splitter:
                 future.set_result(None)
 
     async def _quarantine(self, row: OpenMessage, reason: str, cause: Cause = "") -> StoreError | None:
+        """Quarantines a message at its current part. Returns the error if the store cannot take that."""
         progress = Progress(message=row, state="quarantined", reason=reason, cause=cause, next_index=row.parts_done)
         try:
             is_split = Stage.parse(row.stage).kind == "split"
@@ -234,6 +245,7 @@ class Splitter:
         self.notify(row.uid)
 
     async def _continue_at_stage(self, planner: Planner, row: OpenMessage) -> None:
+        """Does what the message's stage asks for: plans it again, ends it as a duplicate or conflict, or splits it."""
         WORK.set(planner.work_on(row.uid))
         SPLIT_MESSAGE.set(row.uid)
         match Stage.parse(row.stage):
@@ -276,7 +288,9 @@ class Splitter:
         )
 
     async def next_refused(self, source: str, returned: RefusedRows | None) -> RefusedRows | None:
-        """The bad rows of the next file of which a target has refused rows. The source has written `returned`."""
+        """Returns the bad rows of the source's next file of which a target has refused rows, or None. First it records
+        that the source has written the previous result, `returned`.
+        """
         store = self._context.store
         if returned is not None:
             await store.staged.save_returned(returned)
@@ -296,6 +310,9 @@ class Splitter:
     async def _read_rejected(
         self, uid: str, route: str, refused: Sequence[int] = ()
     ) -> Sequence[tuple[int | None, bytes, str]]:
+        """Returns the rejected parts of a message, for its source to give back to the sender. A route that gathers
+        whole messages gives none, and one that unwraps gives only a hint.
+        """
         if any(planner.route.joins_whole for planner in self._context.current_planners(route)):
             return ()  # rows that are put back alone would be sent as a whole message
         rejected = tuple(await self._context.store.staged.rejected_parts(uid, refused))
@@ -334,6 +351,9 @@ class Splitter:
             await self._split_in(thread, reader, planner, row)
 
     async def _split_in(self, thread: ReaderThread, reader: PartReader, planner: Planner, row: OpenMessage) -> None:
+        """Runs a whole split in the reader's thread: opens the body, looks for a file that it corrects, and commits the
+        parts and the end.
+        """
         done = row.parts_done
         # Other nodes never forget a key, so a message that breaks off and is not gathered must not take any.
         whole = self._holds_shared_keys(planner)
@@ -382,7 +402,9 @@ class Splitter:
         return correction
 
     async def _read_earlier(self, planner: Planner, earlier: OpenMessage | None, stage: str) -> SplitFile:
-        """The digests of a stored file whose rows were refused after its split; none when it is too old."""
+        """Reads an earlier stored file again for the digests of its rows, because a target refused some after its
+        split. The result has no digests if the file is too old.
+        """
         age_s = math.inf if earlier is None else self._context.clock.now() - earlier.accepted_at
         file = SplitFile(name="", lifetime_s=float(planner.spec.once_for) - age_s)
         if earlier is None or file.lifetime_s <= 0:
@@ -446,12 +468,13 @@ class Splitter:
                 await asyncio.gather(writing, return_exceptions=True)
 
     async def _end_chunk(self, writing: asyncio.Task[None] | None, planner: Planner, row: OpenMessage) -> None:
+        """Waits for the commit of the previous chunk, and then until its targets have room."""
         if writing is not None:
             await writing
             await self._wait_for_room(planner, row.route)
 
     def _holds_shared_keys(self, planner: Planner) -> bool:
-        """Whether parts of the route take keys among several nodes before they are gathered."""
+        """Whether the route's parts claim idempotency keys that several nodes share, and are gathered afterwards."""
         route = planner.route
         is_gathered = route.part_once is not None and route.rejoin_index() is not None
         return is_gathered and self._cluster.has_shared_keys(route.spec.name)
@@ -502,7 +525,9 @@ class Splitter:
 
 
 def _claim_of(planner: Planner, row: OpenMessage, new: NewMessage, data: bytes) -> KeyClaim | None:
-    """The claim of a released message to its key. One that is dropped or held again as a whole claims none."""
+    """Returns the claim of a released message to its idempotency key (`once`), or None. A message that is dropped or
+    held again as a whole claims none.
+    """
     goes_on = new.state == "open" or new.deliveries or any(made.made != "tap" for made in new.made_messages)
     if new.once is None or row.stage != PLAN_AGAIN or not goes_on:
         return None
@@ -525,7 +550,9 @@ def _claim_of(planner: Planner, row: OpenMessage, new: NewMessage, data: bytes) 
 def _next_chunk(
     reader: PartReader, row: OpenMessage, done: int, only_one: bool, most_rows: int
 ) -> tuple[Sequence[NewMessage], MessageError | None, bool]:
-    """The next chunk. Once parts are made, a failure ends the split like bad input, so that its file is remembered."""
+    """Plans the next chunk of parts. Once parts are made, an unexpected failure ends the split like bad input, so that
+    its file is remembered.
+    """
     try:
         return reader.next_chunk(only_one=only_one, most_rows=most_rows)
     except Exception as error:
@@ -536,7 +563,9 @@ def _next_chunk(
 
 
 def _end_split(last: Progress, error: MessageError | None) -> Progress:
-    """The last chunk of a split. After an error the message is quarantined, and the parts before it stay valid."""
+    """Gives the last chunk of a split the final state of its message. After an error the message is quarantined, and
+    the parts before the error stay valid.
+    """
     if error is None:
         return last if last.deliveries else replace(last, state="split")
     # The findings name the cause in an alert, and let an operator waive the limit of bad parts.
@@ -560,8 +589,11 @@ def _describe_file(planner: Planner, row: OpenMessage, correction: Correction) -
 
 
 def _with_rows(file: SplitFile, reader: PartReader, done: int) -> SplitFile:
-    """Reads a faulty file again up to its last stored part, so that files without a fault do not pay for digests. That
-    reading may break off earlier, for example at the time limit."""
+    """Returns the record of a faulty file with the digests of its first `done` rows.
+
+    The file is read again for that, so that files without a fault do not pay for digests. The reading may break off
+    earlier, for example at the time limit.
+    """
     rows = reader.read_rows(done)
     if unread := done - len(rows.digests) // faulty_files.DIGEST_BYTES:
         return replace(file, digests=rows.digests + faulty_files.UNREAD_ROW * unread)
@@ -569,6 +601,8 @@ def _with_rows(file: SplitFile, reader: PartReader, done: int) -> SplitFile:
 
 
 def after_split(planner: Planner, progress: Progress) -> Progress:
-    """The progress of a message whose parts are all made. It stays open when the route aggregates them again."""
+    """Returns the progress of a message whose parts are all made. If the route aggregates the parts again, it is
+    changed so that the message stays open.
+    """
     stop = planner.route.rejoin_index()
     return progress if stop is None else replace(progress, state="open", stage=str(Stage("parts", str(stop))))

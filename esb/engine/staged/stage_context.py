@@ -91,8 +91,10 @@ class StageContext(Struct, frozen=True, kw_only=True):
     async def find_planners(
         self, rows: Sequence[OpenMessage]
     ) -> tuple[list[tuple[Planner, OpenMessage]], list[Progress]]:
-        """The messages with their planners, and the progress of messages that are damaged or whose configuration can
-        no longer be built. Messages of a stopped route are left out: they wait."""
+        """Pairs each message with its planner. The second list has the progress that holds the messages which are
+        damaged or whose configuration can no longer be built. Messages of a stopped route are in neither list: they
+        wait.
+        """
         planned: list[tuple[Planner, OpenMessage]] = []
         lost: list[Progress] = []
         for row in rows:
@@ -134,8 +136,9 @@ class StageContext(Struct, frozen=True, kw_only=True):
         return any(self.count_crashes(row, at) for at in range(parts_done, max(parts_done - reach, -1), -1))
 
     def count_own_crashes(self, row: OpenMessage) -> int:
-        """The crashes that count against a message. A split goes on part by part after its first crash, so that this
-        one counts too when two more come at the same part."""
+        """Returns the number of crashes that are blamed on this message. A split goes on part by part after its first
+        crash, so that crash counts too when two more come at the same part.
+        """
         crashes = self.count_crashes(row, row.parts_done)
         resuming = self.count_crashes(row, RESUMING)
         if resuming >= MAX_UNEXPLAINED_CRASHES:
@@ -167,12 +170,16 @@ def failure_reason(error: Exception) -> str:
 
 
 def config_lost(row: OpenMessage) -> Progress:
-    """The progress of a message whose configuration can no longer be built: it needs attention."""
+    """Returns the progress that parks a message with the reason "no-table", because its configuration can no longer be
+    built.
+    """
     version = f" of configuration {row.config_hash[:12]}" if row.config_hash else ""
     reason = f"no-table: route {row.route}{version} cannot be loaded any more"
     return Progress(message=row, state="unmatched", reason=reason)
 
 
 def work_id(row: OpenMessage, parts_done: int) -> str:
-    """The journal's id of a message that is being planned, with the number of parts so far."""
+    """Returns the id under which the in-flight journal records the planning of a message: its stage, id and parts so
+    far.
+    """
     return f"{row.stage}:{row.uid}:{parts_done}"

@@ -21,8 +21,11 @@ from esb.plugin.thread_shares import threads_of
 
 
 class StagedWork:
-    """The tasks that process staged messages. `recheck` is set after a change that may concern messages at any stage,
-    such as a reload or the action of an operator."""
+    """Creates and starts the three tasks for staged messages: the splitter, the aggregator, and the task for requests.
+
+    `recheck` is set after a change that may concern messages at any stage, such as a reload or the action of an
+    operator.
+    """
 
     def __init__(
         self,
@@ -48,7 +51,7 @@ class StagedWork:
         )
 
     def start(self, tasks: Tasks) -> None:
-        """Starts all of them."""
+        """Starts the three tasks, and a fourth that wakes them after `recheck`."""
         tasks.start(self.splitter.run(), name="splitter")
         tasks.start(self.aggregator.run(), name="aggregator")
         with threads_of("requests"):  # each slow message of a page takes a thread

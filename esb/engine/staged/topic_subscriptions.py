@@ -62,7 +62,9 @@ class SubscriptionReader(Events):
         return [incoming_event(event, state) for event in found]
 
     async def _without_needless_guard(self, event: Event, state: SubscriptionState) -> Event:
-        """A released event that was delivered before a rewind is not outdated: the later events follow it again."""
+        """Removes the release mark from an event that was already delivered before a rewind. Such an event is not
+        outdated, because the later events follow it again.
+        """
         if RELEASED_KEY not in event.source:
             return event
         source_ids = [event_source_id(state.name, rewinds, event.uid) for rewinds in range(state.round)]
@@ -145,8 +147,11 @@ class RemoteTopics(Protocol):
 
 
 class Subscriptions:
-    """The subscriptions of the running configuration. `sources` are the names of the sources that read them.
-    `remote_topics` gives access to other buses, where there is a broker."""
+    """Saves the topic subscriptions of the running configuration, and opens their readers.
+
+    `sources` are the names of the sources that read them. `remote_topics` gives access to other buses, where there is a
+    broker.
+    """
 
     def __init__(self, store: Store) -> None:
         self.remote_topics: RemoteTopics | None = None
@@ -208,7 +213,7 @@ class Subscriptions:
         return self._remote
 
     def events(self, name: str) -> AbstractAsyncContextManager[Events]:
-        """The events of a configured subscription, during the block."""
+        """Returns a context manager that reads a configured subscription, to a topic of this bus or of another."""
         if name not in self._remote:
             return self.reader(name)
         if self.remote_topics is None:
@@ -217,7 +222,7 @@ class Subscriptions:
 
     @asynccontextmanager
     async def reader(self, name: str) -> AsyncIterator[SubscriptionReader]:
-        """The events of one subscription, during the block."""
+        """Opens a reader of one local subscription, which is woken by new events until the block ends."""
         await self._save()
         reader = SubscriptionReader(name, self._store, *self._sources.get(name, ()))
         self._readers.add(reader)

@@ -20,7 +20,10 @@ def types_of_parts(types: TreeTypes | None, codec: Any, path: str) -> TreeTypes 
 
 
 def typed_parts(parts: Iterable[Part | BadPart], types: TreeTypes | None) -> Iterator[Part | BadPart]:
-    """The parts with their types. A part with a value that does not fit `types` is a BadPart."""
+    """Yields the parts with their values converted to `types`.
+
+    A part with a value that does not fit becomes a BadPart.
+    """
     return iter(parts) if types is None else (_typed_part(part, types) for part in parts)
 
 

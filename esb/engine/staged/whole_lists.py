@@ -1,9 +1,12 @@
-"""The list of a target that takes whole lists, behind a split. All rows are planned before the first part is made, and
-those for the target are streamed into one body. It becomes a delivery of the split message itself.
+"""Builds the one delivery for a target that takes all rows of a split message as a whole list.
+
+All rows are planned before the first part is made, and those for the target are streamed into one body. It becomes a
+delivery of the split message itself.
 
 Each line of that body is an object with `lines` and `rows`. Its `esb list` says what they are: `new` rows, rows that
-are `sent` as parts too, the keys of `held` rows, or held rows of which nothing is known (`unknown`). A line
-without rows can say that the last row may be cut off (`unended`)."""
+are `sent` as parts too, the keys of `held` rows, or held rows of which nothing is known (`unknown`). A line without
+rows can say that the last row may be cut off (`unended`).
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,9 @@ _encode = msgspec.json.encode
 
 
 class WholeLists(Struct):
-    """The deliveries of a split message, and the number of its rows. With `needs_parts` some rows cause more."""
+    """The deliveries of a split message to targets that take whole lists, and the number of its rows. With
+    `needs_parts` the message must also be split into parts, because some rows cause more than an entry in a list.
+    """
 
     deliveries: list[NewDelivery] = []
     rows: int = 0
@@ -53,12 +58,17 @@ class WholeLists(Struct):
 
     @property
     def is_stale(self) -> bool:
-        """Whether the store may soon remove their bodies, which no row names yet."""
+        """Whether the lists were written so long ago that the store may soon delete their uncommitted bodies as
+        orphans.
+        """
         return time.monotonic() - self.begun > ORPHAN_AGE_S / 2
 
 
 async def read_lists(context: StageContext, planner: Planner, row: OpenMessage) -> WholeLists:
-    """Raises MessageError when the message breaks off, or has a bad row for a list that is written at once."""
+    """Plans all rows of a message, and writes one list body and delivery for each target that takes whole lists.
+
+    Raises MessageError when the message breaks off, or has a bad row for a list that is written at once.
+    """
     lists = WholeLists()
     for target in planner.route.list_targets.values():
         writer = _ListWriter(context, planner, row, target)
@@ -75,8 +85,9 @@ async def read_lists(context: StageContext, planner: Planner, row: OpenMessage) 
 
 
 def beside_lists(route: CompiledRoute, plans: Sequence[NewMessage], *, is_list: bool) -> Sequence[NewMessage]:
-    """The plans without the deliveries that a list has taken over. The others are in the line of the lists, so that no
-    list deletes the rows of a later one."""
+    """Removes from the plans of the parts the deliveries that a whole list replaces. The others get the order key of
+    the lists, so that no list deletes the rows of a later one.
+    """
     taken = {name for name, target in route.list_targets.items() if target.takes_rows and not target.merges_rows}
     if taken and is_list:
         plans = [replace(new, deliveries=[it for it in new.deliveries if it.target not in taken]) for new in plans]
@@ -84,8 +95,9 @@ def beside_lists(route: CompiledRoute, plans: Sequence[NewMessage], *, is_list: 
 
 
 class _ListWriter:
-    """Plans the rows of a message, and gives the lines of one target's list. `steps` lead to the numbers of the rows
-    that only the list delivers."""
+    """Plans the rows of a message, and yields the lines of one target's list. `steps` are the differences between the
+    numbers of the rows that only the list delivers.
+    """
 
     def __init__(self, context: StageContext, planner: Planner, row: OpenMessage, target: CompiledTarget) -> None:
         self.reader = PartReader(planner, row, context.json, context.watchdog)
@@ -101,6 +113,9 @@ class _ListWriter:
         self.needs_parts = target.merges_rows or not target.takes_rows
 
     async def pieces(self, thread: ReaderThread) -> AsyncIterator[bytes]:
+        """Yields the body of the list in pieces. Raises MessageError for unreadable input, or for a held row if the
+        target replaces its list as a whole.
+        """
         if (fault := await thread.run(self.reader.start, 0)) is not None:
             raise fault
         is_finished = False
@@ -121,6 +136,7 @@ class _ListWriter:
             yield _line("unended", ())
 
     def _next_piece(self) -> tuple[bytes, bool]:
+        """Plans the next chunk of rows. Returns its lines of the list, and whether the input is finished."""
         plans, error, is_finished = self.reader.next_chunk(most_rows=LINE_ROWS)
         if error is not None:
             raise error
@@ -144,7 +160,9 @@ class _ListWriter:
         return piece + b"".join(map(_line, held, held.values())), is_finished
 
     def _read_bodies(self, row: Row) -> list[bytes] | None:
-        """The bodies of a row with a plan of its own. None for a held row."""
+        """Returns the bodies that a row with a plan of its own sends to the target. For a held row it records the
+        reason, and returns None.
+        """
         new = row.plan
         own = [item for item in new.deliveries if item.target == self._target.name]
         is_held = new.state in HELD_STATES
@@ -180,7 +198,10 @@ class _ListWriter:
 
 
 def _line(kind: str, rows: Sequence[tuple[RowPlace, bytes]]) -> bytes:
-    """A row without a line has the negative of its number. In JSON a line break is only a space."""
+    """Encodes rows of one kind, with their line numbers, as one JSON line of a list.
+
+    A row without a line has the negative of its number. In JSON a line break is only a space.
+    """
     lines = _encode([line or -index for (index, _, _, line), _ in rows])
     bodies = b",".join([body for _, body in rows]).replace(b"\n", b" ")
     return b'{"esb list":"%b","lines":%b,"rows":[%b]}\n' % (kind.encode(), lines, bodies)
