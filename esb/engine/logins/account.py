@@ -23,7 +23,9 @@ _USER_KEYS: Final = ("user", "username")
 
 
 class Account(Struct, frozen=True):
-    """Uses with equal accounts share a login. `secrets` are names of `[secrets]`."""
+    """Identifies a login by its servers, users and secrets. Sources, targets and lookups with equal accounts share one
+    count of refusals. `secrets` are names of `[secrets]`.
+    """
 
     servers: frozenset[str]
     users: frozenset[str]
@@ -33,7 +35,9 @@ class Account(Struct, frozen=True):
 
     @classmethod
     def of(cls, address: str, remotes: Iterable[Remote], *settings: object) -> Account:
-        """The whole address stands for a server that is not known."""
+        """Builds the account from the servers, user names and secret references in a component's settings. If no server
+        is known, the whole address stands for it.
+        """
         servers = [str(remote) for remote in remotes if remote.host and remote.option != "proxy"]
         users = [getattr(item, key, None) for item in settings for key in _USER_KEYS]
         users += _USER_IN_URL.findall(address)
@@ -45,7 +49,7 @@ class Account(Struct, frozen=True):
 
 
 def find_account(spec: SourceSpec | TargetSpec, config: Config, context: Context) -> Account | None:
-    """None for an adapter that logs in nowhere."""
+    """Returns the account with which a source or target logs in, or None if it logs in nowhere or uses no secret."""
     component = spec.component
     auth = config.auth.get(spec.auth or "")
     if (component.trusted and component.calls is None) or (auth is not None and auth.checks_callers):
@@ -72,6 +76,7 @@ def _sends_only_keys(account: Account, address: str, options: object, auth: Auth
 
 
 def _find_secrets(settings: object) -> frozenset[str]:
+    """Returns the names of all secrets that the settings refer to."""
     references = [found for text in _list_texts(settings) for found in REFERENCE.finditer(text)]
     return frozenset(found["braced"] or found["bare"] for found in references)
 

@@ -43,20 +43,25 @@ _OUTER_LOGIN: Final[ContextVar[object]] = ContextVar("outer_login", default=None
 
 
 class Use(Protocol):
-    """A source, target or lookup."""
+    """A source, target or lookup that logs in, as its `Login` sees it: it can be paused and continued."""
 
     component: str
 
     def hold(self) -> None:
-        """The use must wait for `Login.due_at`."""
+        """Pauses the use, which must make no attempt before `Login.due_at`."""
 
     def proceed(self, *, is_renewed: bool) -> None:
-        """The login may work again. With `is_renewed` this also ends a pause for the refusals of this use alone."""
+        """Continues the use, because the login may work again. With `is_renewed` this also ends a pause for the
+        refusals of this use alone.
+        """
 
 
 class Login:
-    """One account at one server. `read_secrets` returns a value that changes with its secrets. A key has no
-    account that could be locked, so with `is_key` a use is held only after a refusal of its own."""
+    """Counts the refusals of one account at one server, and holds its sources, targets and lookups before it is locked.
+
+    `read_secrets` returns a value that changes with its secrets. A key has no account that could be locked, so with
+    `is_key` a use is held only after a refusal of its own.
+    """
 
     def __init__(
         self, clock: Clock, peers: LoginPeers, read_secrets: Callable[[], object] | None = None, *, is_key: bool = False
@@ -95,6 +100,7 @@ class Login:
 
     @property
     def refuses_sessions(self) -> bool:
+        """Whether the server has refused to open a session, and no login has succeeded since."""
         return self._session_refusal is not None
 
     @property
@@ -110,6 +116,7 @@ class Login:
         return 0.0 if may_be_open and use not in self._without_session else self._login_due_at(use)
 
     def _login_due_at(self, use: Use) -> float:
+        """Returns the time from which the use may send the password again, or 0 if it need not wait."""
         if self._refusals < REFUSED_LOGINS_LIMIT:
             return 0.0
         if use in self._refused:
@@ -117,11 +124,15 @@ class Login:
         return self._probe_at if self.holds_all else 0.0
 
     def is_holding(self, use: Use) -> bool:
+        """Whether the use must still wait before its next attempt."""
         return self._clock.now() < self.due_at(use)
 
     async def acquire_permit(self, use: Use, attempt: object, *, is_urgent: bool = False) -> bool:
-        """Waits while the attempts under way could use up the remaining refusals. Returns false when the use is held.
-        An urgent attempt waits only after a refusal. Call `release_permit` when the outcome is recorded."""
+        """Gets the permission for one attempt, and returns False if the use is held instead.
+
+        It waits while the attempts in flight could use up the remaining refusals. An urgent attempt waits only after a
+        refusal. Call `release_permit` when the outcome is recorded.
+        """
         patient_until = monotonic() + (0.0 if is_urgent else REFUSAL_WITHIN_S)
         while not self.is_holding(use):
             now = monotonic()
@@ -134,7 +145,9 @@ class Login:
         return False
 
     def _seconds_until_room(self, under_way: dict[object, float]) -> float:
-        """Zero if the remaining refusals allow one more attempt beside these."""
+        """Returns how long another attempt must wait beside those in `under_way`, or 0 if the remaining refusals allow
+        it now.
+        """
         now = monotonic()
         if self._refusals and now < self._quiet_until:
             return self._quiet_until - now
@@ -143,7 +156,9 @@ class Login:
         return 0.0 if len(ends) < room else min(ends) - now
 
     async def wait_for_permit(self, use: Use, clock: Clock) -> None:
-        """Like `acquire_permit` for a use with one attempt at a time, but also waits while it is held."""
+        """Waits until the use is no longer held, and may make an attempt. It is `acquire_permit` for a use with one
+        attempt at a time.
+        """
         while (self.needs_permit or self.is_holding(use)) and not await self.acquire_permit(use, use):
             await sleep_or_event(clock, self.due_at(use) - clock.now(), self._changed)
 
@@ -157,7 +172,9 @@ class Login:
 
     @asynccontextmanager
     async def guard(self, use: Use, *, probe_s: float, timeout_s: float = math.inf) -> AsyncIterator[None]:
-        """Stands around the opening of a session. Raises Unauthorized while the password must not be sent."""
+        """Wraps the opening of a session: limits simultaneous logins, and records their success or refusal. Raises
+        Unauthorized while the password must not be sent.
+        """
         if not self.has_secrets or _OUTER_LOGIN.get() in self._logins:
             yield
             return
@@ -208,7 +225,9 @@ class Login:
         self.count_refusal(use, reason, probe_s, of_session=_copy_refusal(error))
 
     def record_success(self, use: Use) -> None:
-        """Records a delivery or a poll. After a refused session it proves nothing, because it may have an older one."""
+        """Records a successful delivery or poll, which clears the refusals. After a refused session it clears none,
+        because it may have used an older session.
+        """
         if self._session_refusal is None:
             self._share_proof(use)
         else:
@@ -216,12 +235,15 @@ class Login:
             self._lacking_rights.discard(use)
 
     def _share_proof(self, use: Use) -> None:
+        """Records that the login works, and tells the other workers and nodes if they may know of refusals."""
         if self._refusals and (len(self.uses) > 1 or self._session_refusal is not None):
             self._peers.send(use.component)
         self.accept_proof(use)
 
     def accept_proof(self, use: Use) -> None:
-        """The refusals of other uses were not about the login then, and do not count until these have succeeded."""
+        """Records that the login works for this use, and clears the refusals. Other uses that were refused only lack a
+        right then, so their refusals do not count until they have succeeded.
+        """
         self._proven_until = monotonic() + PROOF_S
         if self._refusals:
             failed = self._refused if self._session_refusal is None else self._without_session
@@ -231,7 +253,7 @@ class Login:
             self._lacking_rights.discard(use)
 
     def record_refusal(self, use: Use, reason: str, probe_s: float) -> None:
-        """Records a delivery or a poll that has failed for its login."""
+        """Records a delivery or a poll whose login was refused, and tells the other workers and nodes."""
         if self._session_refusal is not None:
             self._without_session.add(use)
             if self.is_holding(use):
@@ -246,10 +268,11 @@ class Login:
         self.count_refusal(use, reason, probe_s)
 
     def _lacks_right(self, use: Use) -> bool:
+        """Whether the use is refused although the login works for others, so that its refusals do not count."""
         return use in self._lacking_rights and not self.holds_all
 
     def count_refusal(self, use: Use, reason: str, probe_s: float, *, of_session: Unauthorized | None = None) -> None:
-        """Counts a refusal of this or of another worker or node."""
+        """Counts a refusal from this or another worker or node, and holds uses once the limit is reached."""
         if self._lacks_right(use):
             return
         self._session_refusal = of_session or self._session_refusal
@@ -266,13 +289,16 @@ class Login:
         return not self._is_key and len(self._refused) >= REFUSED_USES_LIMIT
 
     def hold_all(self, reason: str, probe_s: float, until: float) -> None:
-        """Takes over the state of an earlier run, or of another worker or node."""
+        """Holds all uses until the time `until`, to take over the state of an earlier run, or of another worker or
+        node.
+        """
         if not self.holds_all:
             self.holds_all = True
             self._refusals = REFUSED_LOGINS_LIMIT
             self._hold_uses(reason, probe_s, until)
 
     def _hold_uses(self, reason: str, probe_s: float, until: float) -> None:
+        """Sets the reason and the time of the next probe, and pauses each use that must wait for it."""
         self.reason = reason
         self.probe_s = min(self.probe_s, probe_s)
         stagger_s = self._peers.rank * MEMBER_STAGGER_S
@@ -309,11 +335,12 @@ class Login:
         self._notify()
 
     def watch_secrets(self) -> None:
-        """From now on `check_secrets` looks for a change."""
+        """Remembers the current secrets, so that `check_secrets` can notice when they change."""
         if self._refused_secrets is None:
             self._refused_secrets = self._read_secrets()
 
     def check_secrets(self) -> None:
+        """Lets all uses continue if a secret has changed since `watch_secrets`."""
         if self._refused_secrets is not None and self._read_secrets() != self._refused_secrets:
             self.renew()
 

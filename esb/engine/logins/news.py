@@ -15,7 +15,9 @@ MESSAGE_KIND: Final = "login"
 
 
 class LoginNews(Struct, frozen=True):
-    """A refusal at a component, or with no `reason` its success after refusals."""
+    """The message that tells other workers and nodes of a refused login at a component. With an empty `reason` it tells
+    of a success after refusals.
+    """
 
     node: str
     component: str
@@ -26,7 +28,10 @@ class LoginNews(Struct, frozen=True):
 
 
 class LoginPeers:
-    """A lost message costs only a further attempt, so none is repeated."""
+    """Broadcasts refused and successful logins to the other workers and nodes, and decodes their messages.
+
+    A lost message costs only a further attempt, so none is repeated.
+    """
 
     def __init__(self) -> None:
         self.group: Peers | None = None
@@ -34,18 +39,19 @@ class LoginPeers:
 
     @property
     def count(self) -> int:
-        """The members of the group, with this one."""
+        """The number of workers or nodes in the group, including this one."""
         return 1 if self.group is None else len(self.group.other_ids) + 1
 
     @property
     def rank(self) -> int:
-        """The place of this member, from 1; 0 when it is alone."""
+        """The position of this worker or node in the group, counted from 1, or 0 when it is alone."""
         group = self.group
         if group is None or not group.other_ids:
             return 0
         return 1 + sum(other < group.local_id for other in group.other_ids)
 
     def send(self, component: str, reason: str = "", probe_s: float = 0.0, *, session_code: str = "") -> None:
+        """Broadcasts a refusal in the background, or a success if `reason` is empty."""
         if self.group is not None and self.group.other_ids:
             news = LoginNews(self.group.local_id, component, reason, float(probe_s), session_code)
             task = asyncio.create_task(_broadcast(self.group, news))
@@ -53,7 +59,7 @@ class LoginPeers:
             task.add_done_callback(self._sending.discard)
 
     def read(self, body: bytes) -> LoginNews | None:
-        """None for a message of this member, or of another version."""
+        """Decodes the message of another worker or node. Returns None for one of this member, or of another version."""
         with suppress(msgspec.DecodeError):
             news = msgspec.json.decode(body, type=LoginNews)
             if self.group is not None and news.node != self.group.local_id:

@@ -17,7 +17,10 @@ from esb.redaction import Secrets
 
 
 class Logins:
-    """`listeners` get each state of health that the component with their name reports."""
+    """The registry of a bus's logins, which gives components with equal accounts the same `Login`.
+
+    `listeners` get each state of health that the component with their name reports.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self.listeners: dict[str, Callable[[str], None]] = {}
@@ -32,6 +35,7 @@ class Logins:
         group.message_handlers[MESSAGE_KIND] = self._on_news
 
     async def _on_news(self, body: bytes) -> None:
+        """Applies a refusal or a success that another worker or node has reported."""
         news = self._peers.read(body)
         if news is None:
             return
@@ -45,7 +49,9 @@ class Logins:
             self._joined[use].accept_proof(use)
 
     def find(self, account: Account | None, secrets: Secrets) -> Login:
-        """The login of an account. Without one, a login that is not shared."""
+        """Returns the shared login of an account, which is created on first use. Without an account it returns a new
+        login that is not shared.
+        """
         if account is None:
             return Login(self._clock, self._peers)
         key = (account.servers, account.users, account.is_key, frozenset(map(secrets.location_of, account.secrets)))
@@ -54,7 +60,7 @@ class Logins:
 
     @contextmanager
     def joined(self, use: Use, login: Login) -> Iterator[None]:
-        """The login counts and holds the use during this block."""
+        """Registers a use with its login during the block, so that the login counts its refusals and can hold it."""
         self._joined[use] = login
         login.uses.append(use)
         try:

@@ -19,8 +19,11 @@ from esb.errors import Unauthorized
 
 
 class SourceLogin:
-    """The clock of a source with a login. Only a source that `polls` is held without a refusal of its own: any other
-    may have a session that works."""
+    """Connects a source to its shared login. It serves as the source's clock, whose sleeps last until the source may
+    log in.
+
+    Only a source that `polls` is held without a refusal of its own, because any other may have a session that works.
+    """
 
     def __init__(
         self, name: str, login: Login, clock: Clock, health: Callable[[str, str, str, str], None], *, polls: bool
@@ -40,6 +43,7 @@ class SourceLogin:
 
     @contextmanager
     def joined(self, logins: Logins) -> Iterator[None]:
+        """Registers the source with its login, and listens to its health reports, during the block."""
         logins.listeners[self.component] = self._on_health
         try:
             with logins.joined(self, self._login):
@@ -51,7 +55,9 @@ class SourceLogin:
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """In this block a report without a failure shows a login that works. An adapter may be open without one."""
+        """Marks the block in which the source runs, so that a healthy report counts as a successful login. Outside the
+        block it does not, because an adapter may be open without a login.
+        """
         self._is_running = True
         try:
             yield
@@ -68,6 +74,7 @@ class SourceLogin:
             self._loop.call_soon_threadsafe(self._record_health, state, sys.exception())
 
     def _record_health(self, state: str, error: BaseException | None) -> None:
+        """Counts a health report of the source as a refused or a successful login, and releases its permit."""
         if self._is_waiting:
             return
         if state != "up" and isinstance(error, Unauthorized):
@@ -86,10 +93,13 @@ class SourceLogin:
 
     @property
     def is_held(self) -> bool:
-        """Whether nothing else, such as a question for its lag, may log in for this source now."""
+        """Whether the source is held for refused logins, so that nothing, not even a query of its lag, may log in for
+        it.
+        """
         return (self._is_refused and self._login.has_refusals) or self._login.is_holding(self)
 
     def hold(self) -> None:
+        """Reports the source as down if it waits only because other uses of its login were refused."""
         if self._is_waiting and not self._is_refused:
             self._shows_hold = True
             self._health(self.component, "down", self._login.reason, Unauthorized.code)
@@ -101,6 +111,7 @@ class SourceLogin:
         return self._clock.now()
 
     async def sleep(self, seconds: float) -> None:
+        """Sleeps, and then waits until the source may try the login, if it polls or was refused."""
         await self.back_off(seconds)
         if self._is_refused or self._polls:
             await self.wait_for_permit()
