@@ -1,6 +1,13 @@
 """The source and the target `sql`: read and write the rows of PostgreSQL, MariaDB, SQLite and ODBC databases.
 
-Begin with source.py and target.py. database.py is the interface of a connection, which drivers/ implements.
+Read in this order:
+
+- `options` has the settings, and `database` the interface of a connection, which `drivers/` implements.
+- `source` polls with one of the readers in `reading/`, and `row_bodies` makes messages of the rows.
+- `target` writes deliveries in transactions. `row_writers` binds their rows, and `columns` converts each value.
+- `lists` implements the option `replace`, and `line_writer` the option `lines`.
+- `statements` and `dialects` build the SQL. `pooling` and `sharing` lend the connections.
+
 Only this module, the options and their analysis are imported before a component is opened.
 """
 
@@ -34,6 +41,7 @@ from esb import Component, Context, Location, Reach, Remote, Sample, Script, Sou
 
 @asynccontextmanager
 async def open_source(options: SqlSource, context: Context) -> AsyncIterator[Source]:
+    """Opens the source that the options ask for: a reader of new rows, or a scheduled export."""
     from esb_plugins.adapters.sql.reading.export import Export
     from esb_plugins.adapters.sql.source import RowSource
 
@@ -47,6 +55,7 @@ async def open_source(options: SqlSource, context: Context) -> AsyncIterator[Sou
 
 @asynccontextmanager
 async def open_target(options: SqlTarget, context: Context) -> AsyncIterator[Target]:
+    """Opens the target that the options ask for: for a statement or procedure, a table, or whole lists."""
     from esb_plugins.adapters.sql.lists import ListTarget
     from esb_plugins.adapters.sql.target import RowTarget, TableTarget
 
@@ -57,7 +66,7 @@ async def open_target(options: SqlTarget, context: Context) -> AsyncIterator[Tar
 
 
 def check_export(options: SqlSource, context: Context) -> None:
-    """The schedule and the options of CSV can be checked only with a context."""
+    """Checks the schedule and the CSV options of an export, which can be checked only with a context."""
     if options.export is not None:
         from esb_plugins.adapters.sql.reading.export import Export
 
@@ -65,24 +74,28 @@ def check_export(options: SqlSource, context: Context) -> None:
 
 
 async def probe(options: SqlSource | SqlTarget, context: Context) -> str:
+    """Connects to the database as a test, and returns a text about the result."""
     from esb_plugins.adapters.sql.drivers.connecting import probe_database
 
     return await probe_database(options, context)
 
 
 def position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) -> Mapping[str, str]:
+    """Describes the saved reading position of a source for the operator."""
     from esb_plugins.adapters.sql.reading.position import describe_position
 
     return describe_position(options, checkpoint, reset)
 
 
 def source_peer(folder: Path) -> AbstractAsyncContextManager[SourcePeer]:
+    """Opens the SQLite outbox table from which the source reads in `esb plugin check`."""
     from esb_plugins.adapters.sql.peers import outbox_table
 
     return outbox_table(folder)
 
 
 def target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]]:
+    """Starts the mock MariaDB server to which the target writes in `esb plugin check`."""
     from esb_plugins.adapters.sql.peers import scripted_server
 
     return scripted_server(script)
@@ -98,7 +111,10 @@ _ODBC_TLS: Final = re.compile(
 
 
 def _calls(options: SqlSource | SqlTarget, context: Context) -> list[Remote]:
-    """Without `tls` PostgreSQL uses TLS only when the server offers it, and checks no certificate."""
+    """Returns the remote server that the component connects to, and whether the connection is surely encrypted.
+
+    Without `tls` PostgreSQL uses TLS only when the server offers it, and checks no certificate.
+    """
     address = parse_address(options.sql)
     if address.kind == "odbc":
         return [Remote("", is_encrypted=_ODBC_TLS.search(address.name) is not None)]
@@ -106,7 +122,9 @@ def _calls(options: SqlSource | SqlTarget, context: Context) -> list[Remote]:
 
 
 def _reach(options: SqlSource | SqlTarget) -> Reach:
-    """An ODBC address names a library that is loaded."""
+    """Returns the local files and programs that the options use: the files of SQLite, or the library of an ODBC
+    driver.
+    """
     kind = kind_of(options.sql)
     if kind == "sqlite":
         texts = (value for value in astuple(options) if isinstance(value, str))
@@ -115,12 +133,18 @@ def _reach(options: SqlSource | SqlTarget) -> Reach:
 
 
 def _locations(options: SqlSource | SqlTarget, change: str) -> list[Location]:
-    """Only a source with `growing` reads a row again when it is updated."""
+    """Returns the location of the configured table with this kind of change, or none without a `table`.
+
+    The kind of change matters, because only a source with `growing` reads a row again when it is updated.
+    """
     return [] if options.table is None else [Location(options.sql, f"{options.table.lower()} {change}")]
 
 
 def _source_locations(options: SqlSource) -> list[Location]:
-    """Two queries of one table may bring the same row. No target is taken to write what a query selects."""
+    """Returns the location that a source reads: its table, or the first table of its query.
+
+    Two queries of one table may bring the same row. No target is taken to write what a query selects.
+    """
     table = queried_table_of(options) if options.growing else ""
     if table:
         return [Location(options.sql, f"{table.lower()} query")]
@@ -128,7 +152,10 @@ def _source_locations(options: SqlSource) -> list[Location]:
 
 
 def _target_locations(options: SqlTarget) -> list[Location]:
-    """The change of a statement is not known, so no source is taken to read it."""
+    """Returns the location that a target writes: its table, or the table of its statement.
+
+    The change of a statement is not known, so no source is taken to read it.
+    """
     if options.table is None:
         table = table_of(options)
         if table:
@@ -137,14 +164,20 @@ def _target_locations(options: SqlTarget) -> list[Location]:
 
 
 def _body_fields(options: SqlTarget) -> Iterable[str]:
-    """The columns of a `table` need no such list: the target finds them in any letter case itself."""
+    """Returns the fields of the body that the statement or the procedure takes as parameters.
+
+    The columns of a `table` need no such list: the target finds them in any letter case itself.
+    """
     from esb_plugins.adapters.sql.row_writers import field_parameters
 
     return field_parameters(options)
 
 
 def _taken_fields(options: SqlTarget) -> Iterable[str] | None:
-    """A statement with parameters also takes a list in `rows`."""
+    """Returns all fields that the target accepts in a body, or None if the options do not limit them.
+
+    A statement with parameters also takes a list in `rows`.
+    """
     if options.table is not None or "*" in options.ignore:
         return None
     names = [*_body_fields(options), *options.ignore]
@@ -156,7 +189,10 @@ def _is_safe_to_repeat(options: SqlTarget) -> bool:
 
 
 def _traits(options: SqlTarget) -> list[Trait]:
-    """A crash repeats a whole transaction, so deliveries share one unasked only where a repeat does no harm."""
+    """Returns the traits that tell the bus how the target writes, such as "whole lists" or "reads".
+
+    A crash repeats a whole transaction, so deliveries share one by default only where a repeat does no harm.
+    """
     if options.replace:
         return ["rows", "typed columns", "whole lists"]
     if options.table is not None:
@@ -172,6 +208,7 @@ def _traits(options: SqlTarget) -> list[Trait]:
 
 
 def _source_fields(options: SqlSource) -> list[str]:
+    """Returns the names of the `source` fields that the messages of this source have."""
     if options.export is not None:
         return ["scheduled"]
     return ["table", "row" if options.payload else "times", *(["channel"] if options.listen else [])]

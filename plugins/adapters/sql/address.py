@@ -25,8 +25,11 @@ _ODBC_PASSWORD: Final = re.compile(r"(?:^|;)\s*(?:pwd|password)\s*=", re.IGNOREC
 
 
 class Address(Struct, frozen=True):
-    """`name` is the name of the database, the file of SQLite, or the connection string of ODBC. A `host` that begins
-    with a slash is the path of a local socket."""
+    """The parsed address of a database.
+
+    `name` is the name of the database, the file of SQLite, or the connection string of ODBC. A `host` that begins with
+    a slash is the path of a local socket.
+    """
 
     kind: Kind
     name: str
@@ -36,7 +39,7 @@ class Address(Struct, frozen=True):
 
     @property
     def is_remote(self) -> bool:
-        """Whether it names a host on the network."""
+        """Whether the address names a host on the network."""
         return bool(self.host) and not self.host.startswith("/")
 
     def __str__(self) -> str:
@@ -46,12 +49,15 @@ class Address(Struct, frozen=True):
 
 
 def kind_of(url: str) -> Kind | None:
-    """The kind of database that the scheme names."""
+    """Returns the kind of database that the URL's scheme names, or None for an unknown scheme."""
     return _SCHEMES.get(url.partition(":")[0].lower())
 
 
 def parse_address(url: str) -> Address:
-    """Raises OptionError. The message never repeats the address, which may have a password in it."""
+    """Parses the value of the option `sql`, and raises OptionError if it is invalid or has a password.
+
+    The message never repeats the address, which may have a password in it.
+    """
     kind = kind_of(url)
     rest = url.partition(":")[2]
     if kind is None or not rest.strip("/") or (kind == "sqlite" and re.match("//[^/]", rest)):

@@ -1,4 +1,4 @@
-"""Finds the rows that ON DELETE of a foreign key would change, when `replace` or `lines` deletes what they refer to."""
+"""Finds the rows that ON DELETE of a foreign key would change when `replace` or `lines` deletes referenced rows."""
 
 from __future__ import annotations
 
@@ -12,8 +12,11 @@ from esb import Rejected, Unauthorized
 
 
 class Cascade(Struct, frozen=True):
-    """A foreign key of `table` that acts on a deletion. `pairs` has each of its columns with the referenced one.
-    With `is_own` the table refers to itself, and with `is_hidden` the user may not see all of its rows."""
+    """A foreign key of `table` whose ON DELETE action changes or deletes rows.
+
+    `pairs` has each of its columns with the referenced one. With `is_own` the table refers to itself, and with
+    `is_hidden` the user may not see all of its rows.
+    """
 
     schema: str
     table: str
@@ -22,14 +25,18 @@ class Cascade(Struct, frozen=True):
     is_hidden: bool
 
     def is_of(self, table: str) -> bool:
+        """Whether the foreign key belongs to this table, whose name may include a schema."""
         schema, _, name = table.lower().rpartition(".")
         return name == self.table.lower() and schema in ("", self.schema.lower())
 
     async def changes_rows(
         self, database: Database, gone: str, values: Values, renewed: Sequence[tuple[str, str]] = ()
     ) -> bool:
-        """Whether a row refers to one of `gone`, the text after FROM. A row does not count if it equals that one in
-        the pairs of columns `renewed`, because it is replaced too. Raises Rejected if the user may not find out."""
+        """Whether deleting the rows `gone` would change other rows through this foreign key.
+
+        `gone` is the SQL text after FROM. A referring row does not count if it equals the deleted row in the pairs of
+        columns `renewed`, because it is replaced too. Raises Rejected if the database user lacks the right to find out.
+        """
         dialect = database.dialect
         joined = self._join(database, gone)
         if renewed:
@@ -48,7 +55,7 @@ class Cascade(Struct, frozen=True):
             raise Rejected(f"{doubt}; grant SELECT on it, and UPDATE on the table it refers to: {error}") from error
 
     async def is_readable(self, database: Database, referred: str) -> bool:
-        """Whether the user may compare the rows with those of this table. Call it outside of a transaction."""
+        """Whether the database user may join the referring table with `referred`. Call it outside of a transaction."""
         try:
             await count_rows(database, self._join(database, f"{database.dialect.path(referred)} WHERE 1 = 0"))
         except Unauthorized:
@@ -56,6 +63,7 @@ class Cascade(Struct, frozen=True):
         return True
 
     def _join(self, database: Database, gone: str) -> str:
+        """Returns the SQL after FROM that joins the rows `gone` with the rows that refer to them."""
         dialect = database.dialect
         other = f"{dialect.name(self.schema)}.{dialect.name(self.table)} other{dialect.table_lock}"
         return f"(SELECT * FROM {gone}) gone JOIN {other} ON {_are_equal(database, self.pairs)}"
@@ -67,7 +75,7 @@ def _are_equal(database: Database, pairs: Sequence[tuple[str, str]]) -> str:
 
 
 async def read_cascades(database: Database, table: str) -> list[Cascade]:
-    """The foreign keys that act when a row of this table is deleted."""
+    """Reads from the catalogue the foreign keys that act when a row of this table is deleted."""
     keys: dict[Values, list[tuple[str, str]]] = {}
     for own, referenced, *key in await ask_about(database, database.dialect.cascades, table):
         keys.setdefault(tuple(key), []).append((own or "", referenced or ""))

@@ -1,5 +1,7 @@
-"""Reads and compares the columns whose values a driver does not give as the database has them. database.py lists
-their traits."""
+"""Reads and compares exactly the columns whose values a driver rounds, drops or sorts differently from the database.
+
+`Trait` in database.py lists these kinds of columns.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +43,10 @@ class OrderColumn(Struct, frozen=True):
     zone: tzinfo | None = None
 
     def compare(self, comparison: Comparison, value: Any) -> Condition:
-        """A condition that agrees with ORDER BY, and that takes a value which was read for equal to itself."""
+        """Builds the SQL condition that compares the column with a value, and returns it with its parameters.
+
+        The condition agrees with ORDER BY, and a value that was read from the column compares as equal to itself.
+        """
         if self.trait == "numbered" and not isinstance(value, str):
             return f"{self.name} + 0 {comparison} {PARAMETER}", [value]
         if self.zone is not None and (isinstance(value, str) or getattr(value, "tzinfo", UTC) is None):
@@ -55,7 +60,10 @@ class OrderColumn(Struct, frozen=True):
 
 
 def beyond(columns: Sequence[OrderColumn], values: Values, comparison: Literal[">", "<="]) -> Condition:
-    """The condition for the rows after a row, or for those up to it. Not every database compares lists of values."""
+    """Builds the keyset pagination condition for the rows after the row with `values` (">"), or up to it ("<=").
+
+    The columns are compared one by one, because not every database compares lists of values.
+    """
     if len(columns) == 1:
         return columns[0].compare(comparison, values[0])
     wide = columns[0].compare(">=" if comparison == ">" else "<=", values[0])
@@ -73,13 +81,19 @@ def same_row(columns: Sequence[OrderColumn], values: Values) -> Condition:
 
 
 def extra_columns(traits: Mapping[int, Trait], sorted_by: Sequence[int]) -> dict[int, str]:
-    """By the index of a column, the expression that gives its exact value. `{}` stands for its name."""
+    """Returns the extra SELECT expressions that give the exact values of inexactly read columns, by column index.
+
+    `{}` stands for the name of the column.
+    """
     texts = {index: _AS_TEXT[trait] for index, trait in traits.items() if trait in _AS_TEXT}
     return texts | {index: _AS_NUMBER[traits[index]] for index in sorted_by if traits.get(index) in _AS_NUMBER}
 
 
 def with_exact_values(row: Values, traits: Mapping[int, Trait], extras: Sequence[int]) -> tuple[Values, Values]:
-    """Takes a row that ends with its extra columns. Returns its values for a message, and those for a comparison."""
+    """Corrects a row by the extra columns at its end, which hold the exact values of inexactly read columns.
+
+    Returns the values of the row for a message, and those for a comparison.
+    """
     shown = list(row[: -len(extras)])
     compared = shown.copy()
     for index, exact in zip(extras, row[len(shown) :], strict=True):
@@ -93,8 +107,11 @@ def with_exact_values(row: Values, traits: Mapping[int, Trait], extras: Sequence
 
 
 async def with_partial_dates(database: Database, found: Rows, query: str | None, values: Values) -> Rows:
-    """The result with the text of each date that is not in the calendar, such as 1971-06-00. Asks again with the
-    `query`, which is None for a statement that must run only once. Raises Rejected when such a date stays unknown."""
+    """Returns the result with the text of each date that the driver gave as None, such as 1971-06-00.
+
+    Such a date is not in the calendar. To get its text, `query` is run again. `query` is None for a statement that must
+    run only once. Raises Rejected when such a date stays unknown.
+    """
     dates = [index for index, trait in found.traits.items() if trait in _DATES]
     doubtful = [index for index in dates if any(row[index] is None for row in found.values)]
     if not doubtful:
@@ -117,7 +134,10 @@ async def with_partial_dates(database: Database, found: Rows, query: str | None,
 async def _with_texts(
     database: Database, query: str, values: Values, found: Rows, indexes: Sequence[int]
 ) -> Sequence[Values]:
-    """The rows of a query in any order, each followed by the texts of these columns."""
+    """Runs a query again, with the date columns at `indexes` appended to each row as text.
+
+    The rows come in any order. There are none if the database refuses the query as part of another.
+    """
     names = ", ".join(f"c{index}" for index in range(len(found.names)))
     texts = ", ".join(_AS_TEXT["date"].format(f"c{index}") for index in indexes)
     sql = f"WITH esb_rows ({names}) AS ({query}\n) SELECT *, {texts} FROM esb_rows"

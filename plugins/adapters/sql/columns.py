@@ -36,7 +36,10 @@ _encode: Final = msgspec.json.Encoder(decimal_format="number").encode
 
 
 class Column(Struct, frozen=True):
-    """A column, a parameter, or a part of one. With `is_array` the other fields describe the elements."""
+    """The type and the limits of a column, of a parameter, or of a part of one, by which values are checked.
+
+    With `is_array` the other fields describe the elements.
+    """
 
     name: str
     kind: Kind = "any"
@@ -71,12 +74,15 @@ class Column(Struct, frozen=True):
     """No type says whether a value is a time, so its letters do."""
 
     def in_zones(self, zones: DatabaseZones) -> Column:
-        """The column with these zones, also for its parts."""
+        """Returns a copy of the column, and of its parts, that uses these time zones."""
         parts = [part.in_zones(zones) for part in self.parts]
         return replace(self, zones=zones, parts=parts, takes_time_texts=zones.has_time_texts)
 
     def for_values_of(self, origin: Column) -> Column:
-        """The column for a comparison with values that were read from another, and have not passed `fit`."""
+        """Returns the column to use for a comparison with values that were read from the column `origin`.
+
+        Such values have not passed `fit`, so a cast that might change them is left out.
+        """
         may_change = self.has_narrow_cast and origin.compared_as != self.compared_as
         return replace(self, compared_as="{}", has_narrow_cast=False) if may_change else self
 
@@ -87,7 +93,10 @@ class Column(Struct, frozen=True):
 
 
 def fit_all(values: Sequence[Any], column: Column) -> Sequence[Any]:
-    """`fit` of each value, with short ways for the most frequent types. An `int` of a JSON body has 64 bits."""
+    """Converts many values for a column, as `fit` does, with fast paths for the most frequent types.
+
+    An `int` of a JSON body has 64 bits.
+    """
     types = set(map(type, values)) - {NoneType}
     kind = column.kind
     if types <= {str} and kind in ("text", "any"):
@@ -108,7 +117,10 @@ def fit_all(values: Sequence[Any], column: Column) -> Sequence[Any]:
 
 
 def fit(value: Any, column: Column) -> Any:
-    """The parameter for a value of a JSON body. Raises ValueError with the reason, which never repeats the value."""
+    """Converts a value of a JSON body to the parameter for a column.
+
+    Raises ValueError if the column would change the value. The reason never repeats the value.
+    """
     if column.is_array and isinstance(value, list | str):
         return _array(value, replace(column, is_array=False))
     fitted = None
@@ -122,6 +134,7 @@ def fit(value: Any, column: Column) -> Any:
 
 
 def _check_limits(value: Any, column: Column) -> None:
+    """Raises ValueError if a value is outside of the column's range, length or character set."""
     if column.bounds is not None and not column.bounds.start <= value < column.bounds.stop:
         raise ValueError(f"the column takes numbers from {column.bounds.start} to {column.bounds.stop - 1}")
     if isinstance(value, bytes) and column.length not in (None, len(value)):
@@ -136,6 +149,7 @@ def _check_limits(value: Any, column: Column) -> None:
 
 
 def _array(value: list[Any] | str, element: Column) -> Any:
+    """Converts each element of a list, or of a PostgreSQL array literal, for the column `element`."""
     if isinstance(value, list):
         return [_array(item, element) if isinstance(item, list) else fit(item, element) for item in value]
     is_free = element.kind == "any" and element.is_plain
@@ -143,6 +157,7 @@ def _array(value: list[Any] | str, element: Column) -> Any:
 
 
 def _any(value: Any, column: Column) -> Any:
+    """Converts a value for a column that checks values itself: a list or a map becomes JSON text, others stay."""
     if isinstance(value, Decimal):
         spell_number(value)  # refuses an exponent that would become thousands of zeros
     return _encode(value).decode() if isinstance(value, dict | list) else value
@@ -153,8 +168,11 @@ def _text(value: Any, column: Column) -> str:
 
 
 def _members(value: Any, column: Column) -> str:
-    """MariaDB takes a number that is no member for the place of one. Its catalogue has `?` for a letter beyond 16
-    bits."""
+    """Returns the text for an ENUM or SET column, and raises ValueError if it names a value that the column lacks.
+
+    MariaDB would take a number that is no member for the position of one. Its catalogue has `?` for a letter beyond 16
+    bits.
+    """
     text = _text(value, column)
     known = {member.lower() for member in column.members}
     parts = [text] if column.kind == "enum" else text.split(",") if text else []
@@ -172,12 +190,14 @@ def _binary(value: Any) -> bytes:
 
 
 def _bits(value: Any, column: Column) -> str:
+    """Converts a value for a column that takes its bits as a text of 0 and 1."""
     if not isinstance(value, str) and value not in (0, 1):
         raise ValueError('the column takes its bits as a string such as "101"')
     return value if isinstance(value, str) else str(int(value))
 
 
 def _flags(value: Any, column: Column) -> int:
+    """Converts a value for a column that takes its bits as a whole number."""
     if isinstance(value, str) and value not in ("0", "1"):  # "10" may be two or ten
         raise ValueError("the column takes its bits as an integer, not as a string")
     return int(numbers.exact(value, 0))
@@ -191,10 +211,14 @@ def _boolean(value: Any, column: Column) -> bool:
 
 
 def _double(value: Any, column: Column) -> Any:
+    """Converts a value for an SQLite column that is declared as exact, but stores a fraction as a float."""
     return numbers.exact_float(value) if numbers.is_number(value) else _any(value, column)  # SQLite keeps other texts
 
 
 def _loose(value: Any, column: Column) -> Any:
+    """Converts a value for an SQLite column that turns numeric text into a number, and refuses text that would
+    change.
+    """
     fitted = _double(value, column)
     if isinstance(value, str) and str(fitted) != value:
         raise ValueError("SQLite would make a number of this string; declare the column as TEXT")
@@ -215,6 +239,7 @@ def _year(value: Any, column: Column) -> int:
 
 
 def _range(value: Any, column: Column) -> str:
+    """Checks both bounds of a range such as "[1,5)", and returns its PostgreSQL literal."""
     text = value.strip() if isinstance(value, str) else ""
     if text.lower() == "empty":
         return text
@@ -232,6 +257,7 @@ def _multirange(value: Any, column: Column) -> str:
 
 
 def _record(value: Any, column: Column) -> str:
+    """Converts an object, or a text in brackets, to the PostgreSQL literal of a composite type."""
     names = [part.name for part in column.parts]
     if isinstance(value, dict) and set(value) <= set(names):
         return f"({join_fields(fit(value.get(part.name), part) for part in column.parts)})"
@@ -243,7 +269,7 @@ def _record(value: Any, column: Column) -> str:
 
 
 def _fit_literal(text: str | None, column: Column) -> Any:
-    """`fit` for a part of an array, a range or a record that is written in PostgreSQL's own form."""
+    """Converts one part of a PostgreSQL array, range or record literal for its column, as `fit` does."""
     if text is None or column.kind in ("binary", "json") or (text.strip().lower() in _INFINITE and column.is_plain):
         return text
     return fit(text.strip() if column.kind in ("date", "time", "zoned time", "local", "instant") else text, column)

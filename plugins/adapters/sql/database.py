@@ -50,7 +50,7 @@ _OUT_OF_TIME: Final = ("57014", "HYT00", "S1T00")
 
 
 class UnclearError(Unavailable):
-    """An error that may be about a row, or about the database. Only other rows can show which."""
+    """A database error that may be caused by a row, or by the database itself. Only other rows can show which."""
 
     def __init__(self, message: str) -> None:
         super().__init__(f"the database answered: {message}")
@@ -75,11 +75,14 @@ class NoResult(Rejected):
 
 
 class TooLarge(Exception):
-    """A result was given up at its limit. The connection can only be closed."""
+    """Reading a result was stopped at the limit of its size. The connection can then only be closed."""
 
 
 class RowRefused(Rejected):
-    """A refusal of many rows, with the one that has probably caused it. Only a try of that row alone decides."""
+    """The database has refused a batch of rows, and `suspect` is the row that has probably caused it.
+
+    Only a try of that row alone decides.
+    """
 
     def __init__(self, refusal: Rejected, suspect: Values) -> None:
         super().__init__(str(refusal))
@@ -98,8 +101,11 @@ class Rows(Struct, frozen=True):
 
 
 class Database(Protocol):
-    """One connection, for one task at a time. A call raises Rejected when the database refuses a value,
-    ConnectionLost, or another DeliveryError. After a cancelled call the connection can only be closed."""
+    """The interface that each driver implements: one connection to a database, for one task at a time.
+
+    A call raises Rejected when the database refuses a value, ConnectionLost, or another DeliveryError. After a
+    cancelled call the connection can only be closed.
+    """
 
     dialect: Dialect
 
@@ -108,7 +114,10 @@ class Database(Protocol):
         ...
 
     def limit_bytes(self, size: int, /) -> AbstractContextManager[None]:
-        """Within the block `fetch` stops reading, and raises TooLarge, when its rows are far over `size` in JSON."""
+        """Limits the size of results within a `with` block.
+
+        `fetch` stops reading, and raises TooLarge, when its rows are far over `size` bytes in JSON.
+        """
         ...
 
     def pages(self, query: str, count: int, /) -> AsyncGenerator[Rows]:
@@ -137,8 +146,11 @@ class Database(Protocol):
         ...
 
     async def begin(self, *, lazily: bool = False) -> None:
-        """With `lazily` the transaction may begin with the next statement, and so does every later one of this
-        connection. Only that statement then notices a lock, or a connection that has ended."""
+        """Begins a transaction.
+
+        With `lazily` the transaction may begin with the next statement, and so does every later one of this connection.
+        Only that statement then notices a lock, or a connection that has ended.
+        """
         ...
 
     async def commit(self) -> None: ...
@@ -156,17 +168,23 @@ class Database(Protocol):
 
 @runtime_checkable
 class ServerDatabase(Protocol):
-    """A connection that can pass from one use to another. `is_pooled` is true behind a pooler such as PgBouncer."""
+    """A connection to a server that can be reset, and so can pass from one source or target to another.
+
+    `is_pooled` is true behind a pooler such as PgBouncer.
+    """
 
     is_pooled: bool
 
     def is_open(self) -> bool:
-        """Answers without a call to the server."""
+        """Whether the connection is still open, as far as that is known without a call to the server."""
         ...
 
     async def reset(self, cache_key: object, limit_s: float | None, /) -> None:
-        """Gives the session the state that it had after the login, or raises. Both arguments belong to the next use:
-        the key of its cached types, and its time limit for a statement of MariaDB."""
+        """Gives the session the state that it had after the login, or raises.
+
+        Both arguments belong to the next user of the connection: the key of its cached types, and its time limit for a
+        statement of MariaDB.
+        """
         ...
 
 
@@ -197,14 +215,14 @@ class BatchingDatabase(Database, Protocol):
 
 
 def bad_value(message: str) -> Rejected:
-    """The refusal of a row for its values, and not for a fault of the configuration."""
+    """Returns a Rejected error that blames the values of a row, and not the configuration."""
     refusal = Rejected(message)
     refusal.is_about_values = True
     return refusal
 
 
 def error_of(state: str, message: str) -> DeliveryError:
-    """The error for an SQLSTATE."""
+    """Maps an SQLSTATE to a delivery error: a lost connection, a refused user, a timeout, an outage or a bad row."""
     if state.startswith(("08", "57P")):
         return ConnectionLost(message)
     if state == "42501":

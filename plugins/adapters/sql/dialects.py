@@ -1,4 +1,7 @@
-"""The SQL in which database servers differ. statements.py explains the fields. No driver is imported here."""
+"""The SQL dialects of PostgreSQL, MariaDB, SQL Server and Oracle: their catalogue queries and special syntax.
+
+`Dialect` in statements.py explains the fields. No driver is imported here.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A table that takes the lines of heads."""
+"""Binds and writes the child rows of the option `lines`, such as the lines of an order.
+
+The parent row is the *head*.
+"""
 
 from __future__ import annotations
 
@@ -14,8 +17,11 @@ from esb import Rejected
 
 
 class LineTable(Struct, frozen=True):
-    """The table for the lines in `field`. Its `column` gets the value of the head's column `head_column`.
-    `unreadable` are the cascades into other tables of lines whose rows the user may not compare."""
+    """A child table that takes the lines in one `field` of a head (a parent row).
+
+    Its `column` gets the value of the head's column `head_column`. `unreadable` are the cascades into other tables of
+    lines whose rows the user may not compare.
+    """
 
     field: str
     table: str
@@ -28,8 +34,11 @@ class LineTable(Struct, frozen=True):
     unreadable: Sequence[Cascade]
 
     def bind(self, head: Fields) -> list[BoundRow] | None:
-        """The lines, still without the id of their head; None if the head lacks the field. XML gives an object for one
-        line, and an empty text for an empty element."""
+        """Converts the lines in the head's field to bound rows, still without the id of their head.
+
+        Returns None if the head lacks the field. XML gives an object for one line, and an empty text for an empty
+        element.
+        """
         if self.field not in head:
             return None
         value = head[self.field]
@@ -42,7 +51,7 @@ class LineTable(Struct, frozen=True):
         return bound
 
     def with_head(self, lines: Sequence[BoundRow], head_id: Any) -> list[BoundRow]:
-        """The lines with the id of their head. Raises Rejected if it has none."""
+        """Returns the lines with `head_id` in their foreign key column. Raises Rejected if the id is None."""
         if lines and head_id is None:
             raise Rejected(f"the head has no value in {self.head_column}, to which its lines refer")
         return [
@@ -51,7 +60,10 @@ class LineTable(Struct, frozen=True):
         ]
 
     async def write(self, lines: Sequence[BoundRow], head_id: Any, *, singly: bool) -> None:
-        """With `singly` each line has its own statement, so that a refusal names its line."""
+        """Inserts the lines of one head.
+
+        With `singly` each line has its own statement, so that a refusal names its line.
+        """
         rows = self.with_head(lines, head_id)
         if not singly:
             await self.writer.write(rows)
@@ -61,7 +73,7 @@ class LineTable(Struct, frozen=True):
 
     @contextmanager
     def naming(self, number: int) -> Iterator[None]:
-        """Adds the position of a line to its refusal."""
+        """Adds the number of the line to the message of a Rejected error that the block raises."""
         try:
             yield
         except Rejected as error:

@@ -1,4 +1,4 @@
-"""Writes a row as a head, and the lists in its fields to other tables: the option `lines`."""
+"""Writes a row as a *head* (parent row), and the lists in its fields as *lines* to child tables: the option `lines`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ from esb import DatabaseZones, Rejected, Unavailable
 
 
 class LineWriter:
-    """The values of a bound row are its head, and then its lines for each table."""
+    """Writes each row to the head table, and the lists in its fields to their child tables.
+
+    The values of a bound row are its head, and then its lines for each table.
+    """
 
     def __init__(self, options: SqlTarget, database: Database, head: TableWriter, tables: Sequence[LineTable]) -> None:
         self._options = options
@@ -33,7 +36,10 @@ class LineWriter:
         return [((), [head, *(table.bind(row) for table in self._tables)]) for head, row in heads]
 
     async def write(self, rows: Sequence[BoundRow], *, is_last_try: bool = False) -> str:
-        """The last try writes one head after the other, so it alone decides that one is refused, and why."""
+        """Writes the heads with their lines, and batches the statements of several heads where that is safe.
+
+        The last try writes one head after the other, so it alone decides that one is refused, and why.
+        """
         shared = None if is_last_try or len(rows) < MIN_SHARED_HEADS else self._shared
         if shared is None or not await shared.is_safe():
             await self._write_singly(rows, is_last_try=is_last_try)
@@ -52,8 +58,11 @@ class LineWriter:
                 await table.write(lines or (), head_id, singly=is_last_try)
 
     async def _delete_lines(self, lists: Sequence[Sequence[BoundRow] | None], ids: Values) -> None:
-        """Raises Rejected if old lines must stay. All tables are checked first, because one deletion may reach the
-        lines in another table, and through them further rows."""
+        """Deletes the old lines of an upserted head from all child tables. Raises Rejected if old lines must stay.
+
+        All tables are checked first, because one deletion may reach the lines in another table, and through them
+        further rows.
+        """
         renewed = [table for table, lines in zip(self._tables, lists, strict=True) if lines is not None]
         for table, head_id in zip(self._tables, ids, strict=True):
             for cascade in table.cascades:
@@ -79,7 +88,7 @@ class LineWriter:
 
 
 async def open_line_writer(options: SqlTarget, database: Database, zones: DatabaseZones) -> Writer:
-    """`open_writer` that also knows `lines`."""
+    """Returns the writer for a target: a `LineWriter` with the option `lines`, and else the one of `open_writer`."""
     if not options.lines:
         return await open_writer(options, database, zones)
     head = await open_table_writer(replace(options, ignore=(*options.ignore, *options.lines)), database, zones)
@@ -91,6 +100,9 @@ async def open_line_writer(options: SqlTarget, database: Database, zones: Databa
 async def _open_table(
     options: SqlTarget, database: Database, zones: DatabaseZones, head_writer: TableWriter, field: str
 ) -> LineTable:
+    """Builds the `LineTable` for one field of `lines` from the catalogue: its columns, its link to the head, its
+    cascades.
+    """
     table, _, column = options.lines[field].rpartition(".")
     ignore = tuple(name.removeprefix(f"{field}.") for name in options.ignore if name.startswith((f"{field}.", "*")))
     of_lines = SqlTarget(sql=options.sql, table=table, id_column=column, ignore=ignore)

@@ -19,11 +19,15 @@ PIECE_ROWS: Final = 1000
 
 
 class Piece(Struct, frozen=True):
-    """Rows with their lines; a row without a line has the negative of its number. `sent` rows are written by
-    deliveries of their own. `held` rows have only their keys, and `unknown` ones only their lines. An `unended` piece
-    has no rows: it says that the last row of the file may be cut off. A `missing` row is one that its list could not
-    delete. A `group` piece begins a list that was taken out of another one by the columns `scope`. `positions` count
-    the rows of the body from 0."""
+    """A chunk of the rows of a list, with their line numbers in the source file.
+
+    A row without a line has the negative of its number. `positions` count the rows of the body from 0. By `kind`:
+    - `new` rows are written with the list, and `sent` rows by deliveries of their own.
+    - `held` rows have only their keys, and `unknown` ones only their lines.
+    - An `unended` piece has no rows: it says that the last row of the file may be cut off.
+    - A `missing` row is one that its list could not delete.
+    - A `group` piece begins a list that was taken out of another one by the columns `scope`.
+    """
 
     kind: Literal["new", "sent", "held", "unknown", "unended", "missing", "group"]
     lines: Sequence[int]
@@ -32,15 +36,17 @@ class Piece(Struct, frozen=True):
     scope: Sequence[str] = ()
 
     def with_only(self, places: Sequence[int]) -> Piece:
+        """Returns a piece with only the rows at these indexes."""
         lines = [self.lines[at] for at in places]
         return Piece(self.kind, lines, [self.rows[at] for at in places], [self.positions[at] for at in places])
 
     def place(self, at: int) -> str:
+        """Names the row at this index for an error message, as "line 7" or "row 7"."""
         return f"line {line}" if (line := self.lines[at]) > 0 else f"row {-line}"
 
 
 class ListReader:
-    """Gives the pieces that each further chunk of a body completes. Raises Rejected for a body that is no list."""
+    """Parses the body of a list, chunk by chunk, into pieces. Raises Rejected for a body that is no list."""
 
     def __init__(self, decode: Callable[[bytes], Any], *, takes_row: bool = False) -> None:
         self._decode_json = decode
@@ -54,6 +60,7 @@ class ListReader:
         yield from self.end()
 
     def add(self, chunk: bytes) -> Iterator[Piece]:
+        """Takes the next chunk of the body, and yields a piece for each line that is now complete."""
         self._rest += chunk
         if len(self._rest) > MAX_BODY_BYTES:
             raise Rejected(f"the body is larger than {MAX_BODY_BYTES // 10**6} MB; split it")
@@ -74,6 +81,7 @@ class ListReader:
             self._count += len(rows)
 
     def end(self) -> Iterator[Piece]:
+        """Yields the pieces of the rest of the body: a last line without a line break, or a plain JSON list."""
         if self._rest.startswith(LINES_BEGIN):  # an editor may drop the last line break
             yield from self.add(b"\n")
         tree = self._decode(bytes(self._rest)) if self._rest else []
@@ -92,7 +100,9 @@ class ListReader:
 
 
 def _flat(piece: Piece) -> Piece:
-    """A step may have made several rows of one line."""
+    """Returns the piece with its nested lists of rows flattened, because a step may have made several rows of one
+    line.
+    """
     if all(type(row) is dict and "rows" not in row for row in piece.rows):
         return piece
     places: list[int] = []
@@ -116,7 +126,7 @@ async def read_pieces(delivery: Delivery, json: Codec) -> AsyncIterator[Piece]:
 
 
 def bind_piece(writer: TableWriter, piece: Piece) -> list[BoundRow]:
-    """Raises Rejected with the line of the first row that does not fit."""
+    """Converts the rows of a piece for the table. Raises Rejected with the line of the first row that does not fit."""
     try:
         return writer.bind(piece.rows, ())
     except Rejected:

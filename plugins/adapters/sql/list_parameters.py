@@ -1,4 +1,4 @@
-"""Guards the parameters that a statement compares with one value.
+"""Refuses, or warns of, a list in a parameter that a statement compares with one value.
 
 A list is bound as one string of JSON, which equals no key. `NOT IN (:skus)` would therefore be true for each row.
 """
@@ -35,8 +35,10 @@ _READS_JSON: Final = frozenset(("->", "->>", "#>", "#>>", "JSON", "JSONB"))
 
 
 class Comparison(Struct, frozen=True):
-    """The parameter with this `number` is compared with `column`, which is in lower case, or "" for an expression.
-    With `is_plain` it directly follows a usual sign."""
+    """A place where a statement compares the parameter with this `number` with a column.
+
+    `column` is in lower case, or "" for an expression. With `is_plain` the parameter directly follows a usual operator.
+    """
 
     number: int
     sign: str
@@ -45,18 +47,22 @@ class Comparison(Struct, frozen=True):
 
     @property
     def is_member(self) -> bool:
+        """Whether the operator tests for membership, as IN and ANY do."""
         return self.sign in _BEFORE_MEMBERS
 
 
 class ListGuard(Struct, frozen=True):
-    """A field that should have one value. With `is_doubt` it may also be meant for a text column that holds JSON."""
+    """Checks that a field which a statement compares with one value is not a list or a map.
+
+    With `is_doubt` such a value may also be meant for a text column that holds JSON.
+    """
 
     field: str
     cure: str
     is_doubt: bool
 
     def check(self, row: Mapping[str, Any]) -> None:
-        """Raises Rejected for a list or a map, or notes the doubt."""
+        """Raises Rejected if the field is a list or a map. With `is_doubt` it only notes a guess."""
         if not isinstance(row[self.field], dict | list):
             return
         if not self.is_doubt:
@@ -72,7 +78,10 @@ class ListGuard(Struct, frozen=True):
 async def read_list_guards(
     options: SqlTarget, database: Database, sql: str, names: Sequence[str], types: Sequence[Column]
 ) -> list[ListGuard]:
-    """The guards of a statement whose parameters have these names and types. Refusals come first."""
+    """Returns a `ListGuard` for each parameter that the statement compares with one value, and that takes no list.
+
+    `names` and `types` describe the parameters. The guards that refuse come first.
+    """
     kind = parse_address(options.sql).kind
     compared = [item for item in find_comparisons(sql, kind) if not _takes_list(types[item.number])]
     change = change_of(sql, kind, database.dialect.fold)
@@ -94,6 +103,7 @@ def _takes_list(parameter: Column) -> bool:
 
 
 def _cure(dialect: Dialect, field: str, sign: str) -> str:
+    """Returns advice on how to compare a column with the items of a list in this dialect."""
     is_negated = sign in _NEGATED
     if dialect.arrays:
         return f"write <> ALL(:{field})" if is_negated else f"write = ANY(:{field})"
@@ -106,12 +116,15 @@ def _cure(dialect: Dialect, field: str, sign: str) -> str:
 
 
 def find_comparisons(sql: str, kind: Kind) -> list[Comparison]:
-    """The parameters that a statement compares as a whole. One that another function takes is left out."""
+    """Finds the parameters that a statement compares as a whole with a column or an expression.
+
+    A parameter is left out if it is passed to a function that may take its JSON apart.
+    """
     return list(_comparisons(_with_whole_signs(nodes_of(sql, kind))))
 
 
 def _with_whole_signs(nodes: list[Node]) -> list[Node]:
-    """Makes one node of a sign with several characters or words."""
+    """Joins the tokens of each operator of several characters or words, such as `<>` or NOT IN, into one node."""
     joined: list[Node] = []
     for node in nodes:
         last = joined[-1].word if joined else " "
@@ -136,7 +149,10 @@ def _comparisons(nodes: list[Node]) -> Iterator[Comparison]:
 
 
 def _operands(left: Node, sign: str, right: list[Node]) -> Iterator[Comparison]:
-    """The parameters on both sides of a sign. A test such as `:skus <> '[]'` or `:skus IS NULL` is about the JSON."""
+    """Yields a `Comparison` for each parameter on either side of the operator `sign`.
+
+    A test such as `:skus <> '[]'` or `:skus IS NULL` is about the JSON itself, and is left out.
+    """
     if sign in _BEFORE_MEMBERS and right[0].text != "(":
         return
     is_plain = sign in _PLAIN_SIGNS and right[0].text == PARAMETER
@@ -151,7 +167,10 @@ def _operands(left: Node, sign: str, right: list[Node]) -> Iterator[Comparison]:
 
 
 def _whole_parameters(nodes: list[Node]) -> list[int]:
-    """The numbers of the parameters that are the value at the beginning, or one of its members."""
+    """Returns the numbers of the parameters that the expression at the start of `nodes` uses as whole values.
+
+    Such a parameter is the expression itself, or one of its members in brackets.
+    """
     if not nodes or _READS_JSON.intersection(node.word for node in nodes[1:3]):
         return []
     if nodes[0].text == PARAMETER:

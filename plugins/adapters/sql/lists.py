@@ -45,11 +45,16 @@ _MAY_BE_CUT: Final = (
 
 
 class ShortList(Rejected):
+    """Refuses a list that is suspiciously short for the rows that it would replace, until an operator releases it."""
+
     needs_consent = True
 
 
 class ShortGroups(Exception):
-    """The list can be written without some groups, in a new transaction. `refusal` holds if that fails."""
+    """Signals that some groups of a list are too short, and that the others can be written in a new transaction.
+
+    `refusal` is the error to raise if that fails.
+    """
 
     def __init__(self, waiting: WaitingGroups, refusal: ShortList) -> None:
         self.waiting = waiting
@@ -61,7 +66,10 @@ class DeletionRefused(Exception):
 
 
 class ListTarget(TableTarget):
-    """Only a delivery that the bus marks as a whole list deletes anything. Other rows need `upsert`."""
+    """The target for a table with `replace`: makes the table, or a scope of it, equal to each delivered list.
+
+    Only a delivery that the bus marks as a whole list deletes anything. Other rows need `upsert`.
+    """
 
     def __init__(self, options: SqlTarget, context: Context) -> None:
         super().__init__(options, context)
@@ -88,7 +96,12 @@ class ListTarget(TableTarget):
     async def _deliver_list(
         self, delivery: Delivery, waiting: WaitingGroups | None = None, *, singly: bool = False
     ) -> Receipt:
-        """The end of the connection undoes a transaction that has failed. A repeat after the commit does no harm."""
+        """Writes a whole list in one transaction on a new connection.
+
+        It tries again without the short groups, or with single deletions if the database refuses to delete all missing
+        rows at once. The end of the connection undoes a transaction that has failed. A repeat after the commit does no
+        harm.
+        """
         options = self.options
         context = self.context
         delivery.exchange.address = self.address
@@ -118,7 +131,7 @@ class ListTarget(TableTarget):
 
 
 class ListWrite:
-    """The statements for one list in an open transaction. Each step has the whole timeout of the target."""
+    """Runs the statements that write one list in an open transaction. Each step has the whole timeout of the target."""
 
     def __init__(
         self,
@@ -144,8 +157,11 @@ class ListWrite:
         self._zones = zones_of(options, context.time_zone)
 
     async def run(self, *, singly: bool) -> Receipt:
-        """Writes and commits. Raises Rejected, and ShortList unless an operator has agreed. Raises DeletionRefused
-        unless the missing rows are deleted `singly`, and ShortGroups unless some groups are `waiting` already."""
+        """Locks the table, writes the list, deletes the rows that the list lacks, and commits.
+
+        Raises Rejected, and ShortList unless an operator has agreed. Raises DeletionRefused unless the missing rows are
+        deleted `singly`, and ShortGroups unless some groups are `waiting` already.
+        """
         database = self._database
         table = self._name
         await lock_table(database, table)  # an attempt that was given up may still be about to commit
@@ -167,6 +183,7 @@ class ListWrite:
         return Receipt(note=note, deletion=(deleted, bodies))
 
     async def _commit(self, *temporary: str) -> None:
+        """Drops these temporary tables, and commits."""
         self._renew_timeout()
         self._delivery.exchange.is_unsent = False
         for name in temporary:  # a pooler gives the session to others
@@ -174,6 +191,10 @@ class ListWrite:
         await self._database.commit()
 
     async def _replace(self, writer: TableWriter) -> int:
+        """Deletes the old rows of the table or of the list's scopes, inserts the list, and commits.
+
+        Returns the number of deleted rows.
+        """
         cascades = await read_cascades(self._database, self._name)
         shrunk: Mapping[BoundRow, tuple[int, int]] = {}
         if scope_of(self._options):
@@ -194,7 +215,10 @@ class ListWrite:
         return deleted
 
     async def _write_all(self, writer: TableWriter, pieces: AsyncIterator[tuple[Piece, list[BoundRow]]]) -> None:
-        """Prepares each piece while the database writes the one before it, whose error comes first."""
+        """Writes all pieces, and prepares each one while the database writes the one before it.
+
+        If both fail, the error of the earlier piece is raised.
+        """
         ready = await anext(pieces, None)
         while ready is not None:
             await self._database.execute(self._database.dialect.savepoint, ())
@@ -209,7 +233,10 @@ class ListWrite:
     async def _delete_unreferred(
         self, cascades: Sequence[Cascade], rows: str, names: Sequence[str] = (), values: Values = ()
     ) -> int:
-        """Deletes the rows of the table, or of the scope with these columns. Raises Rejected if that changes others."""
+        """Deletes the rows of the table, or of the scope with the columns `names`, and returns their number.
+
+        Raises Rejected if ON DELETE of a foreign key would change other rows.
+        """
         for cascade in cascades:
             same_scope = [(name, name) for name in names if cascade.is_own]
             if await cascade.changes_rows(self._database, rows, values, same_scope):
@@ -220,8 +247,11 @@ class ListWrite:
     async def _delete_scopes(
         self, writer: TableWriter, cascades: Sequence[Cascade]
     ) -> tuple[int, Mapping[BoundRow, tuple[int, int]]]:
-        """All are deleted before the first insert, because the database may take two spellings for one value.
-        Returns the number of deleted rows, and the scopes that shrink, with their numbers of old and of new rows."""
+        """Deletes the old rows of each scope that occurs in the list.
+
+        All are deleted before the first insert, because the database may take two spellings for one value. Returns the
+        number of deleted rows, and the scopes that shrink, with their numbers of old and of new rows.
+        """
         shrunk: dict[BoundRow, tuple[int, int]] = {}
         finder = writer.of_columns(scope_of(self._options))
         known = set[BoundRow]()
@@ -246,8 +276,11 @@ class ListWrite:
         return deleted, shrunk
 
     async def _keep_equal(self, writer: TableWriter, *, singly: bool) -> Receipt:
-        """The keys go to a temporary table, so that the database compares them by its own rules. The keys of
-        held rows go to a second table, because the scope of such a row may be its fault."""
+        """Upserts the rows of the list, deletes the rows whose keys it lacks, and commits.
+
+        The keys go to a temporary table, so that the database compares them by its own rules. The keys of
+        held rows go to a second table, because the scope of such a row may be its fault.
+        """
         database = self._database
         dialect = self._database.dialect
         table = self._table
@@ -291,6 +324,7 @@ class ListWrite:
         return self._receipt(deleted)
 
     async def _write_keys(self, piece: Piece, lister: TableWriter, holder: TableWriter) -> None:
+        """Writes the keys of a piece to the temporary tables. `holder` takes those of held rows and waiting groups."""
         if piece.kind == "held":
             await self._write(holder, piece)
         elif self._waiting is None:
@@ -301,7 +335,11 @@ class ListWrite:
             await self._write(holder, waiting)
 
     async def _judge_deletions(self, writer: TableWriter, before: int, rows: str, missing: str) -> None:
-        """Tests the scopes that would lose the largest shares of their rows. The texts are those after FROM."""
+        """Raises ShortGroups or ShortList if the deletion would take too many rows from a scope.
+
+        It tests the scopes that would lose the largest shares of their rows. `rows` and `missing` are SQL texts after
+        FROM.
+        """
         scope = tuple(map(writer.column_name, scope_of(self._options)))
         names = self._database.dialect.names(scope)
         both = f"SELECT {names}, 1 esb_old, 0 esb_gone FROM {rows} UNION ALL SELECT {names}, 0, 1 FROM {missing}"
@@ -314,7 +352,7 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         self._renew_timeout()
 
     async def _require_enough_in_each(self, writer: TableWriter, whole: Shrinkage, groups: Sequence[Shrinkage]) -> None:
-        """Raises ShortGroups if the list can do without its short groups, and else ShortList."""
+        """Raises if any group is too short: ShortGroups if the others can be written alone, else ShortList."""
         short = [group for group in groups if self._is_short(group.replaced, group.left)]
         if not short:
             return
@@ -328,6 +366,7 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         raise refusal if waiting.is_too_large else ShortGroups(waiting, refusal)
 
     async def _take_out(self, finder: TableWriter, short: Sequence[Shrinkage]) -> WaitingGroups:
+        """Reads the list again, and collects the rows of its short groups as lists of their own."""
         counts = Counter[BoundRow]()
         async with aclosing(self._pieces()) as pieces:
             async for piece in pieces:
@@ -342,13 +381,13 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         return waiting
 
     def _as_listed(self, finder: TableWriter, stored: BoundRow) -> BoundRow:
-        """Binds a scope that was read from the table as one of a list."""
+        """Converts scope values that were read from the table to the form that they have when a list gives them."""
         names, values = stored
         (body,) = row_bodies(names, self._zones.read([values]))
         return finder.bind([self._context.codec("json").decode(body).tree], ())[0]
 
     async def _read_rows(self, columns: Sequence[str], rows: str) -> list[bytes]:
-        """These columns of each row as JSON, which takes much less memory than the rows of a driver."""
+        """Reads these columns of each row as JSON, which takes much less memory than the rows of a driver."""
         names = self._database.dialect.names(columns)
         bodies = list[bytes]()
         numbered = f"(SELECT {names}, ROW_NUMBER() OVER (ORDER BY {names}) esb_rank FROM {rows}) esb_ranked"
@@ -363,7 +402,7 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         return MissingRows(self._database, self._table, finder, self._context.codec("json"), self._renew_timeout)
 
     async def _delete_held(self, writer: TableWriter) -> Receipt:
-        """Deletes a row that its list could not delete."""
+        """Deletes the row in this delivery, which an earlier list lacked but could not delete."""
         if not self._options.upsert:
             raise Rejected("this deletes one row by its key, but the target has no upsert any more")
         rows = [row async for piece in self._pieces() for row in piece.rows]
@@ -371,7 +410,9 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         return Receipt(note=f"{counted_rows(deleted)} deleted", deletion=(deleted, ()))
 
     async def _as_indexed(self, key: Sequence[str]) -> str:
-        """The columns of the key, compared as the upsert has compared them."""
+        """Returns the SQL list of the key columns with the collations of their unique index, as the upsert compares
+        them.
+        """
         dialect = self._database.dialect
         endings = {
             name: f" COLLATE {dialect.name(collation)}"
@@ -380,6 +421,9 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         return ", ".join(dialect.name(name) + endings.get(name, "") for name in key)
 
     async def _pieces(self) -> AsyncGenerator[Piece, None]:
+        """Reads the pieces of the list from its start, and counts its rows. Raises Rejected for a held row without a
+        known key.
+        """
         self._count = 0
         async for piece in read_pieces(self._delivery, self._context.codec("json")):
             if piece.kind == "unknown" or (piece.kind == "held" and not self._options.upsert):
@@ -394,7 +438,10 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
             yield piece if self._waiting is None or self._options.upsert else self._waiting.divide(piece)[0]
 
     def _require_same_groups(self, head: Piece) -> None:
-        """An older node takes a group for a missing row."""
+        """Raises Rejected if a group was taken out of its list by other columns than those now in `replace`.
+
+        It also refuses a group that an older node has taken for a missing row.
+        """
         if list(head.scope) != list(scope_of(self._options)) or self._delivery.values["list"] == "missing":
             raise Rejected("this group was taken out of a list under other settings; send the whole list again")
 
@@ -404,7 +451,10 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         await self._write_bound(writer, piece, bound, is_first=self._count == len(bound))
 
     async def _write_bound(self, writer: TableWriter, piece: Piece, bound: list[BoundRow], *, is_first: bool) -> None:
-        """Ends the savepoint. A piece that the database refuses is written again row by row, to find the line."""
+        """Writes the bound rows of a piece, and ends the savepoint that the caller has set.
+
+        A piece that the database refuses is written again row by row, to find the line.
+        """
         try:
             refusal = await try_in_savepoint(self._database, lambda: writer.write(bound))
         except TransactionUndone as error:
@@ -420,11 +470,19 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
                     raise bad_value(f"{piece.place(at)}: {error}") from error
 
     def _is_short(self, replaced: int, left: int) -> bool:
+        """Whether the list needs an operator's consent to leave `left` of `replaced` rows.
+
+        That is so if the list is empty, leaves less than half, shrinks the table while it may be cut off, or is a group
+        that was taken out.
+        """
         is_short = (self._may_be_cut and left < replaced) or not self._count or 2 * min(left, self._count) < replaced
         return (is_short or self._is_group) and self._delivery.values["list"] != "agreed"
 
     def _require_enough(self, replaced: int, left: int) -> None:
-        """Fewer rows are `left` than the list has if its keys repeat, or the table lacks them."""
+        """Raises ShortList if the list leaves too few of the `replaced` rows.
+
+        Fewer rows are `left` than the list has if its keys repeat, or the table lacks them.
+        """
         if self._is_short(replaced, left):
             raise self._refusal(Shrinkage(replaced, left))
 

@@ -19,7 +19,7 @@ _MALFORMED: Final = "a quote or a backslash in it has no end"
 
 
 def literals(column: Sequence[Any]) -> Iterable[str | None]:
-    """`literal` of each value. A column of one simple type is converted without a check of each value."""
+    """Converts each value of a column to PostgreSQL's text form, with a fast path for values of one simple type."""
     types = set(map(type, column))
     if types <= {str, NoneType}:
         return column
@@ -33,7 +33,7 @@ def literals(column: Sequence[Any]) -> Iterable[str | None]:
 
 
 def literal(value: Any) -> str | None:
-    """The text from which the server reads the value. A list is an array."""
+    """Returns a value in PostgreSQL's text form, or None for NULL. A list becomes an array."""
     if value is None or type(value) is str:
         return value
     if type(value) is int:
@@ -51,12 +51,14 @@ def literal(value: Any) -> str | None:
 
 
 def join_fields(values: Iterable[Any]) -> str:
-    """The text between the brackets of a record or a range."""
+    """Joins values into the text between the brackets of a record or range literal."""
     return ",".join("" if value is None else _element(value) for value in values)
 
 
 def split_fields(text: str) -> list[str | None]:
-    """The values between the brackets of a record or a range. Raises ValueError."""
+    """Splits the text between the brackets of a record or range literal into its values. Raises ValueError if
+    malformed.
+    """
     text, begin, fields = text + ",", 0, list[str | None]()
     while begin < len(text):
         if (field := _FIELD.match(text, begin)) is None:

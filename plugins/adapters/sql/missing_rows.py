@@ -18,7 +18,10 @@ TRANSACTION_ROWS: Final = 50
 
 
 class MissingRows(Struct, frozen=True):
-    """`finder` takes the columns of the key and the scope. `table` is quoted."""
+    """Deletes, by their keys and in small transactions, the rows of a table that a list no longer has.
+
+    `finder` takes the columns of the key and the scope. `table` is quoted.
+    """
 
     database: Database
     table: str
@@ -27,8 +30,11 @@ class MissingRows(Struct, frozen=True):
     renew_timeout: Callable[[], None]
 
     async def require_exact_keys(self, bodies: Sequence[bytes], holder: TableWriter, missing: str) -> None:
-        """Raises Rejected unless each key names a missing row: one that a driver has rounded may name a row that must
-        stay. A key that `holder` writes takes its row out of `missing`, the text after FROM."""
+        """Raises Rejected unless each key in `bodies` names a row that is missing from the list.
+
+        A key that a driver has rounded may name a row that must stay. A key that `holder` writes takes its row out of
+        `missing`, the SQL text after FROM.
+        """
         left = len(bodies)
         for at in range(0, len(bodies), TRANSACTION_ROWS):
             keys: list[BoundRow] = []
@@ -45,7 +51,10 @@ class MissingRows(Struct, frozen=True):
             )
 
     async def delete_all(self, bodies: Sequence[bytes]) -> Sequence[bytes]:
-        """Returns the rows that stay. They are tried again while others go, because those may have referred to them."""
+        """Deletes as many of the rows as the database allows, and returns the rows that stay.
+
+        Refused rows are tried again as long as others go, because those may have referred to them.
+        """
         refused = await self._try_all(bodies, TRANSACTION_ROWS)
         while len(refused) < len(bodies):
             bodies = refused[::-1]
@@ -53,6 +62,7 @@ class MissingRows(Struct, frozen=True):
         return refused
 
     async def _try_all(self, bodies: Sequence[bytes], size: int) -> list[bytes]:
+        """Deletes the rows in transactions of `size`, and a refused batch row by row. Returns the refused rows."""
         refused: list[bytes] = []
         for some in (bodies[at : at + size] for at in range(0, len(bodies), size)):
             await self.database.begin()
@@ -79,5 +89,5 @@ class MissingRows(Struct, frozen=True):
 
 
 def name_values(row: Fields) -> str:
-    """The values of a row for a reason, in the form that masking knows."""
+    """Formats a row as `name = value` pairs for an error message, quoted so that hidden values can be masked."""
     return ", ".join(f"{name} = {quoted(str(value), 80)}" for name, value in row.items())

@@ -25,7 +25,7 @@ class UnknownForm(ValueError):
 
 
 def day(value: Any) -> date:
-    """The date of a text that has no time of day."""
+    """Parses the value for a date column. Raises ValueError if it has a time of day other than midnight."""
     moment = _parse(value, "2026-03-01")
     if moment.time() != time():
         raise ValueError("the column keeps no time of day")
@@ -35,9 +35,11 @@ def day(value: Any) -> date:
 def instant(
     value: Any, scale: int | None, step_s: float | None, zones: DatabaseZones, *, is_local: bool = False
 ) -> datetime | str:
-    """The time in UTC, or with `is_local` the clock of the database. There a day begins at midnight in every zone.
-    With `step_s` the column keeps only multiples of so many seconds, shown to the millisecond. A time is a text
-    if it and the column have more digits than Python."""
+    """Converts an ISO 8601 text for a timestamp column: to UTC, or with `is_local` to the clock time of the database.
+
+    With `is_local` a day begins at midnight in every zone. With `step_s` the column keeps only multiples of so many
+    seconds, shown to the millisecond. The result is a text if the value and the column have more digits than Python.
+    """
     moment = _parse(value, "2026-03-01T19:30:00Z")
     digits = _check_fraction(_FRACTION.search(value), scale)
     try:
@@ -57,7 +59,7 @@ def instant(
 
 
 def with_offset(value: Any, scale: int | None, zones: DatabaseZones) -> str:
-    """The text for a column that keeps the offset too, and may keep more digits than Python."""
+    """Converts a timestamp to the text for a column that keeps its UTC offset, and may keep more digits than Python."""
     moment = _parse(value, "2026-03-01T19:30:00+01:00")
     digits = _check_fraction(_FRACTION.search(value), scale)
     text = zones.moment(moment).isoformat(" ", "seconds")
@@ -65,7 +67,7 @@ def with_offset(value: Any, scale: int | None, zones: DatabaseZones) -> str:
 
 
 def time_of_day(value: Any, scale: int | None, zones: DatabaseZones, *, has_offset: bool) -> time:
-    """The time for a column that keeps an offset, or none."""
+    """Parses a time of day for a time column, which keeps a UTC offset if `has_offset`."""
     try:
         moment = time.fromisoformat("" if _MISREAD_TIME.match(value) else value)
     except (TypeError, ValueError):
@@ -96,7 +98,9 @@ def _parse(value: Any, example: str) -> datetime:
 
 
 def _check_fraction(fraction: re.Match[str] | None, scale: int | None) -> str:
-    """Returns the digits of a second's fraction that the column keeps."""
+    """Returns the digits of a second's fraction that the column keeps. Raises ValueError if it would round
+    microseconds.
+    """
     digits = fraction[1] if fraction else ""
     if scale is not None and digits[scale:MICROSECOND_DIGITS].strip("0"):
         raise ValueError(_ROUNDS.format(scale))

@@ -26,7 +26,9 @@ def is_number(value: Any) -> bool:
 
 
 def exact(value: Any, scale: int | None) -> int | Decimal:
-    """The number for a column with `scale` digits after the point."""
+    """Converts a value for an exact column with `scale` digits after the point. Raises ValueError if it would be
+    rounded.
+    """
     if isinstance(value, int) and (scale is None or scale >= 0):
         return int(value)
     if isinstance(value, Decimal) and scale:
@@ -45,7 +47,9 @@ def exact(value: Any, scale: int | None) -> int | Decimal:
 
 
 def all_exact(values: Sequence[Any], scale: int | None) -> list[int | Decimal | None]:
-    """`exact` of each value but None. Numbers in their usual spelling are checked by one pattern."""
+    """Converts many values as `exact` does, and keeps each None. Numbers in their usual spelling are checked by one
+    pattern.
+    """
     if scale is None or scale >= 0:
         types = set(map(type, values))
         if types <= {str, Decimal}:

@@ -81,7 +81,7 @@ class SqlTarget(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 
 
 def names_of(option: str | tuple[str, ...]) -> tuple[str, ...]:
-    """An option that is one name or a list of names, as a list."""
+    """Returns an option that is one name or a list of names as a tuple of names."""
     return (option,) if isinstance(option, str) else option
 
 
@@ -101,7 +101,7 @@ def _words(options: SqlTarget) -> list[str]:
 
 
 def is_select(words: list[str]) -> bool:
-    """Whether the words of a statement are those of a query that names no change."""
+    """Whether the words of a statement are those of a query without INSERT, UPDATE, DELETE, MERGE or INTO."""
     return words[:1] in (["SELECT"], ["WITH"]) and _CHANGES.isdisjoint(words)
 
 
@@ -124,14 +124,17 @@ def returns_rows(options: SqlTarget) -> bool:
 
 
 def responds(options: SqlTarget) -> Literal["no", "yes", "once"]:
-    """The value for `Component.responds`. A repeat that is left out can respond only with saved rows."""
+    """Says whether the target gives responses: "no", "yes" for a read-only query, or "once" for any other statement.
+
+    This is the value for `Component.responds`. A repeat that is left out can respond only with saved rows.
+    """
     if not returns_rows(options) or (options.id_table is not None and options.response_column is None):
         return "no"
     return "yes" if only_reads(options) else "once"
 
 
 def check_source(options: SqlSource) -> None:
-    """Raises OptionError."""
+    """Raises OptionError if the options of a source are incomplete, or contradict each other."""
     kind = _check_database(options)
     if options.export is not None:
         _check_export(options, kind)
@@ -159,7 +162,7 @@ def check_source(options: SqlSource) -> None:
 
 
 def check_target(options: SqlTarget) -> None:
-    """Raises OptionError."""
+    """Raises OptionError if the options of a target are incomplete, or contradict each other."""
     kind = _check_database(options)
     _need_one(options, "table", "procedure", "statement")
     _need_beside(options, "upsert", "table")
@@ -203,13 +206,19 @@ def warnings_of(options: SqlOptions) -> Iterator[OptionError]:
 
 
 def named_zone(options: SqlOptions) -> str | None:
-    """The zone of the times in the database. For MariaDB "UTC" and "server" set only the clock of the session."""
+    """Returns the time zone that `time_zone` names for the times in the database, or None if it names none.
+
+    For MariaDB "UTC" and "server" set only the clock of the session.
+    """
     is_of_session = kind_of(options.sql) == "mariadb" and options.time_zone in ("UTC", "server")
     return None if is_of_session else options.time_zone
 
 
 def zone_warnings(options: SqlOptions, zone: ZoneInfo) -> Iterator[OptionError]:
-    """Asks for the zone of the database. SQLite keeps the text of a time, and a notification has no columns."""
+    """Yields the warning W452 if the options do not name the time zone of the database.
+
+    There is none for SQLite, which keeps the text of a time, or for a notification, which has no columns.
+    """
     kind = kind_of(options.sql)
     is_notified = isinstance(options, SqlSource) and not (options.table or options.query)
     if named_zone(options) is None and kind != "sqlite" and not is_notified:
@@ -240,6 +249,7 @@ def _check_lines(options: SqlTarget) -> None:
 
 
 def _check_database(options: SqlOptions) -> Kind:
+    """Checks the options that sources and targets share, and returns the kind of the database."""
     kind = parse_address(options.sql).kind
     for option in options.__struct_fields__:
         value = getattr(options, option)
@@ -269,6 +279,7 @@ def _is_given(options: SqlOptions, option: str) -> bool:
 
 
 def _need_one(options: SqlOptions, *choices: str) -> None:
+    """Raises OptionError unless exactly one of these options is given."""
     given = [option for option in choices if _is_given(options, option)]
     if len(given) > 1:
         raise OptionError(given[1], f"{given[0]} and {given[1]} exclude each other", "keep one")
@@ -277,5 +288,6 @@ def _need_one(options: SqlOptions, *choices: str) -> None:
 
 
 def _need_beside(options: SqlOptions, option: str, needed: str) -> None:
+    """Raises OptionError if `option` is given without the option `needed`."""
     if _is_given(options, option) and not _is_given(options, needed):
         raise OptionError(option, f"{option} needs {needed}", f"add {needed}, or leave {option} out")

@@ -1,5 +1,7 @@
-"""The other side for `esb plugin check`: an outbox table in SQLite, and a server that speaks a little of MariaDB's
-protocol (https://mariadb.com/kb/en/clientserver-protocol/)."""
+"""Test peers for `esb plugin check`: an outbox table in SQLite, and a mock server for a little of MariaDB's protocol.
+
+The protocol is described at https://mariadb.com/kb/en/clientserver-protocol/.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +40,10 @@ _REFUSALS: Final = {
 
 @asynccontextmanager
 async def outbox_table(folder: Path) -> AsyncIterator[SourcePeer]:
-    """A message is acknowledged when its row is gone."""
+    """Yields a test peer that sends each message to the source by inserting it into an SQLite table.
+
+    A message is acknowledged when its row is gone.
+    """
 
     def run(sql: str, *values: Any) -> list[Any]:
         with closing(sqlite3.connect(folder / "shop.db", timeout=60, isolation_level=None)) as database:
@@ -57,7 +62,10 @@ async def outbox_table(folder: Path) -> AsyncIterator[SourcePeer]:
 
 @asynccontextmanager
 async def scripted_server(script: Script) -> AsyncIterator[Mapping[str, Any]]:
-    """Makes its move when a transaction with a row is committed."""
+    """Runs a mock MariaDB server, and yields the options of a target that writes to it.
+
+    The server answers the commit of each transaction with a row by the next move of the script.
+    """
     async with serve_streams(partial(_serve, script)) as address:
         yield {"sql": f"mariadb://esb@{address}/shop", "statement": "CALL add_item(:sku)"}
 
@@ -84,7 +92,7 @@ async def _serve(script: Script, reader: asyncio.StreamReader, writer: asyncio.S
 
 
 def _prepared(statement: bytes) -> list[bytes]:
-    """The response to a statement with at least one parameter."""
+    """Returns the packets that answer the preparation of a statement with at least one parameter."""
     count = statement.count(b"?")
     number = _SELECT_ID if statement.startswith(_PREPARE + b"SELECT") else _OTHER_ID
     return [struct.pack("<xIHHxH", number, 0, count, 0), *[b"\x03def"] * count, _EOF]

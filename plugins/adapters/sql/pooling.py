@@ -1,4 +1,4 @@
-"""Borrows connections from the pool that all uses of a database share."""
+"""Borrows connections from the pool that all *uses* of a database share: its sources, targets and lookups."""
 
 from __future__ import annotations
 
@@ -47,8 +47,11 @@ class Session(Struct):
 
 
 class Group(Struct, frozen=True, kw_only=True):
-    """Private uses that agree in these fields take over each other's sessions in a full pool. `triggers` is None if
-    their tables are not known. `lock` is that of the dialect, which in Oracle depends on the table."""
+    """The key by which sources and targets with private connections may take over each other's sessions in a full pool.
+
+    They must agree in all fields. `triggers` is None if their tables are not known. `lock` is that of the dialect,
+    which in Oracle depends on the table.
+    """
 
     triggers: frozenset[str] | None
     odbc_mode: OdbcMode | None
@@ -56,11 +59,14 @@ class Group(Struct, frozen=True, kw_only=True):
 
 
 class CacheKey:
-    """Connections remember the types of columns for a use as long as it holds this key."""
+    """A token under which connections cache column types for one source or target.
+
+    A new token makes the cache stale.
+    """
 
 
 class Connection:
-    """A client of the pool, with the writers that targets have opened on it."""
+    """A pooled database connection, with the writers that targets have opened on it."""
 
     def __init__(self, database: Database) -> None:
         self.database = database
@@ -83,7 +89,7 @@ class Connection:
 
 
 class Connections:
-    """The connections of one source or target. Each use of SQLite has its own."""
+    """Lends pooled database connections to one source or target. SQLite connections are never shared with others."""
 
     def __init__(self, options: SqlSource | SqlTarget, context: Context) -> None:
         self._options = options
@@ -110,7 +116,10 @@ class Connections:
     async def borrow(
         self, *deliveries: Delivery, timer: asyncio.Timeout | None = None
     ) -> AsyncIterator[Loan[Connection]]:
-        """The block must end its transaction, or raise: an error closes the connection."""
+        """Lends a connection from the pool for the `async with` block.
+
+        The block must end its transaction, or raise: an error closes the connection.
+        """
         is_long = not deliveries and self._pool.server_limit() <= SMALL_POOL_SIZE
         while True:
             async with self._pool.borrow(*deliveries, is_long=is_long, timer=timer) as loan:
@@ -144,14 +153,20 @@ class Connections:
             yield loan.client.database
 
     def turn_at(self, free: asyncio.Semaphore) -> AbstractAsyncContextManager[None]:
-        """Holds one of the target's own turns. Their holders may be waiting for the pool."""
+        """Holds a slot of `free`, the target's own limit of concurrent transactions, for the `async with` block.
+
+        If no slot is free, the pool is told of the wait, because the holders of the slots may be waiting for the pool.
+        """
         if not free.locked():
             return free
         return self._pool.queue_at(free)
 
     async def _join_group(self, connection: Connection) -> None:
-        """Makes the use private unless a reset removes all that it may leave in a session. In PostgreSQL a setting
-        that a trigger has made reads as '' after a reset, and no longer as NULL."""
+        """Stops sharing connections with other sources and targets, unless a reset removes all state that this one may
+        leave.
+
+        In PostgreSQL a setting that a trigger has made reads as '' after a reset, and no longer as NULL.
+        """
         database = connection.database
         triggers = frozenset() if self._address.kind == "mariadb" else await self._find_triggers(database)
         if self._sharing == "private" or not connection.has_reset or triggers != frozenset():
@@ -160,7 +175,10 @@ class Connections:
         self._grouped_at = self._context.clock.now()
 
     async def _find_triggers(self, database: Database) -> frozenset[str] | None:
-        """All triggers that the use has had: the setting of a dropped one is still in its sessions."""
+        """Returns all triggers ever seen on the tables that this source or target changes, or None if they are unknown.
+
+        A dropped trigger still counts, because its settings are still in the sessions.
+        """
         tables = changed_tables(self._options, database.dialect.fold)
         if tables is None:
             return None
@@ -191,7 +209,7 @@ class Connections:
         )
 
     def _server(self) -> PoolServer:
-        """Lookups find the pool by the same key."""
+        """Describes the database server for the shared pool. Lookups find the pool by the same key."""
         options = self._options
         address = self._address
         tls = None if options.tls is None else (options.tls, self._context.folder)
@@ -210,7 +228,11 @@ class Connections:
             yield connection
 
     async def _reset(self, connection: Connection) -> None:
-        """ODBC has no reset, and behind a pooler a reset would undo the settings of the pooler."""
+        """Prepares a connection that this source or target takes over: checks egress, resets the session, checks its
+        zone.
+
+        ODBC has no reset, and behind a pooler a reset would undo the settings of the pooler.
+        """
         if self._address.is_remote:
             check_egress(self._address.host, self._address.port)
         if connection.server is not None:

@@ -26,14 +26,18 @@ _encode: Final = Encoder().encode
 
 
 def row_bodies(names: Sequence[str], rows: Sequence[Values]) -> list[bytes]:
-    """For each row a JSON object with a field for each column. Raises Unavailable for a type that JSON has no form
-    for."""
+    """Encodes each row as a JSON object with a field for each column.
+
+    Raises Unavailable for a type that JSON has no form for.
+    """
     columns = map(_fields, zip(*rows, strict=True), names)
     return list(map(_encode, map(dict, map(zip, repeat(names), zip(*columns, strict=True)))))
 
 
 def payload_body(value: Any, name: str) -> bytes:
-    """The content of one column, as it is. NULL is an empty body."""
+    """Returns the value of the `payload` column as a body: text and bytes as they are, others as JSON, NULL as
+    empty.
+    """
     if isinstance(value, str):
         return value.encode(errors="surrogateescape")
     if isinstance(value, bytes | Raw):
@@ -42,7 +46,7 @@ def payload_body(value: Any, name: str) -> bytes:
 
 
 def row_text(value: Any, name: str) -> str | int | None:
-    """A value for `source.row`: a whole number, a text, or null."""
+    """Converts a column's value for the field `source.row`: to a whole number, a text, or None."""
     if value is None or isinstance(value, int):
         return value
     field = value if isinstance(value, str) else _field(value, name)
@@ -50,14 +54,14 @@ def row_text(value: Any, name: str) -> str | int | None:
 
 
 def clock_time(value: timedelta) -> str:
-    """Hours, minutes and seconds, with six digits of a fraction if there is one."""
+    """Formats a duration as HH:MM:SS, with six digits of a fraction if there is one."""
     seconds, fraction = divmod(abs(value) // timedelta(microseconds=1), 10**6)
     text = f"{'-' if value.days < 0 else ''}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
     return f"{text}.{fraction:06}" if fraction else text
 
 
 def _fields(column: Values, name: str) -> Iterable[Any]:
-    """`_field` of each value. A column of simple types is converted without a check of each value."""
+    """Converts all values of one column for the JSON encoder, with a fast path for simple types."""
     types = set(map(type, column))
     if types <= {int, bool, Raw, NoneType} or (types <= {str, NoneType} and "".join(filter(None, column)).isascii()):
         return column
@@ -65,6 +69,7 @@ def _fields(column: Values, name: str) -> Iterable[Any]:
 
 
 def _field(value: Any, name: str) -> Any:
+    """Converts one value of a driver for the JSON encoder. Raises Unavailable for a type without a JSON form."""
     if value is None or isinstance(value, _UNCHANGED):
         return value
     if isinstance(value, str):  # the most frequent types come before the match, whose class patterns are slow
@@ -89,6 +94,8 @@ def _field(value: Any, name: str) -> Any:
 
 
 def _text(value: str) -> Raw:
-    """SQLite may hold bytes that are not UTF-8. They stay as they are, so that reading the body fails for this row
-    alone."""
+    """Encodes a text as a JSON string, and keeps bytes that are not UTF-8 as they are.
+
+    SQLite may hold such bytes. Reading the body then fails for this row alone.
+    """
     return Raw(json.dumps(value, ensure_ascii=False).encode(errors="surrogateescape"))

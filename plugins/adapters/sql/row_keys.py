@@ -1,4 +1,7 @@
-"""The key of the row that a delivery overwrites or deletes, for the default order of the target."""
+"""Finds the key of the row that a delivery overwrites or deletes.
+
+By default the target keeps the order for each key.
+"""
 
 from __future__ import annotations
 
@@ -24,8 +27,10 @@ _decode_any: Final = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
 class RowKey(Struct, frozen=True):
-    """Finds the key in a body. A column may ignore capitals and leading zeros, so the key does too. Targets with
-    equal keys change the same rows."""
+    """A callable that extracts from a JSON body the key of the row that the body overwrites.
+
+    A column may ignore capitals and leading zeros, so the key does too. Targets with equal keys change the same rows.
+    """
 
     fields: tuple[str, ...]
     table: str = ""
@@ -37,6 +42,9 @@ class RowKey(Struct, frozen=True):
             return ANY_ROWS
 
     def of_row(self, row: Mapping[str, Any]) -> str | None:
+        """Returns the normalised key of a row: None if a key field has no value, and `ANY_ROWS` for a list in
+        `rows`.
+        """
         parts = []
         for name in self.fields:
             value = row[name] if name in row else next((row[one] for one in row if one.lower() == name.lower()), None)
@@ -47,7 +55,7 @@ class RowKey(Struct, frozen=True):
 
 
 class ListKey(RowKey, frozen=True):
-    """The key of a target with `replace`."""
+    """The `RowKey` of a target with `replace`, which also finds the scopes that a list changes."""
 
     scope: tuple[str, ...] = ()
 
@@ -55,7 +63,10 @@ class ListKey(RowKey, frozen=True):
         return RowKey.__call__(self, body) if self.fields else ANY_ROWS
 
     def read_scopes(self, chunks: Iterable[bytes]) -> set[str]:
-        """The keys of the scopes that a list or a row changes. By their capitals they differ from all keys of rows."""
+        """Reads a body, and returns a key for each scope that its rows belong to.
+
+        These keys begin with capitals, so they differ from all keys of rows.
+        """
         from esb_plugins.adapters.sql.list_bodies import ListReader
 
         if not self.scope:
@@ -69,7 +80,10 @@ class ListKey(RowKey, frozen=True):
 
 
 def overwrites(options: SqlTarget) -> RowKey | None:
-    """The value for `Component.overwrites`."""
+    """Returns the `RowKey` that finds the row which a body overwrites, or None if the target has no known key.
+
+    This is the value for `Component.overwrites`.
+    """
     if options.replace:
         return ListKey(names_of(options.upsert), table_of(options).lower(), scope_of(options))
     fields = names_of(options.upsert) or statement_key(options)

@@ -55,7 +55,10 @@ def rows_of(bodies: Sequence[bytes], json: Codec) -> list[Sequence[Fields] | Rej
 
 
 def parameters_of(body: bytes, json: Codec, names: Sequence[str]) -> Sequence[Fields] | Rejected:
-    """The rows of a request. A single value is enough for a statement that has at most one of these parameters."""
+    """Reads the body of a request as rows of parameters for a statement, or returns its refusal.
+
+    A single value is enough for a statement that has at most one parameter in `names`.
+    """
     if not body and names:
         return Rejected(f'the message has no body; add {{ set = {{ "body.{names[0]}" = ... }} }} for each parameter')
     if not body:
@@ -77,6 +80,9 @@ def _read(body: bytes, json: Codec) -> Sequence[Fields] | Rejected:
 
 
 def rows_in(tree: Any) -> Sequence[Fields] | Rejected:
+    """Returns the rows in a decoded body: one object, a list of objects, or `{"rows": [...]}`. Else it returns
+    Rejected.
+    """
     if isinstance(tree, dict):
         if len(tree) != 1 or not isinstance(tree.get("rows"), list):
             return (tree,)
@@ -87,13 +93,18 @@ def rows_in(tree: Any) -> Sequence[Fields] | Rejected:
 
 
 class Writer(Protocol):
-    """`refuses_repeats`: a unique index refuses a delivery id that the table has, so no query has to search for it
-    first."""
+    """Converts rows to parameters, and writes them through one connection.
+
+    With `refuses_repeats` a unique index refuses a delivery id that the table has, so no query has to search for it
+    first.
+    """
 
     refuses_repeats: bool
 
     def bind(self, rows: Sequence[Fields], row_ids: Sequence[str], /) -> list[BoundRow]:
-        """Raises Rejected for a field that has no place, or does not fit it."""
+        """Converts rows to the names and values to write. Raises Rejected for a field that has no column, or does not
+        fit it.
+        """
         ...
 
     async def write(self, rows: Sequence[BoundRow], /, *, is_last_try: bool = False) -> str:
@@ -103,13 +114,13 @@ class Writer(Protocol):
 
 
 def field_parameters(options: SqlTarget) -> tuple[str, ...]:
-    """The parameters of a statement or a procedure that take a field, each once."""
+    """Returns the names of the parameters of a statement or a procedure that take a field of the body, each once."""
     names = options.arguments or bind_names(options.statement or "", parse_address(options.sql).kind)[1]
     return tuple(name for name in dict.fromkeys(names) if name != DELIVERY_ID)
 
 
 async def open_writer(options: SqlTarget, database: Database, zones: DatabaseZones) -> Writer:
-    """The writer for one connection, with the types that the database has now."""
+    """Builds the writer of a target for one connection, with the types that the database has now."""
     if options.table is not None:
         return await open_table_writer(options, database, zones)
     if options.procedure is not None:
@@ -133,11 +144,12 @@ async def open_writer(options: SqlTarget, database: Database, zones: DatabaseZon
 
 
 async def open_table_writer(options: SqlTarget, database: Database, zones: DatabaseZones) -> TableWriter:
-    """Like `open_writer`, for a target with `table`."""
+    """Reads the columns of the target's `table`, and returns a writer for them."""
     return TableWriter(options, database, [one.in_zones(zones) for one in await database.columns(str(options.table))])
 
 
 async def _if_visible(columns: Awaitable[Sequence[Column]]) -> Sequence[Column]:
+    """Awaits a query for columns, and returns none if the database refuses it."""
     try:
         return await columns
     except ConnectionLost:
@@ -147,8 +159,11 @@ async def _if_visible(columns: Awaitable[Sequence[Column]]) -> Sequence[Column]:
 
 
 async def _compared_instants(database: Database, sql: str) -> dict[int, Column]:
-    """The parameters beside a TIMESTAMP of MariaDB. It reads them with the offset that the session has today, so the
-    clock of a day in the other half of the year would be an hour off."""
+    """Finds the parameters that a statement compares with a TIMESTAMP column of MariaDB, by their numbers.
+
+    MariaDB reads them with the offset that the session has today, so the clock of a day in the other half of the year
+    would be an hour off.
+    """
     tables, compared = comparisons_of(sql)
     columns = [column for table in tables for column in await _if_visible(database.columns(table))]
     kinds = {name: {column.kind for column in columns if column.name.lower() == name} for name in compared.values()}
@@ -156,7 +171,9 @@ async def _compared_instants(database: Database, sql: str) -> dict[int, Column]:
 
 
 async def _assigned_columns(options: SqlTarget, database: Database, sql: str) -> dict[int, Column]:
-    """By the number of a parameter, the column that takes it and could change it."""
+    """Maps the number of each parameter to the column that the statement stores it in, if that could change the
+    value.
+    """
     change = change_of(sql, parse_address(options.sql).kind, database.dialect.fold)
     if change is None or not change.assigned:
         return {}
@@ -175,7 +192,10 @@ async def _assigned_columns(options: SqlTarget, database: Database, sql: str) ->
 
 
 class TableWriter:
-    """Inserts or updates. Each field goes to the column of its name, in any case if that is unambiguous."""
+    """Inserts or upserts rows in one table.
+
+    Each field goes to the column of its name, in any letter case if that is unambiguous.
+    """
 
     def __init__(self, options: SqlTarget, database: Database, columns: Sequence[Column]) -> None:
         self._options = options
@@ -195,7 +215,11 @@ class TableWriter:
         self.refuses_repeats = not self.key and any(item.is_unique and item.name == self._id_column for item in columns)
 
     def bind(self, rows: Sequence[Fields], row_ids: Sequence[str]) -> list[BoundRow]:
-        """Converts rows with the same fields column by column, which is much faster than row by row."""
+        """Converts rows to column names and values. Raises Rejected for a row that does not fit, or lacks its key or
+        scope.
+
+        Rows with the same fields are converted column by column, which is much faster than row by row.
+        """
         bound: list[BoundRow] = []
         for fields, group in groupby(rows, tuple):
             layout = self._layouts.get(fields) or self._lay_out(fields)
@@ -216,8 +240,11 @@ class TableWriter:
         return bound
 
     async def write(self, rows: Sequence[BoundRow], *, is_last_try: bool = False) -> str:
-        """ON CONFLICT checks the new row before it finds the old one, and so may refuse a change of some columns. Such
-        rows are searched one by one."""
+        """Writes bound rows in the open transaction, by INSERT, COPY or an upsert.
+
+        ON CONFLICT checks the new row before it finds the old one, and so may refuse a change of some columns. Such
+        rows are searched one by one.
+        """
         dialect = self._database.dialect
         for names, group in groupby(rows, key=itemgetter(0)):
             alike = list(map(itemgetter(1), group))
@@ -246,7 +273,9 @@ class TableWriter:
         return equal_to_parameters(self._database.dialect, [self._columns[name] for name in names])
 
     def refers_to(self, name: str, head: TableWriter, head_name: str) -> str:
-        """The condition that compares a column with a parameter that was read from a column of the head."""
+        """Returns the SQL condition that compares the column `name` with a parameter read from a column of the parent
+        table.
+        """
         column = self._columns[name].for_values_of(head._columns.get(head_name) or Column(head_name))
         return equal_to_parameters(self._database.dialect, [column])
 
@@ -267,13 +296,16 @@ class TableWriter:
         return [values[names.index(name)] for name in self.key]
 
     def locking_query(self, columns: Sequence[str]) -> str:
-        """The query that takes a key, locks its row, and gives these columns."""
+        """Returns the SELECT that locks the row with a given key, and gives these columns."""
         dialect = self._database.dialect
         has_key = self.has_values(self.key)
         return f"SELECT {dialect.names(columns)} FROM {dialect.path(self.table)} WHERE {has_key}{dialect.lock}"
 
     def require_one(self, found: Sequence[Values]) -> Values:
-        """The ids of a head. Raises Rejected unless the database has given one exact row."""
+        """Returns the only row of `found`: the ids of a parent row (a head).
+
+        Raises Rejected if there is not exactly one row, or if the driver may have rounded an id.
+        """
         if len(found) != 1:
             raise Rejected(f"the table {self.table} has not exactly one row for this head")
         if any(type(value) is float and abs(value) >= FLOAT_ID_LIMIT for value in found[0]):
@@ -288,6 +320,9 @@ class TableWriter:
                 await _let_database_check(self._database, column.name, given, column)
 
     def _lay_out(self, fields: tuple[str, ...]) -> Layout:
+        """Pairs each field with its column, and caches the result. Raises Rejected for a field without a column of its
+        own.
+        """
         places: dict[str, tuple[str, Column]] = {}
         for field in fields:
             if field in self._options.ignore:
@@ -307,7 +342,7 @@ class TableWriter:
         return layout
 
     def column_name(self, name: str) -> str:
-        """The column that an option names. Raises Unavailable."""
+        """Returns the table's own spelling of a column that an option names. Raises Unavailable if there is none."""
         column = self._columns.get(name) or self._folded.get(name.lower())
         if column is None:
             raise Unavailable(f"the table {self.table} has no column {name}")
@@ -373,17 +408,22 @@ class StatementWriter:
 
 
 async def _let_database_check(database: Database, field: str, values: Values, column: Column) -> None:
+    """Runs the column's check query, and raises Rejected if the column would round or cut one of the values."""
     if (await database.fetch(str(column.check), [list(literals(values))], 1)).values:
         raise bad_value(f"the field {field!r} does not fit: the column would round or cut it")
 
 
 def _refuse_unused(field: str, reason: str, options: SqlTarget) -> None:
+    """Raises Rejected for a field that has no column or parameter, unless `ignore` has "*"."""
     if "*" not in options.ignore:
         raise Rejected(f"{reason} {field!r:.80}; add one, or name the field in ignore")
 
 
 def _fit(field: str, values: Values, column: Column, *, takes_any_form: bool = False) -> Values:
-    """With `takes_any_form` a time that is not written by ISO 8601 is left to the database."""
+    """Converts the values of one field for its column. Raises Rejected, with the field's name, if one does not fit.
+
+    With `takes_any_form` a time that is not written by ISO 8601 is left to the database.
+    """
     try:
         return fit_all(list(map(column.zones.written, values)) if column.takes_time_texts else values, column)
     except ValueError as error:

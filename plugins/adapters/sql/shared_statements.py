@@ -1,4 +1,4 @@
-"""Writes many heads with their lines in a few round trips: all heads, then all deletions, then all lines."""
+"""Writes many heads (parent rows) with their lines in a few round trips: all heads, all deletions, then all lines."""
 
 from __future__ import annotations
 
@@ -25,8 +25,11 @@ LinesOfHead = tuple[Sequence[BoundRow] | None, Any]
 
 
 class TableFact(Struct, frozen=True):
-    """`logic` is a trigger, a rule, a row policy or a view, which may read other rows. A `link` is a foreign key from
-    `column` to `other_table`. The default of a column is `null`, or a function that may be a `counter`."""
+    """A fact from the catalogue that decides whether the rows of a table may be written in batches.
+
+    `logic` is a trigger, a rule, a row policy or a view, which may read other rows. A `link` is a foreign key from
+    `column` to `other_table`. The default of a column is `null`, or a function that may be a `counter`.
+    """
 
     kind: Literal["logic", "link", "null", "counter"]
     column: str
@@ -34,7 +37,10 @@ class TableFact(Struct, frozen=True):
 
 
 class SharedStatements:
-    """Takes the bound rows of `LineWriter`. After Rejected the caller must undo them, and write them one by one."""
+    """Writes many heads (parent rows) and their lines with batched statements.
+
+    It takes the bound rows of `LineWriter`. After Rejected the caller must undo them, and write them one by one.
+    """
 
     def __init__(self, database: BatchingDatabase, head: TableWriter, tables: Sequence[LineTable]) -> None:
         self._database = database
@@ -44,7 +50,11 @@ class SharedStatements:
         self._facts: dict[str, list[TableFact]] = {}
 
     async def is_safe(self) -> bool:
-        """Whether the tables have no logic, and no foreign keys among them but those from lines to their head."""
+        """Whether batching gives the same result as writing head by head.
+
+        The tables must have no logic such as triggers, and no foreign keys among them but those from lines to their
+        head.
+        """
         tables = [self._head.table, *(table.table for table in self._tables)]
         if not self._facts:
             self._facts = {table: await self._read_facts(table) for table in tables}
@@ -81,7 +91,10 @@ class SharedStatements:
         return [self._head.require_one([ids]) for ids in found]
 
     async def _upsert_heads(self, heads: Sequence[BoundRow]) -> list[Values]:
-        """Heads with the same columns go together, unless the database numbers them in their order."""
+        """Upserts the heads, locks them, and returns the ids of each.
+
+        Heads with the same columns go together, unless the database numbers them in their order.
+        """
         writer = self._head
         is_numbered = any(fact.kind == "counter" for fact in self._facts[writer.table])
         await writer.write(heads if is_numbered else sorted(heads, key=itemgetter(0)))
@@ -107,7 +120,10 @@ class SharedStatements:
         await self._database.execute_many(f"DELETE FROM {table.lines_of_head}", [[head_id] for head_id in ids])
 
     def _lines_of(self, table: LineTable, ids: Values) -> Iterator[tuple[str, Values]]:
-        """Texts after FROM with their parameters. An array would not be converted to the type of the column."""
+        """Yields the SQL texts after FROM, with their parameters, that select the lines of the heads with these ids.
+
+        It uses no array, because that would not be converted to the type of the column.
+        """
         dialect = replace(self._database.dialect, arrays=False)
         for condition, values in dialect.among(table.column, ids):
             yield f"{dialect.path(table.table)} WHERE {condition}", values
@@ -125,7 +141,10 @@ class SharedStatements:
 
 
 def runs_of_distinct_heads(rows: Sequence[BoundRow], head: TableWriter) -> Iterator[Sequence[BoundRow]]:
-    """Cuts the rows where a key may come again. The ids of the heads show the spellings that this misses."""
+    """Splits the rows into consecutive runs in which no head has the same key as another.
+
+    Keys that only the database takes for equal are missed here. The ids of the heads show them later.
+    """
     begin = 0
     keys: set[tuple[str, ...]] = set()
     for place, (_, values) in enumerate(rows):

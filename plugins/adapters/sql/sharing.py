@@ -1,4 +1,4 @@
-"""Decides which uses of a database may share their connections. Pure functions."""
+"""Decides which sources and targets of a database may share their connections. Pure functions."""
 
 from __future__ import annotations
 
@@ -21,7 +21,11 @@ _CHANGES_OF_ROWS: Final = frozenset(("INSERT", "UPDATE", "DELETE", "MERGE", "REP
 
 
 def sharing_of(options: SqlSource | SqlTarget) -> Sharing:
-    """A reset would take the state away that a procedure has left for its next call. ODBC has no reset."""
+    """Decides whether the connections of a source or target are shared, private or reserved.
+
+    A procedure gets private ones, because a reset would take away the state that it has left for its next call. ODBC
+    has no reset, so there only a source that leaves no state shares its connections.
+    """
     if isinstance(options, SqlSource):
         if options.listen is not None or keeps_session(options):
             return "reserved"
@@ -34,7 +38,7 @@ def sharing_of(options: SqlSource | SqlTarget) -> Sharing:
 
 
 def keeps_session(options: SqlSource | SqlTarget) -> bool:
-    """Whether the use may rely on the state of its session, so that it stays open however idle or old it is."""
+    """Whether the source or target may rely on session state, so that its connection stays open however idle or old."""
     if isinstance(options, SqlSource):
         return options.export is None and names_session(options)
     has_one = options.connections == 1 or parse_address(options.sql).kind == "sqlite"
@@ -42,12 +46,15 @@ def keeps_session(options: SqlSource | SqlTarget) -> bool:
 
 
 def leaves_no_state(options: SqlSource | SqlTarget) -> bool:
-    """Whether the use is a source that changes no row and calls no function."""
+    """Whether the options are those of a source that changes no row and calls no function."""
     return isinstance(options, SqlSource) and options.growing is not None and "(" not in _tokens(options)
 
 
 def changed_tables(options: SqlSource | SqlTarget, fold: Callable[[str], str]) -> Sequence[str] | None:
-    """The tables that the use changes; None if they are not known. `fold` gives the case of a name without quotes."""
+    """Returns the tables that a source or target changes, or None if they are not known.
+
+    `fold` gives the letter case of a name without quotes.
+    """
     if isinstance(options, SqlSource):
         return [options.table] if options.table and options.growing is None else []
     if only_reads(options):
@@ -63,10 +70,12 @@ def changed_tables(options: SqlSource | SqlTarget, fold: Callable[[str], str]) -
 
 
 def _runs_program(options: SqlTarget) -> bool:
+    """Whether the target calls a procedure, or runs a statement that is neither a query nor a plain change of rows."""
     return options.table is None and not only_reads(options) and _CHANGES_OF_ROWS.isdisjoint(_tokens(options)[:1])
 
 
 def names_session(options: SqlSource | SqlTarget) -> bool:
+    """Whether the configured SQL mentions session state, such as a variable, an advisory lock or a temporary table."""
     tokens = _tokens(options)
     has_variable = parse_address(options.sql).kind == "mariadb" and "@" in tokens
     return has_variable or any(map(_OF_THE_SESSION.fullmatch, tokens))

@@ -23,7 +23,10 @@ MAX_WAITING_BYTES: Final = 8_000_000
 
 
 class Shrinkage(Struct, frozen=True):
-    """The rows that a group, or without a `scope` all groups of a list, had in the table, and those that are left."""
+    """How many rows a group had in the table (`replaced`), and how many a list leaves of them (`left`).
+
+    Without a `scope` it counts all groups of the list.
+    """
 
     replaced: int
     left: int
@@ -31,14 +34,17 @@ class Shrinkage(Struct, frozen=True):
 
 
 def are_others_usual(whole: Shrinkage, short: Sequence[Shrinkage]) -> bool:
-    """Whether a list has other groups than these, and they have about their usual size."""
+    """Whether a list has groups besides the `short` ones, and these keep at least `USUAL_SHARE` of their rows."""
     replaced = whole.replaced - sum(group.replaced for group in short)
     left = whole.left - sum(group.left for group in short)
     return left > 0 and left >= USUAL_SHARE * replaced
 
 
 class Spellings(Struct, frozen=True):
-    """The scopes as a list writes them, with their numbers of rows. The database may take two of them for one."""
+    """Finds the scope values in a list that the database takes for the same group, such as "a" and "A".
+
+    `counts` has the scopes as the list writes them, with their numbers of rows.
+    """
 
     database: Database
     table: str
@@ -47,7 +53,9 @@ class Spellings(Struct, frozen=True):
     renew_timeout: Callable[[], None]
 
     async def find(self, group: Shrinkage) -> list[BoundRow]:
-        """The spellings of a group that has rows in the table."""
+        """Returns the scope values of the list that the database takes for this group, which must have rows in the
+        table.
+        """
         if self.counts.get(group.scope) == group.left:
             return [group.scope]
         return [scope for scope in self.counts if await self._are_equal(scope, group.scope)]
@@ -60,8 +68,11 @@ class Spellings(Struct, frozen=True):
 
 
 class WaitingGroups:
-    """Collects the lists of the short groups, each of which is given by its spellings. With `are_written` their rows
-    are in the table already, and only their deletions wait."""
+    """Collects the rows of a list's short groups into lists of their own, which wait for an operator.
+
+    Each group is given by all spellings of its scope values. With `are_written` their rows are in the table already,
+    and only their deletions wait.
+    """
 
     def __init__(self, groups: Sequence[Sequence[BoundRow]], finder: TableWriter, json: Codec, *, are_written: bool):
         self._numbers = {scope: min(at, MAX_WAITING_LISTS - 1) for at, some in enumerate(groups) for scope in some}
@@ -77,7 +88,10 @@ class WaitingGroups:
         return self._size > MAX_WAITING_BYTES
 
     def collect(self, piece: Piece) -> None:
-        """Each list gets the keys of all held rows, because their groups are not known."""
+        """Adds those rows of a piece that belong to a short group to the list of that group.
+
+        Each list gets the keys of all held rows, because their groups are not known.
+        """
         if piece.kind in ("held", "unended"):
             for number in self._lines:
                 self._add(number, piece.kind, piece)
@@ -98,14 +112,17 @@ class WaitingGroups:
             self._size += len(line)
 
     def divide(self, piece: Piece) -> tuple[Piece, Piece]:
-        """The rows of the other groups, and those that wait."""
+        """Splits a piece in two: the rows of the other groups, and the rows of the waiting groups."""
         waits = [scope in self._numbers for scope in bind_piece(self._finder, piece)]
         others = [at for at, is_waiting in enumerate(waits) if not is_waiting]
         waiting = [at for at, is_waiting in enumerate(waits) if is_waiting]
         return piece.with_only(others), piece.with_only(waiting)
 
     def bodies(self, scope: Sequence[str]) -> list[bytes]:
-        """The first line of each has no `rows`, so an older node refuses it, and does not delete its rows."""
+        """Returns the body of each waiting list.
+
+        The first line of each has no `rows`, so an older node refuses it, and does not delete its rows.
+        """
         bodies = []
         for number, lines in self._lines.items():
             head = self._json.encode({"esb list": "group", "of": list(scope), "positions": self._positions[number]})

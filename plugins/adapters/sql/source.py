@@ -1,4 +1,6 @@
-"""The source `sql`: reads at an interval and on notifications. Only with `listen` it holds a connection meanwhile."""
+"""The source `sql`: reads rows at an interval and on notifications. It holds a connection between reads only with
+`listen`.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +44,10 @@ REFUSED_LOGIN_DELAY_S: Final = 60.0
 
 
 class Notifications:
-    """PostgreSQL does not keep a notification, and cannot be asked to wait. So each possible loss is reported."""
+    """Buffers the NOTIFY payloads of a PostgreSQL channel, and submits each as a message.
+
+    PostgreSQL does not keep a notification, and cannot be asked to wait. So each possible loss is reported.
+    """
 
     def __init__(self, context: Context, channel: str) -> None:
         self._context = context
@@ -60,6 +65,7 @@ class Notifications:
             self._lost += 1
 
     def disconnected(self) -> None:
+        """Logs once for each lost connection that notifications are lost until there is a new one."""
         if self._is_listening:
             self._is_listening = False
             self._context.logger("sql").warning(
@@ -68,7 +74,10 @@ class Notifications:
             )
 
     async def read(self, database: Database, accept: Accept, *, is_poll: bool) -> str:
-        """Hands over the notifications that wait. Without any it tries the connection."""
+        """Submits the buffered notifications, and returns a text about lost ones, or "".
+
+        At a poll, or without any notification, it tests the connection.
+        """
         self._is_listening = True
         if waiting := list(self._waiting):
             await hand_over(accept, waiting)
@@ -79,6 +88,8 @@ class Notifications:
 
 
 class Reader(Protocol):
+    """A way to find and submit new messages: by a growing column, by marking rows, or from notifications."""
+
     async def read(self, database: Database, accept: Accept, *, is_poll: bool) -> str:
         """Submits the new rows. `is_poll` is false after a notification. Returns the description of rows that need
         attention, or ""."""
@@ -86,8 +97,10 @@ class Reader(Protocol):
 
 
 class RowSource:
-    """Runs one Reader. After a failure the interrupted rows are read again, and recognised by their source message
-    ids."""
+    """The source that runs one `Reader` at each poll and notification, and reconnects after a failure.
+
+    The interrupted rows are then read again, and recognised by their source message ids.
+    """
 
     def __init__(self, options: SqlSource, context: Context) -> None:
         self._options = options
@@ -118,7 +131,10 @@ class RowSource:
         await self._read_until(lambda: False, reader, self._borrow, accept)
 
     async def _listen(self, reader: Reader, accept: Accept) -> None:
-        """Returns when the session is too old. A source without rows keeps it, because it would lose notifications."""
+        """Holds one connection, listens on it, and reads at each notification and poll until the connection is too old.
+
+        A source without a table or query keeps its connection, because it would lose notifications.
+        """
         has_rows = reader is not self._notifications
         async with self.connections.borrow() as loan:
             database = loan.client.database
@@ -144,6 +160,9 @@ class RowSource:
         return GrowingColumn(options, context, position)
 
     async def _prepare(self, database: Database) -> None:
+        """Checks that a table whose rows are marked or deleted has transactions, and starts LISTEN if it is
+        configured.
+        """
         if self._options.table is not None and self._options.growing is None:
             await in_time(database.columns(self._options.table))  # refuses a table without transactions
         if self._options.listen is not None:
@@ -159,6 +178,10 @@ class RowSource:
             await in_time(database.listen(self._options.listen, self._on_notification, self._notified.set))
 
     def _do_without_notifications(self) -> None:
+        """Falls back to polls behind a pooler that drops notifications.
+
+        Raises Unavailable if there is nothing to poll.
+        """
         problem = "the pooler passes no notification on: connect to the server itself, or in session mode"
         if self._options.table is None and self._options.query is None:
             raise Unavailable(problem)
@@ -178,6 +201,7 @@ class RowSource:
         borrow: Callable[[], AbstractAsyncContextManager[Database]],
         accept: Accept,
     ) -> None:
+        """Reads at each poll and each notification, until `is_over` returns true."""
         clock = self._context.clock
         next_poll = 0.0
         while not is_over():
@@ -193,7 +217,7 @@ class RowSource:
                 next_poll = 0.0
 
     async def _read(self, reader: Reader, database: Database, accept: Accept, *, is_poll: bool) -> bool:
-        """Returns whether the bus has taken all rows."""
+        """Runs the reader once, and reports the health of the source. Returns whether the bus has taken all rows."""
         try:
             with self._context.waiting(QUERY_TIMEOUT_S):  # a slow query is no poll that hangs
                 problem = await reader.read(database, accept, is_poll=is_poll)

@@ -29,7 +29,10 @@ _COMPARED: Final = re.compile(
 
 
 class Node(Struct, frozen=True):
-    """A token, or a pair of brackets with its `inner` nodes. `number` counts the parameters."""
+    """A token of an SQL statement, or a pair of brackets with its `inner` nodes.
+
+    `number` is the index of a parameter.
+    """
 
     text: str
     inner: list[Node] = []
@@ -41,19 +44,26 @@ class Node(Struct, frozen=True):
 
     @property
     def name(self) -> str:
+        """The token as an identifier without its quotes, or "" if it is no identifier."""
         return self.text.strip('"`[]') if _NAME.fullmatch(self.text) else ""
 
 
 class Parameter(Struct, frozen=True):
-    """`is_added`: the column gets a sum or a difference with this parameter."""
+    """A parameter that a statement stores in a column.
+
+    With `is_added` the column gets a sum or a difference with it.
+    """
 
     number: int
     is_added: bool
 
 
 class StatementWrite(Struct, frozen=True):
-    """`name` is a table, or a procedure if `is_call`. `assigned` has the name or the place of a column for each
-    parameter. `returned` has the columns of RETURNING by their names in the result, in lower case, or `*`."""
+    """The parsed effect of a statement: the table that it writes, and the columns that it assigns and returns.
+
+    `name` is a table, or a procedure if `is_call`. `assigned` has the name or the place of a column for each
+    parameter. `returned` has the columns of RETURNING by their names in the result, in lower case, or `*`.
+    """
 
     name: str
     is_call: bool
@@ -62,7 +72,10 @@ class StatementWrite(Struct, frozen=True):
 
 
 def change_of(sql: str, kind: Kind, fold: Callable[[str], str] = str) -> StatementWrite | None:
-    """The change that a statement makes; None for a query. `fold` gives the case of a name without quotes."""
+    """Parses which table and columns a statement writes. Returns None for a query, or for a form that it does not know.
+
+    `fold` gives the letter case of a name without quotes.
+    """
     nodes = nodes_of(sql, kind)
     while nodes and nodes[0].word not in (*_VERBS, "SELECT"):
         del nodes[0]
@@ -92,7 +105,11 @@ def comparisons_of(sql: str) -> tuple[set[str], dict[int, str]]:
 
 
 def statement_key(options: SqlTarget) -> tuple[str, ...] | None:
-    """The fields that choose the row of a statement; None if it overwrites nothing with values of the message."""
+    """Returns the fields that choose the row which the target's statement overwrites or deletes.
+
+    The result is empty if the statement does not show them, and None if it overwrites nothing with values of the
+    message.
+    """
     if options.statement is None:
         return None
     kind = kind_of(options.sql)
@@ -141,7 +158,7 @@ def _nested(tokens: Iterator[str], numbers: Iterator[int], end: str = "") -> lis
 
 
 def path_of(nodes: list[Node]) -> tuple[list[Node], list[Node]]:
-    """The parts of a name with dots at the beginning, and the nodes after it."""
+    """Splits off the dotted name at the start of `nodes`. Returns its parts, and the nodes after it."""
     end = 1
     while end + 1 < len(nodes) and nodes[end].text == ".":
         end += 2
@@ -150,7 +167,7 @@ def path_of(nodes: list[Node]) -> tuple[list[Node], list[Node]]:
 
 
 def items_of(nodes: list[Node]) -> list[list[Node]]:
-    """The items of the list with commas at the beginning."""
+    """Splits the nodes at each comma into items, up to a keyword that ends the list, such as WHERE."""
     items: list[list[Node]] = [[]]
     for node in takewhile(lambda node: node.word not in _AFTER_LIST, nodes):
         if node.text == ",":
@@ -161,6 +178,7 @@ def items_of(nodes: list[Node]) -> list[list[Node]]:
 
 
 def _assigned(verb: str, nodes: list[Node]) -> Iterator[tuple[Parameter, str | int]]:
+    """Yields each parameter in the SET or VALUES part of a statement, with the name or the position of its column."""
     if verb == "UPDATE" and {",", "JOIN"}.intersection(takewhile("SET".__ne__, (node.word for node in nodes))):
         return  # a column may belong to another table
     names: list[str] = []
@@ -186,12 +204,15 @@ def _assigned(verb: str, nodes: list[Node]) -> Iterator[tuple[Parameter, str | i
 
 
 def _paired(names: list[str], row: list[Node]) -> Iterator[tuple[Parameter, str | int]]:
+    """Yields each parameter in a row of values with the name of its column, or with its position if no name is
+    given.
+    """
     for place, item in enumerate(takewhile(lambda item: item[-1].text != "*", items_of(row))):
         yield from ((found, names[place] if place < len(names) else place) for found in _stored(item))
 
 
 def _stored(value: list[Node]) -> list[Parameter]:
-    """The parameters of an expression whose digits the column must keep: `:a`, `n + :a`, `coalesce(:a, n)`."""
+    """Returns the parameters of an expression whose digits the column must keep: `:a`, `n + :a`, `coalesce(:a, n)`."""
     path, rest = path_of(value)
     words = [node.word for node in rest]
     if words in ([["+", PARAMETER], ["-", PARAMETER]] if path else [[PARAMETER]]):
@@ -202,6 +223,7 @@ def _stored(value: list[Node]) -> list[Parameter]:
 
 
 def _returned(nodes: list[Node]) -> Iterator[tuple[str, str]]:
+    """Yields each plain column of the RETURNING clause as its name in the result and its name in the table."""
     begin = next((at for at, node in enumerate(nodes, 1) if node.word == "RETURNING"), len(nodes))
     for path, rest in map(path_of, items_of(nodes[begin:])):
         alias = [node.name for node in rest if node.word != "AS"]
@@ -211,7 +233,7 @@ def _returned(nodes: list[Node]) -> Iterator[tuple[str, str]]:
 
 
 def queried_table_of(options: SqlSource) -> str:
-    """The first table of a plain SELECT; "" if that is not known."""
+    """Returns the first table in the source's `query` if that is a plain SELECT, and else ""."""
     kind = kind_of(options.sql)
     if options.query is None or kind is None:
         return ""

@@ -27,7 +27,9 @@ _TOKENS: Final[dict[Kind, str]] = {
 
 
 def bind_names(text: str, kind: Kind) -> tuple[str, tuple[str, ...]]:
-    """The statement with a parameter for each `:name` outside of quotes and comments, and the names in order."""
+    """Replaces each `:name` outside of quotes and comments by `PARAMETER`. Returns the statement and the names in
+    order.
+    """
     tokens = re.compile(_TOKENS[kind], re.DOTALL)
     names = tuple(token["name"] for token in tokens.finditer(text) if token["name"])
     return tokens.sub(lambda token: PARAMETER if token["name"] else token[0], text), names
@@ -50,7 +52,10 @@ def without_end(query: str) -> str:
 
 
 def split_query(query: str) -> tuple[str, str]:
-    """The WITH part of a query for SQL Server, and its SELECT without an ORDER BY that chooses no rows."""
+    """Splits a query for SQL Server into its WITH part and its SELECT, so that the SELECT can be a subquery.
+
+    An ORDER BY is dropped, unless it chooses rows together with TOP or OFFSET.
+    """
     depth = 0
     places = dict[str, int]()
     for token in re.finditer(rf"{_TOKENS['odbc']}|[\w$#@]+|\S", query, re.DOTALL):
@@ -65,7 +70,7 @@ def split_query(query: str) -> tuple[str, str]:
 
 
 def parameters(count: int) -> str:
-    """A list of so many parameters."""
+    """Returns `count` parameter placeholders, separated by commas."""
     return ", ".join(PARAMETER * count)
 
 
@@ -150,12 +155,14 @@ class Dialect(Struct, frozen=True):
         return ".".join(map(self.name, name.split(".")))
 
     def equal(self, names: Sequence[str], joint: str = " AND ") -> str:
-        """Compares, or sets, each column with a parameter."""
+        """Returns `column = parameter` for each column, joined by `joint`, for a WHERE or a SET clause."""
         return joint.join(f"{self.name(name)} = {PARAMETER}" for name in names)
 
     def among(self, name: str, values: Sequence[Any]) -> Iterator[tuple[str, list[Any]]]:
-        """Conditions for a column that has one of the values, each with its parameters. The last value is repeated up
-        to a power of two, so that few different statements are prepared."""
+        """Yields IN or ANY conditions, each with its parameters, that together match the column against all the values.
+
+        The last value is repeated up to a power of two, so that few different statements are prepared.
+        """
         if self.arrays and set(map(type, values)) == {int}:
             yield f"{self.name(name)} = ANY({PARAMETER})", [tuple(values)]
             return
@@ -173,7 +180,7 @@ class Dialect(Struct, frozen=True):
         return f"EXISTS (SELECT 1 FROM ({query}) listed ({', '.join(aliases)}) WHERE {equal})"
 
     def insert_returning(self, table: str, columns: Sequence[str], unique: Sequence[str]) -> str:
-        """Inserts a row, and gives its values in the columns `unique`."""
+        """Builds the statement that inserts a row, and returns its values in the columns `unique`."""
         return self.returning.format(
             into=f"INSERT INTO {self.path(table)} ({self.names(columns)})",
             values=f"VALUES ({parameters(len(columns))})",
@@ -183,7 +190,10 @@ class Dialect(Struct, frozen=True):
         )
 
     def insert(self, table: str, columns: Sequence[str], key: Sequence[str] = ()) -> str:
-        """Inserts a row. With `key` it updates the row that has this key, if there is one."""
+        """Builds the INSERT for one row.
+
+        With `key` the statement updates the row that has this key, if there is one.
+        """
         text = f"INSERT INTO {self.path(table)} ({self.names(columns)}) VALUES ({parameters(len(columns))})"
         if not key:
             return text
@@ -192,5 +202,5 @@ class Dialect(Struct, frozen=True):
 
 
 def where(conditions: Sequence[str]) -> str:
-    """The clause for all conditions. The line break ends a comment at the end of one."""
+    """Builds a WHERE clause that joins the conditions with AND. A line break after each ends a comment at its end."""
     return " WHERE " + " AND ".join(f"({condition}\n)" for condition in conditions) if conditions else ""

@@ -1,4 +1,4 @@
-"""The steps that `replace` and `lines` take at a table, in each dialect."""
+"""Helpers with which `replace` and `lines` lock, count and delete rows, and use savepoints, in each dialect."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ class TransactionUndone(Rejected):
 
 
 async def ask_about(database: Database, query: str, table: str) -> Sequence[Values]:
-    """The answer to a question of the dialect about a table; none if the dialect lacks the question."""
+    """Runs one of the dialect's catalogue queries for a table, and returns its rows: none if the dialect lacks the
+    query.
+    """
     return (await database.fetch(query, ["", *table.split(".")][-2:], MAX_NAMES)).values if query else ()
 
 
@@ -31,18 +33,18 @@ async def require_known_table(database: Database, table: str) -> None:
 
 
 async def lock_table(database: Database, table: str) -> None:
-    """Waits for the other transactions that write a list to the table."""
+    """Takes the lock for writing a list to the table, and so waits for other transactions that write one."""
     if lock := database.dialect.writer_lock:
         await database.execute(lock.format(table=database.dialect.path(table)), [table] * lock.count(PARAMETER))
 
 
 async def count_rows(database: Database, rows: str, values: Values = ()) -> int:
-    """`rows` is the text after FROM."""
+    """Counts the rows that `rows`, the SQL text after FROM, selects."""
     return int((await database.fetch(f"SELECT COUNT(*) FROM {rows}", values, 1)).values[0][0])
 
 
 async def delete_rows(database: Database, rows: str, values: Values = ()) -> int:
-    """Returns the number of the deleted rows. `rows` is the text after FROM."""
+    """Deletes the rows that `rows`, the SQL text after FROM, selects. Returns their number."""
     counted = None if database.dialect.counts_changes else await count_rows(database, rows, values)
     reported = await database.execute(f"DELETE FROM {rows}", values)
     return reported if counted is None else counted
@@ -60,7 +62,7 @@ async def create_temporary(database: Database, name: str, table: str, columns: S
 
 
 async def run_if_any(database: Database, sql: str) -> None:
-    """Runs a statement that not every dialect has."""
+    """Runs a statement unless it is empty, as it is in a dialect that lacks it."""
     if sql:
         await database.execute(sql, ())
 

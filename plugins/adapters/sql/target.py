@@ -106,7 +106,9 @@ class Responder:
         return Receipt(note=f"{counted_rows(len(bodies))} returned", reply=_reply(text))
 
     async def saved(self, database: Database, delivery_id: str) -> Reply | None:
-        """The response of a delivery that the database has already; None when it was written without one."""
+        """Reads the saved response of a delivery that the database has already. Returns None if it was written without
+        one.
+        """
         table, has_id = self._id_row(database)
         column = database.dialect.name(str(self._options.response_column))
         found = (await database.fetch(f"SELECT {column} FROM {table} WHERE {has_id}", [delivery_id], 1)).values
@@ -114,12 +116,14 @@ class Responder:
         return None if text is None else _reply(text if isinstance(text, str) else bytes(text).decode())
 
     def _id_row(self, database: Database) -> tuple[str, str]:
+        """Returns the quoted `id_table`, and the condition that finds a delivery id in it."""
         dialect = database.dialect
         options = self._options
         return dialect.path(str(options.id_table)), f"{dialect.name(str(options.id_column))} = {PARAMETER}"
 
 
 def _objects(found: Rows, zones: DatabaseZones) -> list[bytes]:
+    """Encodes each row of a result as a JSON object. Raises Rejected if two columns have the same name."""
     names = list(found.names)
     if found.values and len(set(names)) < len(names):
         twice = next(name for name in names if names.count(name) > 1)
@@ -128,6 +132,7 @@ def _objects(found: Rows, zones: DatabaseZones) -> list[bytes]:
 
 
 def _text(data: bytes) -> str:
+    """Decodes the body of a response. Raises Rejected if it is too large, or not UTF-8."""
     if len(data) > MAX_RESPONSE_BYTES:
         raise Rejected(_TOO_LARGE)
     try:
@@ -141,7 +146,10 @@ def _reply(text: str) -> Reply:
 
 
 class RowsOfPart(Protocol):
-    """The further members of the deliveries of one part of many rows. `trees` are known only at the first attempt."""
+    """The rows of one part of a split, which the bus passes as a sequence of deliveries with these further members.
+
+    `trees` are known only at the first attempt.
+    """
 
     part: Delivery
     bodies: Sequence[bytes]
@@ -149,9 +157,11 @@ class RowsOfPart(Protocol):
 
 
 class Item(Struct):
-    """A delivery, its rows, and its result when it has one. `unclear` is an error that the delivery has caused alone,
-    but that may be the fault of the database. `is_unsent` is not read from the exchange, which the rows of a part
-    share. A whole part stands for `count` deliveries."""
+    """The working state of one delivery while it is written: its rows, and its result when it has one.
+
+    `unclear` is an error that the delivery has caused alone, but that may be the fault of the database. `is_unsent` is
+    not read from the exchange, which the rows of a part share. A whole part stands for `count` deliveries.
+    """
 
     delivery: Delivery
     rows: Sequence[Fields] = ()
@@ -163,8 +173,11 @@ class Item(Struct):
 
 
 class RowTarget:
-    """All rows of a delivery are written, or none. A transaction that the database refuses is halved until the
-    delivery with the bad row is alone. One that runs out of time is halved too."""
+    """The target that writes the rows of many deliveries in shared transactions, by a statement, procedure or table.
+
+    All rows of a delivery are written, or none. A transaction that the database refuses is halved until the
+    delivery with the bad row is alone. One that runs out of time is halved too.
+    """
 
     def __init__(self, options: SqlTarget, context: Context) -> None:
         self._options = options
@@ -207,8 +220,11 @@ class RowTarget:
         return [item.result for item in items if item.result is not None]
 
     def keeps_timeout(self, count: int) -> bool:
-        """Each transaction has the whole timeout, from when it gets a connection. A single statement has it only once
-        for both, because a caller may wait for its response."""
+        """Whether the target enforces the timeout itself for a call with `count` deliveries.
+
+        Each transaction has the whole timeout, from when it gets a connection. A single statement has it only once
+        for both, because a caller may wait for its response.
+        """
         return count > 1 or self._options.table is not None
 
     @property
@@ -216,6 +232,7 @@ class RowTarget:
         return self._size.most
 
     def wind_down(self, error: Unavailable) -> None:
+        """Makes calls that keep their own timeout end with `error` before their next transaction."""
         self._closing = error
 
     async def _deliver_waiting(self, items: Sequence[Item], *, is_probe: bool = False) -> None:
@@ -235,8 +252,11 @@ class RowTarget:
             raise
 
     async def _is_in_time(self, items: Sequence[Item], *, needs_timer: bool = True) -> bool:
-        """Tries one transaction. Returns False if it has run out of time, and can be tried again in halves. Items that
-        the database may have are never tried again here: their retry policy decides."""
+        """Writes the items in one transaction. Returns False if it has run out of time, and can be tried again in
+        halves.
+
+        Items that the database may have are never tried again here: their retry policy decides.
+        """
         loop = asyncio.get_running_loop()
         timeout = self._context.timeout
         started = loop.time()
@@ -257,6 +277,9 @@ class RowTarget:
         return True
 
     def _error_of_timeout(self, items: Sequence[Item], cause: Exception) -> DeliveryError:
+        """Returns the error for a timeout, by whether the items may be written, were being written, or had no
+        connection.
+        """
         limit = f"{self._context.timeout:g}s"
         is_sent = any(item.result is None and not item.is_unsent for item in items)
         if isinstance(cause, OutOfTime):
@@ -268,6 +291,7 @@ class RowTarget:
         return Unavailable(f"not connected within {limit}; nothing was sent", code="D414")
 
     async def _read(self, batch: Sequence[Delivery], trees: Sequence[Fields] | None = None) -> list[Item]:
+        """Reads the body of each delivery into an `Item` with its rows, or with its refusal."""
         for delivery in batch:
             delivery.exchange.address = self.address
             delivery.exchange.is_unsent = True
@@ -284,8 +308,10 @@ class RowTarget:
         return items
 
     async def _deliver(self, items: Sequence[Item], timer: asyncio.Timeout) -> float:
-        """Gives each item its result, or raises. Returns the time at which it got its connection. One that has ended
-        while it was idle is replaced."""
+        """Borrows a connection, writes the items, and gives each its result, or raises.
+
+        Returns the time at which it got the connection. A connection that has ended while it was idle is replaced.
+        """
         is_table = self._options.table is not None
         for item in items:
             item.bound = ()
@@ -313,6 +339,9 @@ class RowTarget:
             return started
 
     async def _session_on(self, connection: Connection, timer: asyncio.Timeout) -> Session:
+        """Returns this target's cached writer on the connection, and opens a new one when its column types are too
+        old.
+        """
         key = self.connections.cache_key
         session = connection.sessions.get(key)
         now = self._context.clock.now()
@@ -324,8 +353,10 @@ class RowTarget:
         return session
 
     async def _allow_more_connections(self, database: Database) -> None:
-        """A table begins with one connection. It keeps that if it refers to itself, so that no row overtakes the one
-        that it needs."""
+        """Lets a table target, which begins with one connection, use all of its connections.
+
+        A table with a foreign key to itself keeps one connection, so that no row overtakes the row that it refers to.
+        """
         if self._held_back and not await ask_about(database, database.dialect.self_reference, str(self._options.table)):
             for _ in range(self._held_back):
                 self._free.release()
@@ -340,8 +371,11 @@ class RowTarget:
         _settle_unclear(items)
 
     async def _write(self, session: Session, items: Sequence[Item], *, is_last_try: bool = False) -> None:
-        """Writes the items in the open transaction, and ends it. A single item is tried twice if it may be a
-        repeat, or may have met another connection that wrote the same key. The second try also finds a refused line."""
+        """Writes the items in the open transaction, and ends it. After a refusal it splits them to find the bad one.
+
+        A single item is tried twice if it may be a repeat, or may have met another connection that wrote the same key.
+        The second try also finds a refused line.
+        """
         try:
             await self._commit(session, items, is_last_try=is_last_try)
         except (Rejected, UnclearError) as refusal:
@@ -360,6 +394,10 @@ class RowTarget:
                 await self._write(session, piece, is_last_try=True)
 
     async def _commit(self, session: Session, items: Sequence[Item], *, is_last_try: bool) -> None:
+        """Writes the items that the database does not have yet, commits, and gives each item its receipt.
+
+        Raises MaybeSent if the connection ends when the rows may have been committed.
+        """
         known = set[str]()
         if self._options.id_column is not None:
             is_repeat = is_last_try or any(item.delivery.attempt > 1 or item.delivery.maybe_sent for item in items)
@@ -390,7 +428,9 @@ class RowTarget:
             item.result = receipt
 
     async def _register(self, database: Database, ids: Sequence[str]) -> set[str]:
-        """Returns the ids that the database has already. Writes the others to `id_table`, if there is one."""
+        """Deduplicates deliveries: returns the ids that the database has already, and writes the others to any
+        `id_table`.
+        """
         options = self._options
         dialect = database.dialect
         known = set[str]()
@@ -410,8 +450,11 @@ class RowTarget:
 
 
 class TableTarget(RowTarget):
-    """Also lets deliveries without a batch share a transaction. A statement or a procedure must not be run so: it
-    may commit by itself, and would run again after the refusal of another row."""
+    """The target for a `table`, which also lets pipelined deliveries without a batch share a transaction.
+
+    A statement or a procedure must not be run so: it may commit by itself, and would run again after the refusal of
+    another row.
+    """
 
     async def deliver_pipelined(self, deliveries: Mapping[int, Delivery], results: dict[int, Result | None]) -> None:
         part = cast(RowsOfPart, deliveries) if hasattr(deliveries, "trees") else None
@@ -437,7 +480,10 @@ class TableTarget(RowTarget):
             items.clear()
 
     async def _try_whole(self, part: RowsOfPart, count: int) -> Result | None:
-        """Writes a part without a delivery for each row. Without a receipt nothing is written."""
+        """Tries to write all rows of a part in one transaction, without a delivery for each row.
+
+        Returns None if this fast path does not apply. Nothing is written unless the result is a receipt.
+        """
         is_apart = self._options.id_column or self._closing or part.part.size > MAX_BODY_BYTES
         if is_apart or not 1 < count <= self._size.most:
             return None
@@ -468,8 +514,11 @@ async def _respond(responder: Responder, session: Session, item: Item, known: se
 
 
 def _pieces(items: Sequence[Item], refusal: DeliveryError, *, is_first: bool) -> list[Sequence[Item]]:
-    """The items of a refused transaction, cut around the suspect and in the middle. The first cut hopes for a single
-    bad row; later ones also halve, so that many bad rows cannot make the work grow with their square."""
+    """Splits the items of a refused transaction into smaller ones to retry: around the suspect row, and in the middle.
+
+    The first cut hopes for a single bad row. Later ones also halve, so that many bad rows cannot make the work grow
+    with their square.
+    """
     suspect = refusal.suspect if isinstance(refusal, RowRefused) else None
     found = [at for at, item in enumerate(items) for _, values in item.bound if values is suspect]
     cuts = {0, len(items), *found, *(at + 1 for at in found), 0 if found and is_first else len(items) // 2}
@@ -477,7 +526,10 @@ def _pieces(items: Sequence[Item], refusal: DeliveryError, *, is_first: bool) ->
 
 
 def _settle_unclear(items: Sequence[Item]) -> None:
-    """An unclear error is about its rows if the database has taken others. Otherwise it is raised."""
+    """Rejects each item that has an `UnclearError` if the database has taken other rows.
+
+    Otherwise it raises the error.
+    """
     unclear = [(item, item.unclear) for item in items if item.unclear is not None]
     is_about_rows = bool(unclear) and any(map(_has_written, items))
     for item, error in unclear:
@@ -515,6 +567,7 @@ def _bind_all(writer: Writer, items: Sequence[Item]) -> bool:
 
 
 def _bind(writer: Writer, items: Sequence[Item]) -> None:
+    """Binds the rows of all items in one call of the writer, and stores each item's share in its `bound`."""
     rows: list[Fields] = []
     ids: list[str] = []
     for item in items:

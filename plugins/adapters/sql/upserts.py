@@ -27,7 +27,7 @@ def equal_to_parameters(dialect: Dialect, columns: Sequence[Column]) -> str:
 
 
 class Upsert:
-    """Writes rows that have the columns `names`, in their order."""
+    """Updates or inserts rows that have the columns `names`, in their order, by a search for each key."""
 
     def __init__(self, database: Database, table: str, names: Sequence[str], key: Sequence[Column]) -> None:
         dialect = database.dialect
@@ -44,6 +44,7 @@ class Upsert:
         self._update = update if changed else ""
 
     async def write_singly(self, rows: Sequence[Values]) -> None:
+        """Upserts row by row: searches for the key, and then runs INSERT or UPDATE."""
         database = self._database
         search = f"SELECT 1 FROM {self._searched} WHERE {self._has_key}{database.dialect.lock}"
         for row in rows:
@@ -53,15 +54,21 @@ class Upsert:
                 await database.execute(self._update, [row[at] for at in self._update_places])
 
     async def write_sets(self, rows: Sequence[Values]) -> None:
-        """After Rejected the caller must undo the rows. Only `write_singly` decides that a row is bad."""
+        """Upserts the rows in batches, with one search for all keys of a batch.
+
+        After Rejected the caller must undo the rows. Only `write_singly` decides that a row is bad.
+        """
         size = min(MAX_SET_ROWS, MAX_PARAMETERS // len(self._key_places))
         for begin in range(0, len(rows), size):
             part = rows[begin : begin + size]
             await (self._write_set(part) if len(part) >= MIN_SET_ROWS else self.write_singly(part))
 
     async def _write_set(self, rows: Sequence[Values]) -> None:
-        """The search has no FOR UPDATE: it may scan a small table, and two connections would wait for each other. The
-        count at the end finds a row that was deleted meanwhile, and two spellings of one key."""
+        """Upserts one batch: searches for all its keys at once, updates the known rows, and inserts the others.
+
+        The search has no FOR UPDATE: it may scan a small table, and two connections would wait for each other. The
+        count at the end finds a row that was deleted meanwhile, and two spellings of one key.
+        """
         keys = _chosen(rows, self._key_places)
         spellings = _spellings(keys)
         values = list(chain.from_iterable(keys))
@@ -90,8 +97,10 @@ class Upsert:
 
 
 def _chosen(rows: Sequence[Values], places: Sequence[int]) -> list[Values]:
+    """Returns each row with only the values at these indexes."""
     return list(zip(*(map(itemgetter(at), rows) for at in places), strict=True))
 
 
 def _spellings(keys: Sequence[Values]) -> list[tuple[str, ...]]:
+    """Returns each key with its values as texts, so that keys of the message and of the database can be compared."""
     return list(zip(*(map(str, column) for column in zip(*keys, strict=True)), strict=True))

@@ -9,6 +9,9 @@ from esb import DatabaseZones
 
 
 def zones_of(options: SqlOptions, bus_zone: str) -> DatabaseZones:
-    """For other databases than SQLite `esb check` asks for the zone."""
+    """Returns the time zones of the bus and of the database, by which a source or a target converts times.
+
+    Only for SQLite may a time be doubted at run time. For other databases `esb check` asks for the zone.
+    """
     is_sqlite = kind_of(options.sql) == "sqlite"
     return DatabaseZones.of(bus_zone, named_zone(options), has_time_texts=is_sqlite, may_doubt=is_sqlite)

@@ -18,7 +18,7 @@ LARGE_PIECE_BYTES: Final = 50_000
 
 
 class _Meter(asyncio.Protocol):
-    """Counts the bytes on their way from a transport to the protocol of the driver."""
+    """Counts the bytes from a transport to the driver's protocol, and aborts the connection when `room` is used up."""
 
     def __init__(self, transport: asyncio.Transport, room: float) -> None:
         self._transport = transport
@@ -56,7 +56,10 @@ class _Meter(asyncio.Protocol):
 
 @contextmanager
 def limit_received(transport: asyncio.Transport, size: int) -> Iterator[None]:
-    """`Database.limit_bytes` for the connection that has this transport."""
+    """Aborts the connection and raises TooLarge if it receives far more than `size` bytes within the block.
+
+    This implements `Database.limit_bytes` for a driver with an asyncio transport.
+    """
     meter = _Meter(transport, size * WIRE_FACTOR)
     transport.set_protocol(meter)
     try:

@@ -21,7 +21,10 @@ if TYPE_CHECKING:
 
 
 class OdbcMode(Struct, frozen=True, kw_only=True):
-    """The settings that a connection through ODBC gets from its use, and keeps. odbc.py explains them."""
+    """The fixed settings of an ODBC connection, which follow from the options of its source or target.
+
+    odbc.py explains them.
+    """
 
     locks: bool
     writes: bool
@@ -70,12 +73,12 @@ async def probe_database(options: SqlOptions, context: Context) -> str:
 
 
 def statement_limit_s(options: SqlOptions, context: Context) -> float | None:
-    """The time after which MariaDB ends a statement of this use."""
+    """Returns the seconds after which MariaDB is to end a statement: the timeout of a table target, else None."""
     return context.timeout if isinstance(options, SqlTarget) and options.table is not None else None
 
 
 async def warn_of_zone(database: Database, options: SqlOptions, context: Context) -> None:
-    """Warns when MariaDB has another time than a session without `time_zone`."""
+    """Logs W840 if no `time_zone` is set and the MariaDB server is not in UTC, as the session then is."""
     if options.time_zone is not None or parse_address(options.sql).kind != "mariadb":
         return
     zone = await cast("Mariadb", database).server_zone()
@@ -122,7 +125,7 @@ async def _connect(address: Address, options: SqlOptions, context: Context) -> D
 
 
 async def _with_zone(database: Mariadb, options: SqlOptions, context: Context) -> Mariadb:
-    """Applies `time_zone`. Without it, warns when the server has another time than the session."""
+    """Applies the option `time_zone` to a new MariaDB connection. Without it, warns if the server is not in UTC."""
     try:
         if options.time_zone == "server":
             database.follow_zone(context.clock.now)

@@ -125,7 +125,7 @@ _READERS: Final[dict[int, Callable[[Any], Any]]] = {
 
 
 def rows_of(result: Any, count: int, zone: timezone) -> Rows:
-    """The first rows of a result. `zone` is the offset of the session."""
+    """Converts the first `count` rows of a driver's result to `Rows`. `zone` is the offset of the session."""
 
     def in_utc(value: Any) -> Any:
         return value.replace(tzinfo=zone).astimezone(UTC) if isinstance(value, datetime) else value
@@ -151,7 +151,7 @@ def _trait(field: Any) -> Trait | None:
 def describe(
     name: str, type_: str, declared: str, scale: int | None, length: int, is_unique: int, takes_null: int, counts: int
 ) -> Column:
-    """The column for a row of COLUMNS or ARGUMENTS."""
+    """Builds the `Column` for a row of the catalogue query `COLUMNS` or `ARGUMENTS`."""
     column = Column(name, _KINDS.get(type_, "any"), None if scale is None else int(scale), is_unique=bool(is_unique))
     if type_ in _CUT_AT_THEIR_LENGTH:
         return replace(column, length=length)
@@ -171,7 +171,10 @@ def _unescaped(escape: re.Match[str]) -> str:
 
 
 class Mariadb:
-    """Every statement is prepared at the server, so that no value is escaped into its text."""
+    """A connection to MariaDB or MySQL that implements `Database`.
+
+    Every statement is prepared at the server, so that no value is escaped into its text.
+    """
 
     dialect = MARIADB
     is_pooled = False
@@ -203,7 +206,10 @@ class Mariadb:
         return transport is not None and not transport.is_closing()
 
     async def reset(self, cache_key: object, limit_s: float | None) -> None:
-        """No statement clears the variables of a session, and the driver has no method for the command that does."""
+        """Resets the session with COM_RESET_CONNECTION, and repeats its setup, for the next user of the connection.
+
+        No statement clears the variables of a session, and the driver has no method for the command that does.
+        """
         if not self._collation:
             found = await self._run("SELECT @@collation_connection, @@init_connect", ())
             self._collation, init_connect = found.rows[0]
@@ -247,8 +253,11 @@ class Mariadb:
         return limit_received(self._connection._transport, size)
 
     async def pages(self, query: str, count: int) -> AsyncGenerator[Rows]:
-        """Only a statement that is not prepared gives its rows piece by piece. It sends a FLOAT with six digits, so
-        that is asked for as a DOUBLE. The inner LIMIT keeps the order."""
+        """Streams all rows of a query from a server-side cursor, `count` at a time.
+
+        Only a statement that is not prepared gives its rows piece by piece. It sends a FLOAT with six digits, so that
+        is asked for as a DOUBLE. The inner LIMIT keeps the order.
+        """
         fields = (await self._run(f"SELECT * FROM ({query}\n) AS found LIMIT 0", ())).fields
         if "single" in map(_trait, fields):
             names = (self.dialect.name(field.name) + " + 0e0" * (_trait(field) == "single") for field in fields)
@@ -276,7 +285,11 @@ class Mariadb:
                 await self._run(sql, row)
 
     async def fetch_each(self, query: str, rows: Sequence[Values]) -> Sequence[Values]:
-        """A list after IN would not say which value has found a row, and may scan rows that others have locked."""
+        """Runs a query for each row of parameters, joined by UNION ALL. Each result row begins with the index of its
+        row.
+
+        A list after IN would not say which value has found a row, and may scan rows that others have locked.
+        """
         numbered = f"(SELECT CAST({PARAMETER} AS SIGNED), {query.removeprefix('SELECT ')})"
         indexed = [(index, *row) for index, row in enumerate(rows)]
         found: list[Values] = []
@@ -288,7 +301,10 @@ class Mariadb:
     async def insert_all(
         self, table: str, columns: Sequence[str], rows: Sequence[Values], returned: Sequence[str]
     ) -> Sequence[Values]:
-        """The server returns each row when it has written it. A bulk returns none, and refuses mixed types."""
+        """Inserts rows by multi-row INSERTs, and returns their values in the columns `returned`.
+
+        The server returns each row when it has written it. A bulk returns none, and refuses mixed types.
+        """
         ending = f" RETURNING {self.dialect.names(returned)}" if returned else ""
         size = max(MAX_PARAMETERS // len(columns), 1)
         found: list[Values] = []
@@ -299,6 +315,7 @@ class Mariadb:
         return found
 
     async def _run_joined(self, sql: str, rows: Sequence[Values]) -> Sequence[Values]:
+        """Runs one statement with the parameters of all rows in sequence, and returns its rows, if any."""
         result = await self._run(sql, list(chain.from_iterable(rows)))
         return rows_of(result, len(result.rows), self._zone).values if result.description else ()
 
@@ -350,7 +367,10 @@ class Mariadb:
             self._log.warning("a cancelled statement may still run in session %s: %s", self._session[0], error)
 
     async def _kill_session(self) -> None:
-        """The server runs a statement to its end even if its client has gone, and no time limit ends a procedure."""
+        """Logs in again, and kills this connection's session at the server, to end a cancelled statement.
+
+        The server runs a statement to its end even if its client has gone, and no time limit ends a procedure.
+        """
         session_id = int(self._session[0])
         with closing(await self._log_in()) as other:
             if await _find_session(other, str(session_id)) == self._session:
@@ -360,6 +380,7 @@ class Mariadb:
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
+        """Turns the driver's errors in the block into delivery errors, and remembers a cancellation."""
         try:
             yield
         except asyncio.CancelledError:
@@ -391,6 +412,7 @@ class Mariadb:
             return await (await self._prepare(sql)).execute(_parameters(values, self._zone))
 
     async def _renew_zone(self) -> None:
+        """Sets the session to the current offset of the followed time zone. It checks at most once a minute."""
         if self._now is None:
             return
         minute = self._now() // 60
@@ -431,10 +453,16 @@ class Mariadb:
 async def connect_mariadb(
     address: Address, secret: str | None, tls: ssl.SSLContext | None, context: Context, limit_s: float | None = None
 ) -> Mariadb:
-    """The server ends each statement after `limit_s`. Raises OSError, Unavailable or Unauthorized."""
+    """Connects to MariaDB and logs in. Raises OSError, Unavailable or Unauthorized.
+
+    The server ends each statement after `limit_s`.
+    """
 
     async def log_in() -> Any:
-        """Also serves to end the session later. The password may have changed by then."""
+        """Opens a connection with the current password.
+
+        It is called again to kill the session, maybe after a change.
+        """
         async with context.logging_in():
             password = None if secret is None else context.secret(secret)
             return await _log_in(address, password, tls, limit_s)
@@ -449,7 +477,7 @@ async def connect_mariadb(
 
 
 async def _find_session(connection: Any, session_id: str) -> Values:
-    """The row of _SESSION. It is empty if the server does not show the session."""
+    """Returns the id, client and server that identify a session, or () if the server does not show the session."""
     with suppress(MySQLError):
         async with connection.cursor() as cursor:
             await cursor.execute(_SESSION.format(session_id))
@@ -502,7 +530,10 @@ async def _set_up(connection: Any, limit_s: float | None) -> None:
 
 
 def _with_date_texts(found: Rows, dates: Sequence[str]) -> Rows:
-    """Takes a result that ends with the texts of these columns. An invisible column is not part of `*`."""
+    """Fills in the dates that the driver gave as None from their texts at the end of each row, and drops the texts.
+
+    `dates` names these columns. An invisible column is not part of `*`.
+    """
     names = found.names[: -len(dates)]
     indexes = {name.lower(): index for index, name in enumerate(names) if index in found.traits}
     texts = {indexes[name]: place for place, name in enumerate(dates, len(names)) if name in indexes}
@@ -513,7 +544,7 @@ def _with_date_texts(found: Rows, dates: Sequence[str]) -> Rows:
 
 
 def _error_of(error: Any) -> DeliveryError:
-    """An error without an SQLSTATE comes from the driver."""
+    """Maps an error of asyncmy to a delivery error. One without an SQLSTATE is the driver's own: a lost connection."""
     number = error.args[0]
     message = str(error.args[-1])
     state = _STATES.get(number, error.sqlstate or "08000")
@@ -523,8 +554,11 @@ def _error_of(error: Any) -> DeliveryError:
 
 
 def _for_bulk(sql: str, rows: Sequence[Values]) -> tuple[str, Sequence[Values]]:
-    """The driver needs one type for each parameter. So one that is always null becomes NULL in the statement, and whole
-    numbers among decimals become decimals."""
+    """Adapts a statement and its rows for a bulk execution.
+
+    The driver needs one type for each parameter. So one that is always null becomes NULL in the statement, and whole
+    numbers among decimals become decimals.
+    """
     text, *followers = sql.split(PARAMETER)
     columns: list[Values] = []
     for values, follower in zip(zip(*rows, strict=True), followers, strict=False):
@@ -538,6 +572,7 @@ def _for_bulk(sql: str, rows: Sequence[Values]) -> tuple[str, Sequence[Values]]:
 
 
 def _parameters(values: Values, zone: timezone) -> Values:
+    """Converts each time with an offset among the values to the clock time of the session."""
     if datetime not in map(type, values):
         return values
     return [_local(value, zone) if isinstance(value, datetime) else value for value in values]
@@ -551,7 +586,7 @@ def _local(moment: datetime, zone: timezone) -> datetime:
 
 
 def _size(values: Values) -> int:
-    """A little more than the bytes that the values take in a packet."""
+    """Estimates, a little too high, the bytes that the values take in a packet."""
     size = 100 * len(values)
     for value in values:
         if type(value) is str:

@@ -113,8 +113,11 @@ _SECONDS_LENGTH: Final = len("2026-03-01 19:30:00.")
 
 
 def login_of(password: str | None, *, is_psqlodbc: bool) -> str:
-    """The end of a connection string. Some drivers take braces for a part of the password. Without them the driver of
-    PostgreSQL decodes `+` and `%` as in a URL."""
+    """Returns the `;PWD=...` part of a connection string, with braces only where the password needs them.
+
+    Some drivers take braces for a part of the password. Without them the driver of PostgreSQL decodes `+` and `%` as in
+    a URL.
+    """
     if password is None:
         return ""
     needs_braces = re.search(r";|\A[{\s]|\s\Z", password) or (is_psqlodbc and re.search("[+%]", password))
@@ -122,7 +125,7 @@ def login_of(password: str | None, *, is_psqlodbc: bool) -> str:
 
 
 def dialect_of(product: str, quote: str) -> Dialect:
-    """The dialect of a product, without the short ways that only its own driver takes."""
+    """Returns the SQL dialect for a database product behind ODBC, without the shortcuts that need its native driver."""
     dialect = _DIALECTS.get(product) or Dialect(quote, limits=False)
     return replace(dialect, call="{{CALL {}({})}}", lock="", merges=False, arrays=False, limited="{query}", storage="")
 
@@ -151,11 +154,14 @@ def describe(product: str, described: Sequence[Any], type_name: str, encoding: s
 
 
 def with_cast(column: Column, type_name: str, database_encoding: str | None) -> Column:
-    """The column of SQL Server, compared in its own type. pyodbc sends `datetime2` and `nvarchar`, to which the server
-    would widen the column: a stored .003 becomes .0033333, and the index of a `varchar` is scanned.
+    """Returns an SQL Server column with a CAST for its parameter, so that comparisons use the column's own type.
+
+    pyodbc sends `datetime2` and `nvarchar`, to which the server would widen the column: a stored .003 becomes .0033333,
+    and the index of a `varchar` is scanned.
 
     A cast cuts and replaces characters without an error, by the code page of the database. So a text is cast only if
-    `fit` refuses all values that would change. A character has up to two bytes."""
+    `fit` refuses all values that would change. A character has up to two bytes.
+    """
     if type_name == "datetime":
         return replace(column, compared_as="CAST({} AS datetime)", has_narrow_cast=True)
     keeps_characters = column.encoding is not None and column.encoding == database_encoding
@@ -190,7 +196,7 @@ def encoding_of(charset: object) -> str | None:
 
 
 def state_of(product: str, state: str, message: str) -> str:
-    """The SQLSTATE that says best what an error of pyodbc means."""
+    """Refines a general SQLSTATE of pyodbc by the product's native error number in the message."""
     state = state if len(state) == 5 else "HY000"
     if state not in ("HY000", "S1000", "42000", "37000"):
         return state
@@ -204,10 +210,13 @@ def state_of(product: str, state: str, message: str) -> str:
 
 
 class OdbcDriver:
-    """Gives an unknown product only SQL that all databases know. With `locks` a transaction is
-    serializable, in place of FOR UPDATE. Oracle gets FOR UPDATE, because its serializable transaction fails when others
-    write nearby (ORA-08177), unless `table` is a view that refuses it. Without `writes` a transaction of SQLite takes
-    no write lock. `product` is the name that the database gives itself."""
+    """The blocking `Driver` for pyodbc, which works around the quirks of each known database product.
+
+    An unknown product gets only SQL that all databases know. With `locks` a transaction is serializable, in place of
+    FOR UPDATE. Oracle gets FOR UPDATE, because its serializable transaction fails when others write nearby (ORA-08177),
+    unless `table` is a view that refuses it. Without `writes` a transaction of SQLite takes no write lock. `product` is
+    the name that the database gives itself.
+    """
 
     error: type[Exception] = pyodbc.Error
 
@@ -258,7 +267,11 @@ class OdbcDriver:
         return connection, dialect
 
     def _log_in(self, *, is_psqlodbc: bool) -> Any:
-        """The driver of PostgreSQL is known by its name, or else by the words of its refusal."""
+        """Opens the ODBC connection. Raises Unauthorized or Unavailable.
+
+        The driver of PostgreSQL needs another quoting of the password. It is known by its name, or else by the words of
+        its refusal, and the login is then tried once more.
+        """
         login = login_of(self._password, is_psqlodbc=is_psqlodbc or _names_psqlodbc(self._connection_string))
         try:
             return pyodbc.connect(self._connection_string + login, autocommit=True, timeout=int(CONNECT_TIMEOUT_S))
@@ -340,8 +353,11 @@ class OdbcDriver:
 
 
 class OdbcDatabase(ThreadedDatabase):
-    """The driver of PostgreSQL gives a `timestamptz` in the zone of the session, and without an offset. So a query
-    asks for such columns in UTC. The session keeps its zone, on which `now()` in other columns depends."""
+    """A connection through ODBC, which adds blocks of statements and exact time zones to `ThreadedDatabase`.
+
+    The driver of PostgreSQL gives a `timestamptz` in the zone of the session, and without an offset. So a query
+    asks for such columns in UTC. The session keeps its zone, on which `now()` in other columns depends.
+    """
 
     def __init__(self, driver: OdbcDriver, *, in_blocks: bool = False) -> None:
         super().__init__(driver)
@@ -349,8 +365,10 @@ class OdbcDatabase(ThreadedDatabase):
         self._in_blocks = in_blocks
 
     async def execute_many(self, sql: str, rows: Sequence[Values]) -> None:
-        """With `in_blocks` one request has the statements of many small rows. The arrays of parameters that pyodbc
-        offers are not used, because they convert values in another way."""
+        """Runs a statement for each row. With `in_blocks` one request has the statements of many small rows.
+
+        The arrays of parameters that pyodbc offers are not used, because they convert values in another way.
+        """
         if not (self._in_blocks and self.dialect.block):
             await super().execute_many(sql, rows)
             return
@@ -367,7 +385,10 @@ class OdbcDatabase(ThreadedDatabase):
                 await super().execute_many(sql, part)
 
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
-        """A writer of blocks reads only keys and counts, and so asks about zones only if it finds a time."""
+        """Returns the first `count` rows of a query, with the `timestamptz` columns of PostgreSQL in UTC.
+
+        A writer of blocks reads only keys and counts, and so asks about zones only if it finds a time.
+        """
         if self._odbc.product != POSTGRESQL or not is_select(words_of(sql, "postgresql")):
             return await super().fetch(sql, values, count)
         found = await super().fetch(sql, values, count) if self._in_blocks else None
@@ -377,7 +398,10 @@ class OdbcDatabase(ThreadedDatabase):
         return _as_utc(await super().fetch(sql, values, count), names, are_zoned)
 
     async def pages(self, query: str, count: int) -> AsyncGenerator[Rows]:
-        """Without a cursor the driver of PostgreSQL would hold all rows in memory."""
+        """Streams all rows of a query, `count` at a time.
+
+        PostgreSQL gets a cursor, because its driver would otherwise hold all rows in memory.
+        """
         await run_if_any(self, self.dialect.before_export)
         if self._odbc.product != POSTGRESQL:
             read = self._sqlite_pages if self._odbc.product == SQLITE else super().pages
@@ -391,7 +415,10 @@ class OdbcDatabase(ThreadedDatabase):
             yield _as_utc(await super().fetch(f"FETCH {count} FROM esb_rows", (), count), names, are_zoned)
 
     async def _sqlite_pages(self, query: str, count: int) -> AsyncGenerator[Rows]:
-        """The driver gives the numbers in a column such as `decimal` as texts, so each value comes with its type."""
+        """Streams the rows of a query from SQLite, with numbers restored as numbers.
+
+        The driver gives the numbers in a column such as `decimal` as texts, so each value comes with its type.
+        """
         names = (await self.fetch(query, (), 1)).names
         numbered = [f"c{number}" for number in range(len(names))]
         typed = ", ".join(f"{name}, typeof({name})" for name in numbered)
@@ -400,7 +427,10 @@ class OdbcDatabase(ThreadedDatabase):
             yield Rows(names, [tuple(map(_as_stored, row[::2], row[1::2])) for row in page.values])
 
     async def _with_utc(self, sql: str, values: Values) -> tuple[str, Sequence[str], Values]:
-        """The query that gives its times in UTC, the names of its columns, and whether each has a zone."""
+        """Rewrites a PostgreSQL query so that it gives its `timestamptz` columns in UTC.
+
+        Returns the query, the names of its columns, and whether each has a zone.
+        """
         query = f"({without_end(sql)}\n)"
         names = (await super().fetch(f"SELECT * FROM {query} AS found LIMIT 0", values, 1)).names
         numbered = [f"c{number}" for number in range(len(names))]
@@ -428,20 +458,24 @@ async def connect_odbc(
     table: str | None = None,
     in_blocks: bool = False,
 ) -> ThreadedDatabase:
-    """Raises Unavailable or Unauthorized."""
+    """Opens a connection through ODBC. Raises Unavailable or Unauthorized."""
     return await OdbcDatabase(
         OdbcDriver(connection_string, password, locks=locks, writes=writes, table=table), in_blocks=in_blocks
     ).open()
 
 
 def _names_psqlodbc(connection_string: str) -> bool:
+    """Whether the connection string names PostgreSQL's ODBC driver, directly or through a DSN."""
     names = _DRIVER_NAME.findall(connection_string)
     drivers = (pyodbc.dataSources().get(name, "") if key.lower() == "dsn" else name for key, name in names)
     return any(re.search("postgres|psqlodbc", driver, re.IGNORECASE) for driver in drivers)
 
 
 def _read_decimals_as_text(connection: Any) -> None:
-    """Drivers fill the binary form wrongly. A pyodbc that has neither setting always reads text."""
+    """Makes pyodbc fetch decimals as text, because drivers fill the binary form wrongly.
+
+    A pyodbc that has neither setting always reads text.
+    """
     if hasattr(connection, "decimal_mode"):
         connection.decimal_mode = "text"
     elif hasattr(connection, "fetch_decimal_as_string"):
@@ -472,14 +506,17 @@ def _fraction_digits(cursor: Any) -> int:
 
 
 def _whole(value: Any) -> Any:
-    """A text in place of a value of which pyodbc would send only a part: it drops offsets, and the fraction of a time
-    of day."""
+    """Converts a value to text if pyodbc would send only a part of it, and a list to an array literal.
+
+    pyodbc drops offsets, and the fraction of a time of day.
+    """
     if isinstance(value, datetime | time) and (value.tzinfo or (isinstance(value, time) and value.microsecond)):
         return str(value)
     return literal(value) if isinstance(value, list) else value
 
 
 def _as_stored(value: Any, sqlite_type: str) -> Any:
+    """Turns a text back into a number if SQLite stores the value as one."""
     return Decimal(value) if isinstance(value, str) and sqlite_type in ("integer", "real") else value
 
 

@@ -80,11 +80,14 @@ class DriverErrors:
 
 
 class Postgresql:
-    """Every parameter is bound as a text and converted by the server, so that any type can be written exactly. Only
+    """A connection to PostgreSQL that implements `Database`.
+
+    Every parameter is bound as a text and converted by the server, so that any type can be written exactly. Only
     the tuple of `Dialect.among` is bound as it is.
 
     Behind a pooler each transaction may get another session, which other clients use too. So with `is_pooled` every
-    call runs in a transaction, and leaves neither a prepared statement nor a setting in the session."""
+    call runs in a transaction, and leaves neither a prepared statement nor a setting in the session.
+    """
 
     dialect = POSTGRESQL
 
@@ -156,7 +159,10 @@ class Postgresql:
             return plain_rows(await self._connection.fetchmany((await self._prepare(sql))[0], _texts(rows)))
 
     async def can_copy(self, table: str, columns: Sequence[str]) -> bool:
-        """Asked once in a transaction: after its first write the table is locked against a change of its rules."""
+        """Whether COPY into these columns has the same effect as an INSERT for each row.
+
+        A yes holds for the transaction: after its first write the table is locked against a change of its rules.
+        """
         if (table, columns) != self._copied:
             async with self._session():
                 found = await self._connection.fetch(_CAN_COPY, self.dialect.path(table), columns)
@@ -202,7 +208,7 @@ class Postgresql:
         await self._end("ROLLBACK")
 
     async def _end(self, statement: str) -> None:
-        """A query may have run without a transaction."""
+        """Sends COMMIT or ROLLBACK, unless no transaction is open, as after a plain query."""
         if self._connection.is_closed() or self._connection.is_in_transaction():
             async with self._errors:
                 await self._connection.execute(statement)
@@ -212,8 +218,11 @@ class Postgresql:
             await self._connection.execute("SELECT 1")
 
     async def close(self) -> None:
-        """The server runs a statement to its end, with its locks, even if its client has gone. So the driver gets a
-        moment to cancel the statement."""
+        """Closes the connection, and first cancels the statement of a cancelled call.
+
+        The server runs a statement to its end, with its locks, even if its client has gone. So the driver gets a
+        moment to cancel the statement.
+        """
         try:
             if self._errors.was_cancelled:
                 with suppress(OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
@@ -268,7 +277,10 @@ class Postgresql:
         return self._statements[sql]
 
     def _session(self) -> AbstractAsyncContextManager[None]:
-        """Keeps one session of the server for the block."""
+        """Returns a context that translates the driver's errors.
+
+        Behind a pooler it holds one session by a transaction.
+        """
         return self._pooled_session() if self.is_pooled else self._errors
 
     @asynccontextmanager
@@ -290,7 +302,10 @@ class Postgresql:
 async def connect_postgresql(
     address: Address, password: str | None, tls: ssl.SSLContext | None, zone: str | None = None
 ) -> Postgresql:
-    """Without `zone` the session has that of the server. Raises OSError, Unavailable or Unauthorized."""
+    """Connects to PostgreSQL and logs in. Raises OSError, Unavailable or Unauthorized.
+
+    Without `zone` the session has the time zone of the server.
+    """
     login = {"host": address.host, "port": address.port, "user": address.user, "database": address.name}
     login |= {"password": password or "", "ssl": tls or ("disable" if address.host.startswith("/") else "prefer")}
     login["server_settings"] = _SETTINGS if zone is None else {**_SETTINGS, "TimeZone": zone}
@@ -303,8 +318,11 @@ async def connect_postgresql(
 
 
 async def _open(login: dict[str, Any], *, is_pooled: bool) -> Postgresql:
-    """A pooler is recognised by the id of its own that it gives in place of the server's process id. The driver takes
-    the size of its cache only at the login, so the connection is then opened again."""
+    """Opens and sets up an asyncpg connection, and finds out whether it goes through a pooler.
+
+    A pooler is recognised by the id of its own that it gives in place of the server's process id. The driver takes
+    the size of its cache only at the login, so the connection is then opened again.
+    """
     connection = await asyncpg.connect(**login, statement_cache_size=CACHED_STATEMENTS * (not is_pooled))
     try:
         keep_alive(connection._transport.get_extra_info("socket"))
@@ -343,6 +361,7 @@ def _needs_escapes(text: str) -> bool:
 
 
 def _numbered(sql: str, casts: Sequence[str]) -> str:
+    """Replaces each placeholder by `$1`, `$2` and so on, followed by its cast."""
     first, *rest = sql.split(PARAMETER)
     return first + "".join(f"${n}{cast}{text}" for n, (cast, text) in enumerate(zip(casts, rest, strict=True), 1))
 

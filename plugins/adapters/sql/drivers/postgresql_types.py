@@ -75,8 +75,11 @@ _MODIFIER: Final = re.compile(r"\((?:\d+,)?(-?\d+)\)")
 
 
 class Described(Struct, frozen=True):
-    """`cast` is the type to which the text of a parameter is cast. It is no domain and has no modifier: a cast cuts a
-    value that an assignment refuses. `declared` has the modifier."""
+    """A PostgreSQL column or parameter, with the names of its type.
+
+    `cast` is the type to which the text of a parameter is cast. It is no domain and has no modifier: a cast cuts a
+    value that an assignment refuses. `declared` has the modifier.
+    """
 
     column: Column
     cast: str
@@ -84,6 +87,8 @@ class Described(Struct, frozen=True):
 
 
 class _Row(Struct, frozen=True):
+    """A row of the catalogue query: one type, at its `depth` within a column's type. `form` is its `typtype`."""
+
     depth: int
     name: str
     form: str
@@ -95,11 +100,12 @@ class _Row(Struct, frozen=True):
 
 
 def describe(rows: Iterable[Sequence[Any]]) -> list[Described]:
-    """The columns or parameters in the result of COLUMNS or PARAMETERS."""
+    """Builds the description of each column or parameter from the rows of the query `COLUMNS` or `PARAMETERS`."""
     return _level(deque(_Row(*row) for row in rows), 1)
 
 
 def _level(rows: deque[_Row], depth: int) -> list[Described]:
+    """Takes the leading types of this depth, each with its nested parts, off the queue, and describes them."""
     found = []
     while rows and rows[0].depth == depth:
         row = rows.popleft()
@@ -110,6 +116,7 @@ def _level(rows: deque[_Row], depth: int) -> list[Described]:
 
 
 def _with_parts(row: _Row, parts: Sequence[Described]) -> Described:
+    """Describes a domain, range, record, array or simple type, given the descriptions of its parts."""
     if row.form == "d":
         return parts[0]
     if row.form in _WITH_PARTS:
@@ -134,7 +141,10 @@ def _simple(row: _Row) -> Column:
 
 
 def _check(type_: str, declared: str) -> str:
-    """Lets the server compare each value with and without the modifier, whose meaning only its type knows."""
+    """Builds a query that has a row if the type's modifier, such as a precision, would change one of the values.
+
+    The server compares each value with and without the modifier, whose meaning only its type knows.
+    """
     plain = f"value::{type_}::text"
     modified = f"value::{type_}::{declared}::text"
     return f"SELECT 1 FROM unnest({PARAMETER}::text[]) AS value WHERE {plain} <> {modified} LIMIT 1"

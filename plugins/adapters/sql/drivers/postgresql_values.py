@@ -77,6 +77,7 @@ def _bound(value: Any) -> str:
 
 
 def _shape(value: Any) -> str:
+    """Writes a geometric value, such as a point, box or path, in PostgreSQL's text form."""
     if isinstance(value, float):
         return repr(value).removesuffix(".0")
     parts = ",".join(map(_shape, value))
@@ -129,7 +130,7 @@ def _time_with_offset(raw: bytes) -> str:
 
 
 def _interval(raw: bytes) -> str:
-    """The form of ISO 8601. Each part has a sign of its own."""
+    """Decodes a binary `interval` to an ISO 8601 duration. Each part has a sign of its own."""
     microseconds, days, months = struct.unpack("!qii", raw)
     years, rest = divmod(Decimal(months), 12)  # a Decimal is divided towards zero
     hours, seconds = divmod(Decimal(microseconds).scaleb(-6), 3600)
@@ -141,7 +142,7 @@ def _interval(raw: bytes) -> str:
 
 
 def _real(raw: bytes) -> Decimal:
-    """The digits that the server shows: the shortest that are nearer to this value than to any other."""
+    """Decodes a binary `real` to the digits that the server shows: the shortest that identify the value."""
     (value,) = struct.unpack("!f", raw)
     for digits in (6, 7, 8):
         text = f"{value:.{digits}g}"

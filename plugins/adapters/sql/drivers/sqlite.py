@@ -64,7 +64,10 @@ _WRONG_SQL: Final = re.compile("no such |syntax error|has no column|ON CONFLICT 
 
 
 class SqliteDriver:
-    """The file must exist: a misspelt name would otherwise become an empty database."""
+    """The blocking `Driver` for an SQLite file.
+
+    The file must exist: a misspelt name would otherwise become an empty database.
+    """
 
     error: type[Exception] = sqlite3.Error
 
@@ -84,8 +87,12 @@ class SqliteDriver:
         return connection, DIALECT
 
     def verify(self, connection: Any) -> None:
-        """SQLite goes on with a file that has lost its name. It also keeps its cache when a file with the same number
-        of commits is copied over its own."""
+        """Raises ConnectionLost if the file was replaced or removed, and drops the cache if it was changed from
+        outside.
+
+        SQLite goes on with a file that has lost its name. It also keeps its cache when a file with the same number
+        of commits is copied over its own.
+        """
         seen = self._seen
         now = self._stat()
         if seen is None or now is None:
@@ -124,7 +131,7 @@ class SqliteDriver:
 
 
 async def connect_sqlite(file: Path, *, writes: bool) -> ThreadedDatabase:
-    """Without `writes` a transaction takes no write lock. Raises Unavailable."""
+    """Opens an existing SQLite file, or raises Unavailable. Without `writes` a transaction takes no write lock."""
     return await ThreadedDatabase(SqliteDriver(file, writes=writes)).open()
 
 
@@ -154,7 +161,7 @@ def sqlite_columns(cursor: Any, table: str) -> Sequence[Column]:
 
 
 def sqlite_values(values: Values) -> Values:
-    """A number for which SQLite has no type is bound as its digits."""
+    """Converts parameters for SQLite: a Decimal, or an integer beyond 64 bits, becomes the text of its digits."""
     types = set(map(type, values))
     if types.isdisjoint((int, Decimal)) or (types == {int} and min(values) in _INTEGERS and max(values) in _INTEGERS):
         return values

@@ -30,13 +30,13 @@ class Driver(Protocol):
     def connect(self) -> tuple[Any, Dialect]: ...
 
     def verify(self, connection: Any, /) -> None:
-        """Called before each statement. Raises ConnectionLost if the address means another database now."""
+        """Raises ConnectionLost if the address now means another database. It is called before each statement."""
         ...
 
     def begin(self, connection: Any, /) -> None: ...
 
     def end(self, connection: Any, /) -> None:
-        """Called after a commit or a rollback."""
+        """Lets the driver restore or note its state after a commit or a rollback."""
         ...
 
     def interrupt(self, connection: Any, cursor: Any, /) -> None:
@@ -55,7 +55,7 @@ class Driver(Protocol):
 
 
 class ThreadedDatabase:
-    """A Database over a Driver."""
+    """An asynchronous `Database` that runs each call of a blocking `Driver` in a thread of its own."""
 
     dialect: Dialect
 

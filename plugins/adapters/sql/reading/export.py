@@ -48,8 +48,11 @@ _ROW_PLACE: Final = re.compile(r"body\.rows\[(\d+)\]\.?")
 
 
 class Export:
-    """The instant of a run is committed together with its whole body. So a run that has failed is still due, also after
-    a crash. `esb sources reset` asks for a run outside the schedule."""
+    """The source that runs a query on a schedule, and submits its whole result as one CSV message.
+
+    The instant of a run is committed together with its whole body. So a run that has failed is still due, also after
+    a crash. `esb sources reset` asks for a run outside the schedule.
+    """
 
     def __init__(self, options: SqlSource, context: Context) -> None:
         self._options = options
@@ -98,7 +101,10 @@ class Export:
                 self._delay_s = min(2 * self._delay_s, MAX_RETRY_DELAY_S)
 
     async def _submit(self, accept: Accept, tick: Incoming) -> None:
-        """Raises DeliveryError for each failure, because the timer would skip or hastily repeat the run."""
+        """Runs the export for one tick of the timer, and submits it as a streamed message.
+
+        Raises DeliveryError for each failure, because the timer would skip or hastily repeat the run.
+        """
         about = {"scheduled": tick.about["scheduled"]}
         try:
             async with aclosing(self._pieces()) as body:
@@ -112,6 +118,7 @@ class Export:
         self._delay_s = 1.0
 
     async def _pieces(self) -> AsyncGenerator[bytes]:
+        """Runs the query on a new connection, and yields the CSV of each page."""
         query = without_end(str(self._options.query))
         count = 0
         size = 0
@@ -135,7 +142,10 @@ class Export:
                     return
 
     def _write(self, page: Rows, count: int) -> bytes:
-        """The lines of the page that follows `count` rows. Only the first keeps its byte order mark and header."""
+        """Encodes as CSV the page that follows `count` rows.
+
+        Only the first page keeps its byte order mark and header.
+        """
         names = tuple(page.names)
         if len(set(names)) < len(names):
             raise Unavailable("two columns of the query have the same name: rename one with AS")

@@ -1,4 +1,4 @@
-"""Reads the rows that are new by a column whose values grow. Changes nothing in the database."""
+"""Incremental polling: reads the rows that are new by a column whose values grow. Changes nothing in the database."""
 
 from __future__ import annotations
 
@@ -61,9 +61,11 @@ async def check_ends(
 
 
 def are_other_rows(before: Cells, now: Cells) -> bool:
-    """Whether the highest keys belong to other rows now. An update leaves most columns as they are, or one of those
-    that tell the rows apart, such as a customer or a time of creation. One changed value in a larger table is an
-    update, too."""
+    """Whether the highest keys now belong to different rows, as after a refill, and were not merely updated.
+
+    An update leaves most columns as they are, or one of those that tell the rows apart, such as a customer or a time of
+    creation. One changed value in a larger table is an update, too.
+    """
     columns = enumerate(zip(*before.values(), strict=True))
     distinctive = {index for index, values in columns if 2 * len(set(values) - {""}) > len(values)}
     evidence = 0
@@ -78,7 +80,10 @@ def are_other_rows(before: Cells, now: Cells) -> bool:
 
 
 def judge(before: Ends, now: Ends, *, is_lower: bool, is_filtered: bool) -> Verdict:
-    """`is_lower`: the highest value has fallen. `is_filtered`: rows may leave and return without being deleted."""
+    """Decides from the first and last rows at two checks whether a table is the same, updated, refilled or in doubt.
+
+    `is_lower`: the highest value has fallen. `is_filtered`: rows may leave and return without being deleted.
+    """
     is_new_file = before.storage != now.storage
     common = before.rows.keys() & now.rows.keys()
     if before.columns != now.columns:
@@ -98,6 +103,7 @@ def judge(before: Ends, now: Ends, *, is_lower: bool, is_filtered: bool) -> Verd
 
 
 async def _read_ends(pages: Pages, table: str | None) -> Ends | None:
+    """Reads the digests of the table's first and last rows. Returns None if it has no usable last row."""
     last = await pages.last(END_ROWS)
     if not last or last[0].place[0] is None:
         return None
@@ -118,7 +124,7 @@ async def _read_ends(pages: Pages, table: str | None) -> Ends | None:
 
 
 def _cells(rows: Sequence[Row], pages: Pages) -> Cells:
-    """A short digest of each value outside of the key; "" for NULL."""
+    """Returns for each row a short digest of each value outside of its key, and "" for NULL."""
     key = {name.lower() for name in pages.order}
     return {
         short(row.digest(with_content=False)): [
@@ -135,7 +141,10 @@ def _digest(values: Sequence[object]) -> str:
 
 
 class GrowingColumn:
-    """position.py explains where a poll begins. late_rows.py and `check_ends` check the rows below that."""
+    """The reader that polls a table or query for rows beyond its watermark in a growing column.
+
+    position.py explains where a poll begins. late_rows.py and `check_ends` check the rows below that.
+    """
 
     def __init__(self, options: SqlSource, context: Context, position: Position) -> None:
         self._options = options
@@ -209,6 +218,7 @@ class GrowingColumn:
                 await self._take(pages, page, accept)
 
     async def _take(self, pages: Pages, page: Page, accept: Accept) -> None:
+        """Submits the new rows of a page, and advances the position, but not to a time in the future."""
         rows = page.rows
         now = self._context.clock.now()
         horizon = now + self._options.overlap
@@ -228,8 +238,10 @@ class GrowingColumn:
             await self._hand_over(pages, new, accept, None)
 
     async def _hand_over(self, pages: Pages, new: Sequence[NewRow], accept: Accept, position: Position | None) -> None:
-        """Stores rows, with the position unless they are below the floor. A row that is new for certain gets a second
-        id if the store has its first. Raises the first refusal."""
+        """Submits rows to the bus as messages, with the position unless they are below the floor.
+
+        A row that is new for certain gets a second id if the store has its first. Raises the first refusal.
+        """
         prefix = self._position.id_prefix
         follows_changes = self._known.follows_changes
         while new:

@@ -1,4 +1,7 @@
-"""The rows that a source with `growing` has handed over, and the decision whether a row is one of them."""
+"""Remembers the rows that a source with `growing` has submitted, and decides whether a row is new.
+
+A row's *place* is its growing column and key. position.py explains the *floor*.
+"""
 
 from __future__ import annotations
 
@@ -18,8 +21,11 @@ _UNKNOWN: Final = b""
 
 
 class NewRow(Struct, frozen=True, gc=False):
-    """`place` and `content` are digests. `is_certain`: the row is new even if the store knows its source message id,
-    because it has changed back, or because its key is used again."""
+    """A row that the source has yet to submit.
+
+    `place` and `content` are digests. `is_certain`: the row is new even if the store knows its source message id,
+    because it has changed back, or because its key is used again.
+    """
 
     row: Row
     place: bytes
@@ -28,8 +34,11 @@ class NewRow(Struct, frozen=True, gc=False):
 
 
 class KnownRows:
-    """Has the digest of each row's content by that of its place. `versions` is the part that outlasts a restart: the
-    rows that have changed while their growing column stayed the same."""
+    """Remembers digests of the rows that a source has submitted, to tell new and changed rows from known ones.
+
+    It has the digest of each row's content by that of its place. `versions` is the part that outlasts a restart: the
+    rows that have changed while their growing column stayed the same.
+    """
 
     def __init__(self, options: SqlSource, versions: Mapping[str, str], *, is_restart: bool) -> None:
         self.follows_changes = options.growing not in names_of(options.key)
@@ -45,7 +54,10 @@ class KnownRows:
         self._has_all_below = False
 
     def new_among(self, rows: Iterable[Row], *, is_below: bool = False) -> list[NewRow]:
-        """The rows that must be handed over. `is_below`: they are below the floor, and were not there before."""
+        """Returns the rows that are new or changed, and so must be submitted.
+
+        With `is_below` they are below the floor, and were not there before.
+        """
         new = []
         for row in rows:
             place = row.digest(with_content=False)
@@ -62,7 +74,7 @@ class KnownRows:
         return new
 
     def add(self, new: NewRow, *, is_repeat: bool, is_below: bool) -> None:
-        """Notes a row that the store has. `is_repeat`: it had the row before."""
+        """Remembers a row that the store has accepted. With `is_repeat` the store had the row before."""
         has_changed = new.is_certain or (self._is_restart and not is_repeat)
         if self.follows_changes and has_changed and not is_below:
             self.versions.pop(short(new.place), None)
@@ -84,7 +96,7 @@ class KnownRows:
         self._met.clear()
 
     def end_poll(self) -> None:
-        """The rows that the poll has not met are below the floor now, or gone."""
+        """Ends a poll: the known rows that it has not met count from now on as below the floor, or gone."""
         for place in self._above.keys() - self._met:
             self._below[place] = self._above.pop(place)
         if len(self._below) > MAX_KNOWN_ROWS:
@@ -107,7 +119,7 @@ class KnownRows:
         self._below = dict.fromkeys(places, _UNKNOWN) | self._below
 
     def keep_below(self, places: Sequence[bytes]) -> None:
-        """Notes that these are all rows below the floor that are still watched."""
+        """Sets the watched rows below the floor to exactly these, and remembers the others as gone."""
         present = {place: self._below.pop(place, _UNKNOWN) for place in places}
         gone = self._gone | self._below
         self._gone = dict(islice(gone.items(), max(len(gone) - MAX_GONE_ROWS, 0), None))

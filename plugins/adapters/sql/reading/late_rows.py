@@ -64,7 +64,10 @@ class Pace:
 
 
 class LateRows:
-    """Checks the rows below the edge at which the last poll has begun."""
+    """Finds rows that were committed late, below the watermark at which the last poll began.
+
+    It submits the recent ones, and only counts older ones.
+    """
 
     def __init__(self, context: Context, known: KnownRows) -> None:
         self._context = context
@@ -98,9 +101,11 @@ class LateRows:
         return ledger
 
     async def _recall(self, keys: Pages, ledger: Ledger) -> None:
-        """After a restart, trusts the watched rows if they are those of the ledger. Otherwise the store tells which
-        are new. Rows that change leave all the time, and their ids change with each new column: fewer of them are
-        trusted, too."""
+        """After a restart, takes the watched rows as submitted already if they match the ledger's checksum.
+
+        Otherwise the store tells which are new. Rows that change leave all the time, and their ids change with each new
+        column, so a smaller number of them is trusted too.
+        """
         if not self._is_restart or ledger.upper is None:
             return
         places: list[bytes] = []
@@ -112,6 +117,9 @@ class LateRows:
             self._known.trust(places)
 
     async def _watch(self, keys: Pages, pages: Pages, ledger: Ledger, edge: Edge, take: Take) -> Ledger:
+        """Scans the keys of the watched rows below `edge`, passes unknown rows to `take`, and returns the new
+        ledger.
+        """
         newest: dict[bytes, Any] = {}
         is_cut = False
         async for page in keys.scan(ledger.base, edge):
@@ -133,18 +141,23 @@ class LateRows:
         return replace(ledger, upper=edge, watched=len(places), checksum=_checksum(places))
 
     async def _count_watched(self, keys: Pages, ledger: Ledger) -> Ledger:
-        """Takes the place of `_watch` when the store may have forgotten the watched rows."""
+        """Counts the rows that were added among the watched ones, and records them in the ledger as missed.
+
+        It takes the place of `_watch` when the store may have forgotten the watched rows.
+        """
         await keys.last(1)
         count = None if ledger.upper is None else await self._count(keys, ledger.base, ledger.upper)
         return replace(ledger, missed=ledger.missed + max((count or 0) - ledger.watched, 0))
 
     async def _with_base(self, keys: Pages, ledger: Ledger, base: Edge) -> Ledger:
+        """Returns the ledger with a higher `base`: the watched rows below it are from now on only counted."""
         added = None if ledger.older is None else await self._count(keys, ledger.base, base)
         older = None if added is None else (ledger.older or 0) + added
         tally = await _tallied(keys.scan(ledger.base, base), ledger.tally if ledger.older else EMPTY, older)
         return replace(ledger, base=base, older=older, tally=tally)
 
     async def _count_older(self, keys: Pages, ledger: Ledger) -> Ledger:
+        """Counts the rows below the watched ones, and records each added one in the ledger as missed."""
         assert ledger.base is not None
         count = await self._count(keys, ledger.first, ledger.base)
         added = 0 if count is None or ledger.older is None else max(count - ledger.older, 0)
@@ -162,7 +175,7 @@ class LateRows:
 
 
 async def _tallied(pages: AsyncIterator[Page], tally: Tally, total: int | None) -> Tally:
-    """The tally with these rows; () if it is unknown, or would stand for too many rows."""
+    """Adds the keys in the pages to a tally. Returns () if the tally is unknown, or would stand for too many rows."""
     if not tally or total is None or total > MAX_TALLIED_ROWS:
         return ()
     async for page in pages:
@@ -171,7 +184,7 @@ async def _tallied(pages: AsyncIterator[Page], tally: Tally, total: int | None) 
 
 
 async def _take_rows(pages: AsyncIterator[Page], places: set[bytes], take: Take) -> None:
-    """Reads the rows that have these places with all their columns."""
+    """Finds in the pages the full rows that have these key digests, and passes them to `take`."""
     async for page in pages:
         found = {row.digest(with_content=False): row for row in page.rows}
         await take([row for place, row in found.items() if place in places])

@@ -16,25 +16,29 @@ from esb import Accept, Context, Incoming, Rejected, Unavailable
 
 
 async def hand_over(accept: Accept, messages: Sequence[Incoming]) -> None:
-    """Returns when all messages are on disk; an invalid one is in the quarantine then. Otherwise raises the first
-    refusal. The messages that were stored are recognised when they are handed over again."""
+    """Submits messages to the bus, and returns when all are on disk. Otherwise it raises the first refusal.
+
+    An invalid message is in the quarantine then. The messages that were stored are recognised when they are submitted
+    again.
+    """
     for result in await accept.many(messages):
         if isinstance(result, Exception):
             raise result
 
 
 class Progress(Struct, frozen=True):
-    """The checkpoint. `round` counts the complete passes that have taken rows.
+    """The checkpoint of a source that marks or deletes rows. `round` counts the complete passes that have taken rows.
 
-    It is part of each source message id. A row that was stored but not marked is read again in the same round, and is
-    recognised. An equal row in a later round is a new message: an outbox may use a key again, and an operator may
-    remove a mark."""
+    The round is part of each source message id. A row that was stored but not marked is read again in the same round,
+    and is recognised. An equal row in a later round is a new message: an outbox may use a key again, and an operator
+    may remove a mark.
+    """
 
     round: int = 0
 
 
 class MarkedRows:
-    """Locks a page, marks it, stores its messages, and only then commits."""
+    """The reader for an outbox table: locks a page, marks or deletes it, stores its messages, and only then commits."""
 
     def __init__(self, options: SqlSource, context: Context, checkpoint: bytes | None) -> None:
         self._options = options
@@ -71,13 +75,20 @@ class MarkedRows:
         return self._problem
 
     def _next_round(self) -> int:
-        """A position from another node may be below the rounds that this store knows. Counting on would meet them."""
+        """Returns the number of the next round. If the source also runs on other nodes, it is at least the current
+        time.
+
+        A position from another node may be below the rounds that this store knows, and counting on would meet them.
+        """
         unused = int(self._context.clock.now() * 1e6) if self._context.runs_on_other_nodes else 0
         return max(self._round + 1, unused)
 
     async def _take(self, database: Database, pages: Pages, accept: Accept, after: Row | None, count: int) -> Page:
-        """Takes the page that follows a row. If the database refuses to mark one of its rows, only the first half is
-        taken; a single row that is refused stays in the table."""
+        """Locks, marks and submits the page after a row, in one transaction.
+
+        If the database refuses to mark one of its rows, only the first half is taken. A single row that is refused
+        stays in the table.
+        """
         await in_time(database.begin())
         page = await pages.read(after, count, lock=True)
         try:
@@ -100,7 +111,7 @@ class MarkedRows:
         return page
 
     async def _mark(self, database: Database, pages: Pages, page: Page, after: Row | None) -> None:
-        """Raises Unavailable when a row would be read again in every poll."""
+        """Marks or deletes the rows of a page. Raises Unavailable if a row would still be read again in every poll."""
         if not (rows := page.rows):
             return
         mark = self._options.mark

@@ -1,4 +1,4 @@
-"""Reads the rows of a source page by page, in an order that has no ties."""
+"""Reads the rows of a source page by page (keyset pagination), in an order that has no ties."""
 
 from __future__ import annotations
 
@@ -36,7 +36,10 @@ class QueryTimeout(Unavailable):
 
 
 class Row(Struct, frozen=True, gc=False):
-    """`place` has the values of the columns by which the rows are ordered, `compared` the same as parameters."""
+    """A row that a source has read, with its sort key.
+
+    `place` has the values of the columns by which the rows are ordered, `compared` the same as parameters.
+    """
 
     names: Sequence[str]
     values: Values
@@ -44,7 +47,9 @@ class Row(Struct, frozen=True, gc=False):
     compared: Values
 
     def digest(self, *, with_content: bool) -> bytes:
-        """A digest that identifies this row; `with_content` also its version."""
+        """Returns a hash of the row's sort key, or `with_content` of all its values, which also identifies its
+        version.
+        """
         values = list(self.values if with_content else self.place)
         if not _NESTED.isdisjoint(map(type, values)):
             values = _without_raw(values)
@@ -52,7 +57,10 @@ class Row(Struct, frozen=True, gc=False):
 
 
 class Page(Struct, frozen=True):
-    """`following` is the place of the first row after the page, `after` the row before it. Each may be None."""
+    """Consecutive rows in the order of the source.
+
+    `following` is the place of the first row after the page, `after` the row before it. Each may be None.
+    """
 
     rows: Sequence[Row]
     following: Values | None
@@ -64,8 +72,10 @@ class Page(Struct, frozen=True):
 
 
 class Pages:
-    """The table or query of a source on one connection. `order` is its growing column, if it has one, and then its
-    key. With `only_keys` the rows have just these columns."""
+    """Reads the table or query of a source page by page, on one connection.
+
+    `order` is its growing column, if it has one, and then its key. With `only_keys` the rows have just these columns.
+    """
 
     def __init__(self, options: SqlSource, database: Database, *, only_keys: bool = False) -> None:
         self._options = options
@@ -127,19 +137,21 @@ class Pages:
         return await self._fetch(ending, count, None, None, upper)
 
     async def count(self, lower: Edge | None, upper: Edge) -> int:
-        """The number of rows between two edges. Some rows must have been asked for before."""
+        """Counts the rows between two edges. Call it only after a read, which learns how the columns compare."""
         return await self._count(self._between(None, lower, upper))
 
     async def unordered(self) -> str:
-        """Describes the rows that cannot be read because they have no place in the order; "" if there are none."""
+        """Returns a problem text if rows cannot be read because a column of the order is NULL, and else ""."""
         is_null = " OR ".join(self._dialect.is_null.format(column.name) for column in self.columns)
         sql = f"SELECT {self._dialect.names(self.order)} FROM {self.origin}{where([*self.conditions, is_null])}"
         found = await in_time(self.database.fetch(self._with + sql + self._limit(1), (), 1))
         return f"rows without a value in {' or '.join(self.order)} are not read" if found.values else ""
 
     def messages(self, rows: Sequence[Row], claims: Iterable[str], bus_zone: str) -> list[Incoming]:
-        """The messages for rows of one page. With `payload` the other columns are in `source.row`. A row may
-        change before it is read again."""
+        """Builds the incoming messages for rows of one page, with `claims` as their source message ids.
+
+        With `payload` the other columns are in `source.row`. A row may change before it is read again.
+        """
         table = self._options.table or ""
         payload = self._options.payload
         shown = zones_of(self._options, bus_zone).read([row.values for row in rows])
@@ -178,7 +190,10 @@ class Pages:
         upper: Edge | None,
         last: Row | None = None,
     ) -> Sequence[Row]:
-        """Asks a second time when the result shows traits that the query has not allowed for."""
+        """Selects up to `count` rows within the bounds, with `ending` after ORDER BY.
+
+        It asks a second time when the result shows inexact columns that the query has not allowed for.
+        """
         while True:
             up_to_last = [] if last is None else [beyond(self.columns, last.compared, "<=")]
             clause, values = self._where([*self._between(after, lower, upper), *up_to_last])
@@ -192,6 +207,7 @@ class Pages:
             self._learn(names, traits, found.instants)
 
     def _learn(self, names: Sequence[str], traits: Mapping[int, Trait], instants: Sequence[int]) -> None:
+        """Adapts later queries to the inexact columns that a result has shown."""
         indexes = [_index(names, name) for name in self.order]
         extras = extra_columns(traits, indexes)
         self._traits = traits
@@ -241,7 +257,7 @@ async def in_time(call: Awaitable[T]) -> T:
 
 
 def _without_raw(value: Any) -> Any:
-    """The `repr` of a Raw shows its address in place of its content."""
+    """Replaces each `Raw` within a value by its bytes, because its `repr` shows its address and not its content."""
     if isinstance(value, list):
         return list(map(_without_raw, value))
     if isinstance(value, dict):

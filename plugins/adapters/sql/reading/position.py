@@ -1,8 +1,8 @@
-"""The position of a source in its growing column. Pure functions.
+"""The position of a source in its growing column: the watermarks of incremental polling. Pure functions.
 
 A transaction takes its value of the column first, and commits later. So a row can appear below the highest value that
-was read, but only within `overlap` after that value was first seen. Each poll therefore begins at the `floor`: the
-highest value that was seen more than `overlap` before the last complete poll began.
+was read, but only within `overlap` after that value was first seen. Each poll therefore begins at the `floor`, the low
+watermark: the highest value that was seen more than `overlap` before the last complete poll began.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d")
 
 
 def with_places(tally: Tally, places: Iterable[bytes]) -> Tally:
-    """The tally with more digests."""
+    """Returns the tally, a count and a checksum for each group of keys, with these key digests added."""
     groups = list(tally)
     for place in places:
         count, checksum = groups[index := place[0] % len(groups)]
@@ -62,7 +62,9 @@ def count_new(before: Tally, now: Tally) -> int:
 
 
 class Mark(Struct, frozen=True):
-    """A value of the column as its type and text, and the time at which it was first seen."""
+    """A watermark of incremental polling: a value of the growing column as its type and text, and when it was first
+    seen.
+    """
 
     kind: str
     text: str
@@ -77,18 +79,19 @@ class Mark(Struct, frozen=True):
 
 
 class Edge(Struct, frozen=True):
-    """Divides the rows at a value. `is_closed`: the rows with this value are below the edge."""
+    """A boundary at a value of the growing column. With `is_closed` the rows with this value are below it."""
 
     mark: Mark
     is_closed: bool = False
 
 
 class Ledger(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The rows below the floor at the last check of late_rows.py.
+    """The saved counts and checksums of the rows below the floor, by which late_rows.py notices late rows.
 
     Rows below `first` are not wanted. `older` counts the rows from there to `base`. The rows from `base` to `upper` are
     `watched`, since a time, and `checksum` stands for their places. `missed` counts the rows that were added to the
-    older ones. `tally` sums up the keys of the older rows, unless they are too many."""
+    older ones. `tally` sums up the keys of the older rows, unless they are too many.
+    """
 
     first: Edge | None = None
     older: int | None = 0
@@ -102,10 +105,13 @@ class Ledger(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Ends(Struct, frozen=True, kw_only=True):
-    """The last and the first rows at the last call of `check_ends` that found any. `rows` has the digest of each
-    content by that of its place, beginning with the `highest`. `columns` is a digest of the names. `storage` and
-    `removals` are the result of `Dialect.storage`. `cells` has the digests of the values outside of the key, for the
-    last rows. `changed_at` is a recent time at which rows looked like other rows."""
+    """A fingerprint of a table's first and last rows, by which `check_ends` notices that the table was filled anew.
+
+    It is from the last check that found any rows. `rows` has the digest of each content by that of its place, beginning
+    with the `highest`. `columns` is a digest of the names. `storage` and `removals` are the result of
+    `Dialect.storage`. `cells` has the digests of the values outside of the key, for the last rows. `changed_at` is a
+    recent time at which rows looked like other rows.
+    """
 
     highest: Mark
     rows: dict[str, str]
@@ -118,11 +124,14 @@ class Ends(Struct, frozen=True, kw_only=True):
 
 
 class Position(Struct, frozen=True, kw_only=True):
-    """`latest` is the highest value that was read, `pending` the next floor. `is_closed`: the rows at the floor itself
+    """The checkpoint of a source with `growing`: its watermarks, and the state of the checks for missed rows.
+
+    `latest` is the highest value that was read, `pending` the next floor. `is_closed`: the rows at the floor itself
     are complete. `column` names the table and column of the values. `reset` is the id and time of the last reset.
 
     `fillings` counts how often the keys of the table have begun again; `is_doubtful`: they may have done so once more.
-    `versions` are those of KnownRows."""
+    `versions` are those of KnownRows.
+    """
 
     column: str = ""
     floor: Mark | None = None
@@ -185,7 +194,9 @@ class Position(Struct, frozen=True, kw_only=True):
         return replace(self, latest=mark, pending=self.pending or mark)
 
     def after_poll(self, begun: float, options: SqlSource) -> Position:
-        """The position after a poll that began at this time and has read all rows from the floor."""
+        """Returns the position after a complete poll that began at `begun`: the floor rises to a value older than
+        `overlap`.
+        """
         ripe = [mark for mark in (self.latest, self.pending) if mark and mark.at + options.overlap <= begun]
         if not ripe:
             return self
@@ -195,7 +206,10 @@ class Position(Struct, frozen=True, kw_only=True):
 
 
 class Reset(Struct, frozen=True):
-    """The checkpoint "reset". Each worker saves it with the same `id` and its own time `at`."""
+    """An operator's request to reset the position, which is saved as the checkpoint "reset".
+
+    Each worker saves it with the same `id` and its own time `at`.
+    """
 
     id: str
     at: int
@@ -203,12 +217,15 @@ class Reset(Struct, frozen=True):
 
 
 def mark_of(value: Any, now: float = 0.0) -> Mark:
-    """The mark for a value of the column."""
+    """Returns the watermark for a value of the growing column that was first seen at `now`."""
     return Mark(type(value).__name__, value.hex() if isinstance(value, bytes) else str(value), now)
 
 
 def read_position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) -> Position:
-    """The position to continue from. Raises ValueError for a wrong reset, and for the position of another column."""
+    """Decodes the saved position, and applies a new reset or the option `start`.
+
+    Raises ValueError for a wrong reset, and for the position of another column.
+    """
     column = f"{options.table or 'a query'}.{options.growing}"
     start = None if options.start is None else mark_of(options.start)
     saved = Position() if checkpoint is None else msgspec.json.decode(checkpoint, type=Position)
@@ -227,7 +244,10 @@ def read_position(options: SqlSource, checkpoint: bytes | None, reset: bytes | N
 
 
 def describe_position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
-    """The highest value that was read, for `esb sources`."""
+    """Describes the position for `esb sources`: with `growing` the highest value that was read.
+
+    Raises ValueError for a reset that does not apply to the source.
+    """
     if options.growing is None:
         if reset is not None and (options.export is None or msgspec.json.decode(reset, type=Reset).values):
             raise ValueError("only a source with growing has a position that can be reset")
@@ -257,6 +277,7 @@ def _first_position(column: str, floor: Mark | None, reset: tuple[str, int]) -> 
 
 
 def _parse_mark(column: str, values: dict[str, str], like: Mark | None) -> Mark:
+    """Parses the value that an operator has set in a reset, in the type of `like`. Raises ValueError."""
     if unknown := [name for name in values if name != column]:
         raise ValueError(f'the position has no "{unknown[0]:.40}"; it has {column}')
     text = values[column]
