@@ -1,4 +1,7 @@
-"""How many deliveries wait, by target and in all. Each commit updates the counts; no query scans for them."""
+"""Backpressure: counts the deliveries that wait, by target and in all, and refuses new messages at the limits.
+
+Each commit updates the counts, so no query scans for them.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ RETRY_AFTER_S = 10.0
 
 
 class Limits(Protocol):
-    """Rows and bytes that may wait before sources refuse."""
+    """The limits of a backlog: how many deliveries and bytes may wait before sources refuse new messages."""
 
     @property
     def rows(self) -> int: ...
@@ -24,14 +27,16 @@ class Limits(Protocol):
 
 
 class BacklogLimits(Struct, frozen=True):
-    """Rows and bytes that may wait."""
+    """How many deliveries (`rows`) and bytes (`size`) may wait, for one target or in all."""
 
     rows: int = 10_000_000
     size: int = 10_000_000_000
 
 
 class Backlog:
-    """Rows and bytes that wait, by target and in all. A target may hold a quarter of the whole, or its own limit."""
+    """Counts in memory the deliveries and bytes that wait, by target and in all, and compares them with their limits. A
+    target may hold a quarter of the whole, or its own limit.
+    """
 
     def __init__(self, limits: Limits) -> None:
         self.rows: dict[str, int] = {}
@@ -55,7 +60,9 @@ class Backlog:
         return empty
 
     def reset(self, waiting: Mapping[str, tuple[int, int]]) -> None:
-        """Replaces all counts when the store is opened, or its connection is opened again."""
+        """Replaces all counts with the rows and bytes by target that are on disk. It is called when the store is
+        opened, or its connection is opened again.
+        """
         self.rows = {}
         self.size = {}
         self.all_rows = 0
@@ -76,7 +83,7 @@ class Backlog:
         return self.rows.get(target, 0) >= room.rows or self.size.get(target, 0) >= room.size
 
     def admission_error(self, targets: Collection[str]) -> Busy | None:
-        """The Busy error for a message to these targets; None when it can be accepted."""
+        """Returns a Busy error if the whole outbox or the backlog of one of these targets is full, else None."""
         if self.all_rows >= self._total_limits.rows or self.all_size >= self._total_limits.size:
             return Busy(f"the outbox is full: {self.all_rows} deliveries wait", retry_after=RETRY_AFTER_S)
         for target in targets:
@@ -90,5 +97,5 @@ class Backlog:
         return self.rows.get(target, 0) > 0
 
     def count_waiting(self) -> dict[str, int]:
-        """The rows of each target that has a backlog, from memory."""
+        """Returns the number of waiting deliveries of each target that has any, without a query."""
         return {name: rows for name, rows in self.rows.items() if rows}

@@ -1,4 +1,6 @@
-"""Bodies as rows have them: in the row itself, or in a file that the row names."""
+"""Writes and reads the bodies of messages and deliveries. A small body is in its row, and a large one in a file that
+the row names.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,7 @@ def body_files(message: NewMessage) -> list[str]:
 
 @dataclass(eq=False, repr=False)
 class BodyRows:
-    """Prepares the bodies of new rows, and reads those of stored rows."""
+    """Moves the large bodies of new messages into files, and reads stored bodies from their row or their file."""
 
     _files: BodyFiles
     _readers: Readers
@@ -74,7 +76,9 @@ class BodyRows:
         return [item if item.body is None else replace(item, body=written[id(item.body)]) for item in deliveries]
 
     def _drop_if_full(self, delivery: NewDelivery) -> NewDelivery:
-        """Drops a copy beside the main flow when its target's backlog is full: a copy must not hold up the message."""
+        """Marks the delivery of a tapped copy as dropped if its target's backlog is full, because a copy must not hold
+        up the message.
+        """
         if not self._backlog.is_full(delivery.target):
             return delivery
         return replace(delivery, state="dropped", reason=f"the backlog of target {delivery.target} is full")

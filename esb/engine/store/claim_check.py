@@ -1,4 +1,7 @@
-"""Claim check: bodies that messages leave behind. A reference names a body and proves that its holder has seen it."""
+"""The claim check pattern: a message carries a reference instead of its body, which stays in the store.
+
+A reference names a body, and its hash proves that the holder has seen that body.
+"""
 
 from __future__ import annotations
 
@@ -22,13 +25,14 @@ WHERE m.id = {ROW_OF_UID} AND b.size = ?"""
 
 
 def make_reference(uid: str, data: bytes) -> str:
-    """The reference to these bytes, left behind by the message of this uid."""
+    """Returns the claim check reference to a body of the message `uid`: the id, the size and the SHA-256."""
     return f"{uid}.{len(data)}.{hashlib.sha256(data).hexdigest()}"
 
 
 class ClaimCheckReader:
-    """Reads bodies by their references, from threads: it reads the disk. A store that was read once stays open until
-    `close`."""
+    """Reads stored bodies by their claim check references. It blocks on the disk, so call it in a thread. A store that
+    was read once stays open until `close`.
+    """
 
     def __init__(self, data: Path) -> None:
         self._data = data
@@ -36,7 +40,9 @@ class ClaimCheckReader:
         self._lock = threading.Lock()
 
     def read(self, text: str) -> tuple[bytes, str] | None:
-        """The bytes and their media type, from any store of this bus; None when they are not kept (any more)."""
+        """Returns the body and the media type that the reference `text` names, from any store of this bus. Returns None
+        if the reference is invalid, or the body is not kept (any more).
+        """
         named = _REFERENCE.fullmatch(text)
         if named is None:
             return None

@@ -66,6 +66,9 @@ def find_outdated(db: sqlite3.Connection) -> list[str]:
 
 
 def _unnamed(db: sqlite3.Connection, ran: Sequence[tuple[str, Sequence[tuple[float, float]]]]) -> Iterator[str]:
+    """Yields the configurations that no stored message with a body refers to. `ran` has the hash of each candidate,
+    with the periods in which it ran.
+    """
     for name, spans in ran:
         rows = [
             (_first_row_since(db, begin - MAX_HASH_LAG_S), _first_row_since(db, end + MAX_HASH_LAG_S), name)
@@ -98,14 +101,17 @@ def save_definition(transaction: Transaction, name: str, kind: str, body: bytes)
 
 
 def replace_definition(transaction: Transaction, name: str, body: bytes) -> None:
-    """Replaces a saved configuration that now runs with other stored names."""
+    """Overwrites the configuration that is saved under this hash. That is needed when it now runs with other stored
+    names.
+    """
     delete_configs(transaction, [name])
     save_definition(transaction, name, "table", body)
 
 
 def plan_hash(running: str, wanted: str, moved: Mapping[str, str]) -> str:
-    """SHA-256 (hex) over the hashes of the running and the wanted configuration, and the moves of deliveries from
-    removed targets. It differs as soon as one of them does."""
+    """Returns the id of a planned change: a SHA-256 (hex) over the hashes of the running and the wanted configuration,
+    and the moves of deliveries from removed targets.
+    """
     digest = hashlib.sha256(f"esb plan 1\0{running}\0{wanted}\0".encode())
     for target, instead in sorted(moved.items()):
         digest.update(f"{target}\0{instead}\0".encode())
@@ -128,8 +134,11 @@ class Plan(Struct, frozen=True):
 
 
 class RecordedChange(Struct, frozen=True, kw_only=True):
-    """A change that was made. `what` is "start", "apply", "rollback", "reload", "lookup" where only rows of a lookup
-    database differ, "promote", or "break-glass" for an apply without the signatures that it needed."""
+    """A change of the configuration, as the journal of actions has recorded it.
+
+    `what` is "start", "apply", "rollback", "reload", "lookup" where only rows of a lookup database differ, "promote",
+    or "break-glass" for an apply without the signatures that it needed.
+    """
 
     at: float
     actor: str
@@ -144,7 +153,7 @@ WHERE a.what != 'approve' AND a.at <= ? ORDER BY a.id DESC LIMIT ?"""
 
 
 def read_history(db: sqlite3.Connection, limit: int = 100, until: float = inf) -> list[RecordedChange]:
-    """The changes up to a time, the newest first."""
+    """Returns the changes of the configuration up to the time `until`, the newest first."""
     return [
         RecordedChange(at=at, actor=actor, what=what, why=why, plan=msgspec.msgpack.decode(body, type=Plan))
         for at, actor, what, why, body in db.execute(_READ, (until, limit))
@@ -152,6 +161,6 @@ def read_history(db: sqlite3.Connection, limit: int = 100, until: float = inf) -
 
 
 def read_moved_targets(db: sqlite3.Connection) -> Mapping[str, str]:
-    """Where deliveries for removed targets go."""
+    """Returns for each removed target the target that gets its deliveries instead."""
     found = cursor_table.read(db, *MOVED_TARGETS)
     return {} if found is None else msgspec.msgpack.decode(found, type=dict[str, str])

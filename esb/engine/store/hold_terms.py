@@ -10,7 +10,9 @@ from esb.engine.store.outbox.transaction import Transaction
 
 
 class HoldRow(NamedTuple):
-    """`route` is "" for a hold on a subject. The engine does not read `about`."""
+    """One stored legal hold, which keeps messages from being pruned. `route` is "" for a hold on a subject. The engine
+    does not read `about`.
+    """
 
     name: str
     route: str
@@ -30,17 +32,19 @@ def read_held_routes(db: sqlite3.Connection) -> dict[str, str]:
 
 
 def can_store_holds(db: sqlite3.Connection) -> bool:
-    """False for a store before its migration."""
+    """Whether the store has the table of legal holds. An older store lacks it until its migration."""
     return db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'legal_hold'").fetchone() is not None
 
 
 def read_hold_rows(db: sqlite3.Connection) -> list[HoldRow]:
-    """All holds by name."""
+    """Returns all legal holds of the store, sorted by name."""
     query = "SELECT name, route, about FROM legal_hold ORDER BY name"
     return [HoldRow(*row) for row in db.execute(query)] if can_store_holds(db) else []
 
 
 def add_holds(transaction: Transaction, found: Iterable[HoldRow]) -> None:
-    """Adds the holds that this store lacks. One on a subject stops all pruning until its messages are listed."""
+    """Adds the legal holds that this store lacks. A new hold on a subject stops all pruning until its messages are
+    listed.
+    """
     for row in {row.name: row for row in found}.values():
         transaction.db.execute("INSERT OR IGNORE INTO legal_hold (name, route, about) VALUES (?, ?, ?)", row)

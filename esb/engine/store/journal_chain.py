@@ -31,14 +31,16 @@ VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"""
 
 
 class Link(Struct, frozen=True):
-    """A place in the chain: the number of a record and its hash."""
+    """A position in the hash chain of the journal: the number of a record and its hash."""
 
     number: int = 0
     hash: bytes = FIRST_HASH
 
 
 class Record(Struct, frozen=True):
-    """One record with plain values. `row` gives the order; unlike `number` it may change with a copy of the file."""
+    """One record of the journal of actions (the audit log), with decrypted values and its hashes. `row` gives the
+    order. Unlike `number` it may change with a copy of the file.
+    """
 
     row: int
     at: float
@@ -61,7 +63,7 @@ class Record(Struct, frozen=True):
         return hash_fields(self.salt.hex(), self.object, self.why)
 
     def follows(self, before: Link) -> bool:
-        """Whether its hash is right for the place after this one."""
+        """Whether the record's number and hash are those that must follow the link `before`."""
         return self.link == next_link(before, self.at, self.actor, self.what, self.digest)
 
 
@@ -105,7 +107,7 @@ def redact_record(transaction: Transaction, row: int, object: str, why: str, act
 
 
 def has_right_details(db: sqlite3.Connection, record: Record) -> bool:
-    """Whether the details are those that were written, or those of a later redaction."""
+    """Whether the object and reason of a record are unchanged since it was written, or since a recorded redaction."""
     if (digest := record.present_digest) == record.digest:
         return True
     later = read_records(db, f"{IS_CHAIN_ACTION} AND what = ? AND number > ?", REDACT_ACTION, record.number)
@@ -115,7 +117,9 @@ def has_right_details(db: sqlite3.Connection, record: Record) -> bool:
 def read_records(
     db: sqlite3.Connection, condition: str, *values: Any, limit: int = -1, newest_first: bool = False
 ) -> Iterator[Record]:
-    """The records that meet an SQL condition. In a store before its migration they have no hashes."""
+    """Returns the records of the journal that meet an SQL condition. In a store before its migration they have no
+    hashes.
+    """
     chain = "number, salt, digest, hash" if is_chained(db) else "0, x'', x'', x''"
     order = "DESC" if newest_first else "ASC"
     query = f"SELECT {_COLUMNS}, {chain} FROM action WHERE {condition} ORDER BY rowid {order} LIMIT {limit}"
@@ -123,12 +127,14 @@ def read_records(
 
 
 def is_chained(db: sqlite3.Connection) -> bool:
-    """False for a store of an earlier release that no bus has opened since."""
+    """Whether the journal has a hash chain. A store of an earlier release has none until a bus opens it."""
     return db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'action_head'").fetchone() is not None
 
 
 def read_head(db: sqlite3.Connection) -> Link:
-    """The last link that was written. It has a table of its own, so that no number is given out twice after a cut."""
+    """Returns the last link of the journal's hash chain. It has a table of its own, so that no number is given out
+    twice after records were cut off.
+    """
     return Link(*db.execute("SELECT number, hash FROM action_head").fetchone() or ())
 
 
@@ -153,8 +159,11 @@ def chain_older_records(db: sqlite3.Connection) -> None:
 
 
 class OperatorAction(Struct, frozen=True, kw_only=True):
-    """An action with its actor and its reason. `ahead` is the number of items that the same action has changed before:
-    the due times go on from there."""
+    """An operator's action for the journal: its kind, its actor and its reason.
+
+    `ahead` is the number of items that the same action has changed before. The due times of further items go on from
+    there.
+    """
 
     what: str
     actor: str = ""
@@ -163,5 +172,5 @@ class OperatorAction(Struct, frozen=True, kw_only=True):
 
 
 def log_action(transaction: Transaction, act: OperatorAction, thing: str) -> None:
-    """Writes an entry into the log of actions."""
+    """Appends an action on the object `thing` to the journal of actions."""
     append_record(transaction, transaction.now, act.actor, act.what, thing, act.why)

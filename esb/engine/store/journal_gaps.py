@@ -22,8 +22,10 @@ MIN_AGE_S: Final = 730 * 86400.0
 
 
 class Gap(Struct, frozen=True):
-    """The records `first` to `last`. `before` is the hash before the first. The other fields give the hash of the last
-    one, and so prove its time."""
+    """A range of records, `first` to `last`, that retention has removed from the journal's hash chain.
+
+    `before` is the hash before the first. The other fields give the hash of the last one, and so prove its time.
+    """
 
     first: int
     last: int
@@ -40,7 +42,7 @@ class Gap(Struct, frozen=True):
 
 
 def read_gaps(db: sqlite3.Connection) -> list[Gap]:
-    """All gaps, in order."""
+    """Returns all ranges of records that retention has removed from the journal, in order."""
     return [Gap(*row) for row in db.execute(f"SELECT {', '.join(Gap.__struct_fields__)} FROM action_gap ORDER BY 1")]
 
 
@@ -52,8 +54,11 @@ def are_recorded(db: sqlite3.Connection, gaps: Sequence[Gap]) -> bool:
 
 
 def remove_records(transaction: Transaction, records: Iterable[Record]) -> list[Record]:
-    """Removes old records, records that, and returns them. A record that fails the verification stays as evidence,
-    and a redaction for as long as the record that it has changed."""
+    """Deletes old records from the journal, notes the gaps in a new record, and returns those that it deleted.
+
+    A record that fails the verification stays as evidence. A redaction stays for as long as the record that it has
+    changed.
+    """
     db = transaction.db
     gaps = read_gaps(db)
     removed = list[Record]()
@@ -78,6 +83,7 @@ def remove_records(transaction: Transaction, records: Iterable[Record]) -> list[
 
 
 def _is_needed(record: Record, gaps: Sequence[Gap]) -> bool:
+    """Whether this is the record of a redaction, and the redacted record is still in the journal."""
     if record.what != REDACT_ACTION:
         return False
     number = record.object.removeprefix("record ")

@@ -20,7 +20,7 @@ from esb.message.csv.joined_rows import name_part
 
 
 class MessageRow(Struct, frozen=True, kw_only=True):
-    """One message in a list."""
+    """The summary of one stored message, as lists and journeys show it."""
 
     row: int
     uid: str
@@ -54,7 +54,9 @@ class AttemptRow(Struct, frozen=True, kw_only=True):
 
 
 class DeliveryRow(Struct, frozen=True, kw_only=True):
-    """One delivery in a journey or a list. `node` is the node that delivered it, where that is another."""
+    """The summary of one stored delivery, as lists and journeys show it. `node` is the node that delivered it, where
+    that is another.
+    """
 
     row: int
     id: str
@@ -80,8 +82,9 @@ class DeliveryRow(Struct, frozen=True, kw_only=True):
 
 
 class Journey(Struct, frozen=True, kw_only=True):
-    """One message with everything that was made of it. `body` are the original bytes (None: pruned, or in
-    `body_file`)."""
+    """The history of one stored message: its content, its parts, its deliveries and the messages made of it. `body` has
+    the original bytes, and is None if they are pruned or in `body_file`.
+    """
 
     message: MessageRow
     headers: Mapping[str, str]
@@ -123,7 +126,7 @@ _ATTEMPTS = "SELECT n, at, node, class, code, place, params, ms FROM attempt WHE
 
 
 def list_routes(routes: Sequence[str] | None) -> str | None:
-    """The value for `IN_ROUTES`; None stands for all routes."""
+    """Encodes route names as the JSON parameter of the SQL condition `IN_ROUTES`. None stands for all routes."""
     return None if routes is None else json.dumps(routes)
 
 
@@ -152,7 +155,7 @@ def message_row(cells: Row) -> MessageRow:
 
 
 def read_journey(db: sqlite3.Connection, uid: str) -> Journey | None:
-    """One message with everything that was made of it, by its id or by the id of one of its deliveries."""
+    """Returns the history of a message by its id or by the id of one of its deliveries, or None if it is not stored."""
     row = db.execute(f"{MESSAGE} WHERE m.id = {ROW_OF_UID}", (uid[:36],)).fetchone()
     if row is None:
         return None
@@ -194,7 +197,9 @@ def list_deliveries(
     after: int | None = None,
     with_attempts: bool = False,
 ) -> list[DeliveryRow]:
-    """Delivery rows, the oldest first; `after` is the row of the last one of the page before."""
+    """Returns the deliveries that match all given filters, the oldest first. `after` is the row of the last delivery of
+    the page before.
+    """
     terms = [
         (text, value)
         for text, value in (
@@ -243,7 +248,9 @@ def delivery_row(db: sqlite3.Connection, cells: Row, *, with_attempts: bool = Fa
 
 
 def delivery_id(uid: str, target: str, nr: int, round_: int) -> str:
-    """`UID.TARGET`, with `.n` for a second delivery and `.rN` for a repeat of a delivered one."""
+    """Builds the id of a delivery: `UID.TARGET`, with `.n` for a second delivery and `.rN` for a repeat of a delivered
+    one.
+    """
     name = f"{uid}.{target}" if nr == 1 else f"{uid}.{target}.{nr}"
     return f"{name}.r{round_}" if round_ else name
 

@@ -24,7 +24,9 @@ MAX_AGE_S: Final = 300.0
 
 @dataclass(eq=False, repr=False)
 class Kept:
-    """The result of some planning. It travels with the plan until its message has a row."""
+    """An entry of the planning cache: a plan or a restored message, with the inputs that it was made of. It travels
+    with the plan until its message has a row.
+    """
 
     result: object
     inputs: object
@@ -33,7 +35,9 @@ class Kept:
 
 
 class KeptWork:
-    """The work of one store, by the row of its message. Any thread may use it."""
+    """The cache of one store for planning results that messages need again, by the row of their message. It is limited
+    in size, and any thread may use it.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self.max_bytes = MAX_BYTES
@@ -45,7 +49,7 @@ class KeptWork:
         self._lock = threading.Lock()
 
     def count_bytes(self) -> int:
-        """The memory of all work, also of messages that are not committed yet."""
+        """Returns the memory that all entries take, also those of messages that are not committed yet."""
         with self._lock:
             while self._changes:
                 self._used_bytes += self._changes.popleft()
@@ -55,7 +59,9 @@ class KeptWork:
         return self.count_bytes() + size + ENTRY_BYTES <= self.max_bytes
 
     def reserve(self, result: object, inputs: object, size: int) -> Kept | None:
-        """An entry that takes room for as long as it exists. None: the cache is full."""
+        """Creates an entry, whose size counts against the limit until it is garbage collected. Returns None if the
+        cache is full.
+        """
         if not self.has_room(size):
             return None
         kept = Kept(result, inputs, self._generation, self._clock.now() + MAX_AGE_S)
@@ -64,7 +70,7 @@ class KeptWork:
         return kept
 
     def update(self, changes: Mapping[int, Kept | None]) -> None:
-        """Replaces the work of these rows."""
+        """Sets the cache entries of these message rows. None removes an entry."""
         for row, kept in changes.items():
             if kept is None:
                 self._entries.pop(row, None)
@@ -72,21 +78,21 @@ class KeptWork:
                 self._entries[row] = kept
 
     def take(self, row: int) -> Kept | None:
-        """Removes the work of a row, and returns it."""
+        """Removes and returns the cache entry of a message row, or None if it has none."""
         return self._entries.pop(row, None)
 
     def is_valid(self, kept: Kept, inputs: object) -> bool:
-        """Whether the steps would give this result for these inputs."""
+        """Whether a cache entry may be used: it is neither expired nor cleared, and was made of these inputs."""
         return self._is_current(kept) and kept.inputs == inputs
 
     def _is_current(self, kept: Kept) -> bool:
         return kept.generation == self._generation and self._clock.now() < kept.expires
 
     def clear(self) -> None:
-        """Forgets all work, also of messages that are not committed yet."""
+        """Invalidates all entries, also those of messages that are not committed yet."""
         self._generation += 1
         self._entries.clear()
 
     def prune(self) -> None:
-        """Forgets the work that is too old."""
+        """Removes the entries that have expired or were invalidated."""
         self.update({row: None for row, kept in self._entries.copy().items() if not self._is_current(kept)})

@@ -76,8 +76,9 @@ def first_retained_hour(ids_by_hour: Mapping[int, int], lifetime_s: float, now: 
 async def delete_outlived(
     readers: Readers, write: RunTransaction, lifetimes: Mapping[str, float], now: float
 ) -> AsyncIterator[None]:
-    """Deletes the ids that have outlived the lifetime of their source. Yields after each page, so that the caller can
-    go on in a later run.
+    """Deletes the source message ids that are older than the lifetime that their source declares.
+
+    It yields after each page, so that the caller can go on in a later run.
 
     Every id is saved for 90 days. A shorter lifetime passes only in the hours in which the source stores new messages.
     A bus that is stopped, or a source that is paused or cut off before it could acknowledge, therefore keeps its ids.
@@ -101,7 +102,9 @@ async def delete_outlived(
 
 
 def _count_page(db: sqlite3.Connection, begin: str, end: str) -> tuple[str, dict[int, int]]:
-    """The key behind the page that begins here, and the number of the page's ids by the hour of their commit."""
+    """Counts one page of source message ids by the hour of their commit. Returns the first key of the next page, and
+    the counts.
+    """
     (following,) = db.execute(_NEXT_PAGE, (begin, end, PAGE_IDS)).fetchone() or (end,)
     return following, dict(select_rows(db, "hour, n", _HOURS, (begin, following)))
 
@@ -131,7 +134,7 @@ class RetentionRule(Protocol):
 
 
 class StoreMaintenance:
-    """Prunes the store."""
+    """Keeps a running store small: prunes old messages and records, removes orphaned files, and empties the WAL."""
 
     def __init__(
         self, folder: Path, clock: Clock, writer: Writer, readers: Readers, bodies: BodyFiles, disk: DiskReserve
@@ -168,7 +171,9 @@ class StoreMaintenance:
         return pruned
 
     def _write(self, call: Callable[[Transaction], T]) -> asyncio.Future[T]:
-        """Runs a transaction that may prune."""
+        """Queues a transaction that may prune messages, and lets it save their values in the index of newest values
+        first.
+        """
 
         def prune(transaction: Transaction) -> T:
             if self._index:
@@ -178,7 +183,9 @@ class StoreMaintenance:
         return self._writer.enqueue_transaction(prune)
 
     async def load_uid_filter(self) -> None:
-        """Reads the filter of a large store in chunks, so that messages are accepted meanwhile."""
+        """Loads the in-memory filter of known message ids of a large store. It reads in chunks, so that messages are
+        accepted meanwhile.
+        """
         first = 0
         with suppress(StoreError):  # for what it has not read, the filter asks the index
             while first < uid_filter.SLICES:
@@ -195,7 +202,9 @@ class StoreMaintenance:
         return self._writer.clock_unconfirmed
 
     def set_clock_unconfirmed(self, unconfirmed: bool) -> None:
-        """While the clock is unconfirmed, nothing is pruned and no idempotency key expires."""
+        """Sets whether a jump of the clock awaits an operator's confirmation. Until then nothing is pruned and no
+        idempotency key expires.
+        """
         self._writer.clock_unconfirmed = unconfirmed
 
     async def _remove_orphaned_bodies(self) -> None:
@@ -208,7 +217,9 @@ class StoreMaintenance:
     async def _prune_and_shrink(
         self, retains: Mapping[str, RetentionRule], id_lifetimes: Mapping[str, float], space: int | None
     ) -> Pruned:
-        """The WAL is emptied also when pruning fails: on a full disk that gives room again."""
+        """Prunes the store, frees the cache of an idle one, and empties a WAL that has grown too large. The WAL is
+        emptied also when pruning fails, because on a full disk that gives room again.
+        """
         now = self._clock.now()
         is_disk_full = self._disk.is_full
         is_idle = False
@@ -233,7 +244,9 @@ class StoreMaintenance:
         space: int,
         is_disk_full: bool,
     ) -> Pruned:
-        """Deletes everything that is over its time, and only then the oldest messages that do not fit."""
+        """Deletes everything whose retention time has passed, and then the oldest messages that do not fit into
+        `space`.
+        """
         until = asyncio.get_running_loop().time() + PRUNE_TIME_S
         holds = await self._readers.read(read_held_routes)
         times = await self._update_times(retains)
@@ -276,7 +289,9 @@ class StoreMaintenance:
             pass
 
     async def _continue_id_deletion(self, until: float) -> None:
-        """Goes on until the time is over. Nothing is pruned for space in such a run: the ids may make room enough."""
+        """Continues the deletion of old source message ids until it is done, or the deadline has passed. In the second
+        case this run prunes nothing for space, because the ids may make room enough.
+        """
         pages, self._id_deletion = self._id_deletion, None
         if pages is not None:
             async for _ in pages:
@@ -330,7 +345,9 @@ class StoreMaintenance:
     async def _prune_oldest_sent(
         self, keeps: Mapping[str, RetentionTimes], space: int, now: float, until: float, routes: Sequence[str]
     ) -> None:
-        """Prunes records that have outlived the bodies of their messages while the store takes more than `space`."""
+        """Deletes the sent records that have outlived the bodies of their messages, for as long as the store takes more
+        than `space`.
+        """
         for route in routes:
             keep = keeps[route]
             prune = partial(retention.prune_sent, route=route, before=now - keep.body, parents=self._waiting_parents)

@@ -1,6 +1,7 @@
-"""The kinds of memory that a store has for a route or a target, and their counts. Never writes.
+"""Counts what a store remembers under the name of a route or a target, such as positions, keys and pauses.
 
-Each table belongs to a kind, or is in `NO_MEMORY`. A test compares both with the schema.
+Each of these is a "kind of memory". Each table belongs to a kind, or is in `NO_MEMORY`. A test compares both with the
+schema. This module never writes.
 """
 
 from __future__ import annotations
@@ -24,6 +25,10 @@ The user is "" where it is the whole route or target."""
 
 
 class MemoryKind(NamedTuple):
+    """One kind of state that a store keeps for a route or target: its name in messages, its tables, and how to count
+    it.
+    """
+
     singular: str
     plural: str
     tables: tuple[str, ...]
@@ -74,7 +79,9 @@ def list_key_scopes(db: sqlite3.Connection, table: str = "ledger") -> Iterator[s
 
 
 def _count_keys(db: sqlite3.Connection, route: str, now: float) -> Counter[str]:
-    """A node can have one key in both tables, so the greater count is taken."""
+    """Counts the unexpired idempotency keys of a route and of its parts. A node can have one key in both `ledger` and
+    `keyring`, so the greater count is taken.
+    """
     return _count_keys_in("ledger", db, route, now) | _count_keys_in("keyring", db, route, now)
 
 
@@ -89,7 +96,10 @@ def _count_keys_in(table: str, db: sqlite3.Connection, route: str, now: float) -
 
 
 def _count_holds(db: sqlite3.Connection, route: str, now: float) -> dict[str, int]:
-    """A hold on a route does not cover the messages that arrive under another name."""
+    """Returns the legal holds on a route, each with the count 1.
+
+    A hold on a route does not cover the messages that arrive under another name.
+    """
     holds = read_held_routes(db) if can_store_holds(db) else {}
     return {name: 1 for name, held in holds.items() if held == route}
 
@@ -151,7 +161,9 @@ def count_memory(db: sqlite3.Connection, kind: PartKind, stored: str, now: float
 
 
 def count_by_user(db: sqlite3.Connection, memory: str, kind: PartKind, stored: str, now: float) -> Mapping[str, int]:
-    """Counts one of `MEMORY_KINDS`. `Count` describes the result."""
+    """Counts one kind of state (`MEMORY_KINDS`) of a route or target, by the source, step, key scope, line or hold that
+    owns it. The owner is "" where it is the whole route or target.
+    """
     count = MEMORY_KINDS[memory].counts.get(kind)
     return {} if count is None else count(db, stored, now)
 

@@ -45,7 +45,7 @@ UNION SELECT part.id FROM named CROSS JOIN message part ON part.parent = named.i
 
 
 class NoticeRow(Struct, frozen=True, kw_only=True):
-    """One notice. notices.sql describes the fields."""
+    """A stored notice, which says that a result is probably wrong. notices.sql describes the fields."""
 
     name: str
     route: str
@@ -74,7 +74,7 @@ class Occurrence(Struct, frozen=True):
 
 
 def save_occurrences(db: sqlite3.Connection, occurrences: Sequence[Occurrence]) -> None:
-    """Opens or ends their notices, and adds their messages. A repeat changes nothing."""
+    """Opens or ends the notices of these occurrences, and records their messages. A repeat changes nothing."""
     for of_name in group_pairs((item.notice.name, item) for item in occurrences).values():
         for notice, alike in groupby(of_name, attrgetter("notice")):
             if notice.is_over:
@@ -118,23 +118,23 @@ def read_notices(db: sqlite3.Connection) -> list[NoticeRow]:
 
 
 def read_uids(db: sqlite3.Connection, name: str, limit: int) -> list[str]:
-    """The first messages of a notice."""
+    """Returns the ids of the first messages that a notice is about."""
     query = "SELECT uid FROM notice_message WHERE notice = ? ORDER BY id LIMIT ?"
     return [uid for (uid,) in db.execute(query, (name, limit))]
 
 
 def is_harmless(db: sqlite3.Connection, notice: NoticeRow) -> bool:
-    """Whether all its messages were quarantined or discarded before a target got anything."""
+    """Whether all messages of a notice were quarantined or discarded before a target got anything."""
     return 0 < notice.named < MAX_NAMED_MESSAGES and select_value(db, _HAS_PASSED, (notice.name,)) is None
 
 
 def has_stored_messages(db: sqlite3.Connection, name: str) -> bool:
-    """Whether the store still has one of its messages."""
+    """Whether the store still has a message that this notice is about."""
     return select_value(db, _IS_STORED, (name,)) is not None
 
 
 def delete_notice(db: sqlite3.Connection, name: str) -> bool:
-    """Returns whether there was such a notice."""
+    """Deletes a notice with its list of messages, and returns whether it existed."""
     db.execute("DELETE FROM notice_message WHERE notice = ?", (name,))
     return db.execute("DELETE FROM notice WHERE name = ?", (name,)).rowcount > 0
 

@@ -50,7 +50,7 @@ _DELETE_PLANS = f"""DELETE FROM definition WHERE kind = 'plan' AND hash IN
 
 
 def read_accounts(db: sqlite3.Connection) -> list[tuple[str, str]]:
-    """Book and name of everything that the accounting counts."""
+    """Returns the book and the name of each account, such as a route in the book of messages."""
     return db.execute("SELECT DISTINCT book, name FROM account_total").fetchall()
 
 

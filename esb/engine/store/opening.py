@@ -136,7 +136,9 @@ def _start_writer(writer: Writer) -> asyncio.Task[None]:
 
 
 async def _close_writer(writer: Writer, store: Store, running: asyncio.Task[None]) -> None:
-    """Writes all that was submitted, then records the clean end as the last transaction."""
+    """Records the clean shutdown as the last transaction, and waits until the writer has written all that was
+    submitted.
+    """
     if not writer.is_closing and writer.refusal is None:
         try:
             await store.write(mark_clean_end)
@@ -167,7 +169,9 @@ async def _cancel(task: asyncio.Task[None]) -> None:
 
 
 def _log_new_store(folder: Path) -> None:
-    """A bus that gets workers still has its earlier store, so its data folder is not missing."""
+    """Logs that a new store was created, with a hint that a data folder may be missing. The hint is left out for a bus
+    that gets workers, because it still has its earlier store.
+    """
     data = bus_data_folder(folder)
     is_added = data != folder and (data / DATABASE_NAME).exists()
     text = "created a new store in %s, beside that of the bus" if is_added else NEW_STORE_TEXT

@@ -11,7 +11,9 @@ from esb.message.trees.expected_documents import Evidence
 
 
 def read_evidence(db: sqlite3.Connection) -> dict[str, Evidence]:
-    """The evidence by the key of its partner, the oldest first."""
+    """Returns what the good documents of each partner have shown of their structure, by the partner's key, the oldest
+    first.
+    """
     names = group_pairs(db.execute("SELECT partner, digest FROM partner_name"))
     rows = db.execute("SELECT key, kind, has_list FROM partner ORDER BY id")
     return {key: Evidence(kind, frozenset(names.get(key, ())) if has_list else None) for key, kind, has_list in rows}

@@ -18,7 +18,7 @@ log = logging.getLogger("esb.store")
 
 
 class SavedPauses:
-    """Saves the pauses of this store."""
+    """Saves and clears the pauses that outlive a restart, and records each change in the journal of actions."""
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer

@@ -33,7 +33,7 @@ _STEPS_PER_CHECK = 20_000
 
 
 class Reader:
-    """A connection to a store, beside that of its bus. Never writes."""
+    """A read-only connection to a store, for a command or process other than its bus."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
         self._db = db
@@ -87,7 +87,9 @@ def open_database(folder: Path) -> Iterator[sqlite3.Connection]:
 
 @contextmanager
 def open_any_format(folder: Path, *, seconds: float = 30.0) -> Iterator[sqlite3.Connection]:
-    """As `open_database`, with a time limit, and with today's tables also in an older store. Raises StoreError."""
+    """Opens a read-only connection with a time limit, on which an older store appears to have today's tables. Like
+    `open_database` it leaves out the other checks of `open_reader`. Raises StoreError.
+    """
     with open_database(folder) as db:
         _time_limit(db, seconds)
         migrations.check_version(db, folder / DATABASE_NAME)
@@ -102,7 +104,9 @@ def query_store(folder: Path, call: Callable[..., T], /, *arguments: Any, **opti
 
 
 def query_each(folders: Iterable[Path], query: Callable[[sqlite3.Connection], T]) -> list[T]:
-    """The results of the stores in these folders, without those that are just being created."""
+    """Runs a query on the store in each of these folders, and returns the results. Skips stores that are just being
+    created.
+    """
     results: list[T] = []
     for folder in folders:
         with open_database(folder) as db:
@@ -154,7 +158,9 @@ class Readers:
 
     @asynccontextmanager
     async def paused(self) -> AsyncIterator[None]:
-        """No query runs during the block. Lanes go on while it waits for a long admin query."""
+        """Waits for the running queries, and holds back new ones during the block. Lanes go on while it waits for a
+        long admin query.
+        """
         try:
             for may_read, connection in (
                 (self._operators_may_read, self._operators),
@@ -174,7 +180,9 @@ class Readers:
     async def read(
         self, query: Callable[Concatenate[sqlite3.Connection, P], T], *arguments: P.args, **named: P.kwargs
     ) -> T:
-        """Runs a query for lanes and planning. All that it reads is of one moment."""
+        """Runs a query on the connection for lanes and planning, in one read transaction, so that it sees a consistent
+        state.
+        """
         assert self._engine is not None
         self.queries_in_progress += 1
         try:

@@ -65,7 +65,7 @@ class PartKey(Struct, frozen=True):
     is_by_value: bool = False
 
     def had(self, payload: bytes) -> bool:
-        """Whether a stored payload is one of the other ones."""
+        """Whether a stored hash is that of this part's values in another form (`other_payloads`)."""
         return any(other() == payload for other in self.other_payloads)
 
 
@@ -84,8 +84,9 @@ def file_name(source: Mapping[str, Any]) -> str:
 
 
 class NewBody(Struct, frozen=True, kw_only=True):
-    """Bytes to store: `data`, or `file` when they are already (fsynced) in the store's folder of bodies. `sha256` may
-    be empty for bodies of deliveries; the store computes it where it is needed."""
+    """A body that is to be stored: its bytes in `data`, or the name of its `file` if that is already fsynced in the
+    store's folder of bodies. `sha256` may be empty for bodies of deliveries. The store computes it where it is needed.
+    """
 
     data: bytes | None = None
     file: str | None = None
@@ -117,8 +118,9 @@ class NewDelivery(Struct, frozen=True, kw_only=True):
 
 
 class Original(Struct, frozen=True):
-    """The `row` of the stored message that a new one corrects. With `is_conflict` the new one is held for having the
-    same key, and the original is left as it is."""
+    """Refers to the stored message, by its `row`, that a new message corrects. With `is_conflict` the new one is held
+    for having the same key, and the original is left as it is.
+    """
 
     row: int
     is_conflict: bool = False
@@ -176,7 +178,9 @@ class NewMessage(Struct, frozen=True, kw_only=True):
         return bool(self.deliveries or self.answer or any(made.made != "tap" for made in self.made_messages))
 
     def ended(self, state: MessageState, reason: str, cause: Cause = "") -> NewMessage:
-        """The message in this state, without anything that its plan causes."""
+        """Returns a copy with this state and reason, and without deliveries, further messages, answer, stage or
+        turn.
+        """
         return replace(
             self,
             state=state,
@@ -190,7 +194,9 @@ class NewMessage(Struct, frozen=True, kw_only=True):
         )
 
     def before_turn(self) -> NewMessage:
-        """The message as it is stored until its turn comes: without the effects of its plan."""
+        """Returns the message as it is stored while it waits for earlier messages of its order key: without the effects
+        of its plan.
+        """
         if self.turn is None or self.stage.startswith(TURN_PREFIX):
             return self
         if self.stage:
@@ -200,7 +206,7 @@ class NewMessage(Struct, frozen=True, kw_only=True):
         return self
 
     def as_maybe_sent(self) -> NewMessage:
-        """The message with deliveries that their targets may have already."""
+        """Returns a copy whose deliveries are all marked as possibly sent already."""
         return replace(self, deliveries=[replace(item, maybe_sent=True) for item in self.deliveries])
 
 
@@ -219,7 +225,9 @@ the position after the commits."""
 
 
 class FirstElsewhere(Struct, frozen=True):
-    """The message in the store of another `worker` that has the keys of a new one."""
+    """An earlier message, in the store of another `worker`, that has the same idempotency key or source message id as a
+    new one.
+    """
 
     worker: int
     match: Literal["duplicate", "conflict", "read again", "reused id"]
@@ -232,10 +240,13 @@ class FirstElsewhere(Struct, frozen=True):
 
 
 class Acceptance(Struct, frozen=True, kw_only=True):
-    """The commit of one `accept`. `key` is the idempotency key, `sender_key` the sender's own where that is another.
-    `source_id` is the source message id, by which a repeated read is recognised. `payload` is the SHA-256 that reveals
-    a conflict. `once_for` is in seconds; `duplicate` is the handling of a repeat. `other_key` is the key in the other
-    format of the configuration, if it differs there; `is_by_value` is true in format 2."""
+    """A planned message to commit, with the keys that detect its duplicates and the position of its source.
+
+    `key` is the idempotency key, `sender_key` the sender's own where that is another. `source_id` is the source message
+    id, by which a repeated read is recognised. `payload` is the SHA-256 that reveals a conflict. `once_for` is in
+    seconds. `duplicate` is the handling of a repeat. `other_key` is the key in the other format of the configuration,
+    if it differs there. `is_by_value` is true in format 2.
+    """
 
     message: NewMessage
     key: str | None = None
@@ -312,13 +323,14 @@ class StoredDelivery(Struct):
 
     @property
     def is_request(self) -> bool:
-        """Whether the message waits for the target's answer."""
+        """Whether this delivery is the request of a step, so that its message waits for the target's answer."""
         return is_request(self.nr)
 
     @property
     def id(self) -> str:
-        """`UID.TARGET`, with `.n` for a second delivery to one target and `.rN` for a repeat of a delivered one. It
-        stays the same on every attempt, so that targets can recognise repeats."""
+        """The delivery id: `UID.TARGET`, with `.n` for a second delivery to one target and `.rN` for a repeat of a
+        delivered one. It stays the same on every attempt, so that targets can recognise repeats.
+        """
         name = f"{self.uid}.{self.target}"
         if self.nr > 1:
             name = f"{name}.{self.nr}"

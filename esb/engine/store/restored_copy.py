@@ -39,8 +39,11 @@ reason = excluded.reason, cause = '', until = NULL, by = excluded.by WHERE until
 
 
 class CopyMark(Struct, frozen=True):
-    """The contents of a copy that the original may have sent since: waiting `deliveries`, and `messages` that were not
-    planned to the end. The original may also have used the `counters`."""
+    """Describes a restored copy of a store: when it was `taken`, and what the original may have sent since.
+
+    That is the waiting `deliveries`, and the `messages` that were not planned to the end. The original may also have
+    used the `counters`.
+    """
 
     taken: str
     deliveries: int
@@ -79,7 +82,7 @@ def read_restore_pauses(db: sqlite3.Connection) -> list[StoredPause]:
 
 
 def _count_counters(db: sqlite3.Connection) -> int:
-    """A backup of an older esb has no such table."""
+    """Returns the number of counters, or 0 for the backup of an older esb, which has no such table."""
     is_current = db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'counter'").fetchone() is not None
     return int(db.execute("SELECT count(*) FROM counter").fetchone()[0]) if is_current else 0
 
@@ -118,8 +121,12 @@ def _file_numbers(folder: Path) -> str:
 
 
 def start_copy(transaction: Transaction, folder: Path) -> None:
-    """The first start of a copy: a new generation, and a pause of the whole bus. The time is part of the generation, so
-    that two restores of one backup differ."""
+    """Prepares the first start of a copied store: gives it a new generation, pauses the whole bus and stops the
+    counters.
+
+    It changes nothing in any other store. The time is part of the generation, so that two restores of one backup
+    differ.
+    """
     _mark_moved_copy(transaction.db, folder)
     found = read_copy_mark(transaction.db)
     if found is None:
@@ -137,7 +144,9 @@ def start_copy(transaction: Transaction, folder: Path) -> None:
 
 
 def forget_questions(transaction: Transaction) -> None:
-    """Lets each question wait and be asked anew: its delivery may have been sent since."""
+    """Resets the `ask_first` state of all due deliveries, so that each waits and asks its target again. The delivery
+    may have been sent since the last question.
+    """
     query = f"UPDATE delivery SET note = '' WHERE state = 'due' AND {opened('note')} IN (?, ?)"
     transaction.db.execute(query, QUESTION_NOTES)
 

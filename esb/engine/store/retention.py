@@ -115,8 +115,9 @@ class Pruned(Struct, frozen=True):
 
 
 class WaitingParents:
-    """Messages whose parts are not pruned yet. Each is checked again after an hour only: it may have millions of
-    parts."""
+    """Remembers the split messages that cannot be pruned before their parts. Each is checked again only after an hour,
+    because it may have millions of parts.
+    """
 
     def __init__(self) -> None:
         self._checked_at: dict[int, float] = {}
@@ -193,7 +194,9 @@ def prune_held_messages(transaction: Transaction, route: str, before: float, par
 
 
 def _release_lines(transaction: Transaction, messages: Sequence[int]) -> None:
-    """Takes the dead first deliveries out of their order keys, so that they no longer block the next ones."""
+    """Takes the dead deliveries of these messages out of the queues of their order keys, so that they no longer block
+    the next ones.
+    """
     rows = transaction.db.execute(
         f"SELECT id, target, order_key FROM delivery WHERE message IN {_IN_IDS} AND line IS NOT NULL",
         {"ids": _ids(messages)},
@@ -272,15 +275,14 @@ def delete_names(db: sqlite3.Connection, messages: Sequence[int]) -> None:
 
 
 def _save_row_numbers(transaction: Transaction) -> None:
-    """Saves numbers above all rows: the highest rows may be deleted now, and their numbers must not be given out
-    again."""
+    """Saves the next free row numbers, so that those of deleted rows are not given out again."""
     rows = transaction.numbers
     unused = (rows.next_body(), rows.next_message(), rows.next_delivery())
     transaction.db.execute("UPDATE node SET body = ?, message = ?, delivery = ?", unused)
 
 
 def find_oldest(db: sqlite3.Connection, condition: str, routes: Sequence[str]) -> tuple[float, str] | None:
-    """End and route of the oldest finished message with this condition; None when there is none."""
+    """Returns the end time and the route of the oldest finished message that meets an SQL condition, or None."""
     ends = [(db.execute(_OLDEST + condition, (route,)).fetchone()[0], route) for route in routes]
     return min(((at, route) for at, route in ends if at is not None), default=None)
 
@@ -307,12 +309,16 @@ def read_times(db: sqlite3.Connection) -> dict[str, RetentionTimes]:
 
 
 def save_times(transaction: Transaction, times: Mapping[str, RetentionTimes]) -> None:
-    """Saves the retention times for the day on which the configuration has one of these routes no more."""
+    """Saves the retention times of the routes, so that they still apply after a route is removed from the
+    configuration.
+    """
     cursor_table.save(transaction.db, *_TIMES, msgspec.json.encode(times))
 
 
 def body_cutoff(db: sqlite3.Connection, route: str, space: int) -> float | None:
-    """The end of the newest closed message whose body no longer fits into a route's space; None while all fit."""
+    """Returns the time up to which a route's bodies must be pruned to fit into `space`, or None if all fit. It is the
+    end of the newest closed message whose body does not fit.
+    """
     for closed_at, size in db.execute(_SIZES, (route,)):
         space -= size
         if space < 0:

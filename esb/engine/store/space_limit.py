@@ -89,7 +89,9 @@ class RouteSize(msgspec.Struct, frozen=True):
 
 
 def estimate_size(db: sqlite3.Connection, route: str) -> RouteSize:
-    """Reads only the accounting and the newest messages, however large the store is."""
+    """Estimates the bytes that a route's messages take in the store. It reads only the accounting and the newest
+    messages, however large the store is.
+    """
     first = select_value(db, _FIRST_BODY, (route,))
     condition = FINISHED_WITHOUT_BODY if first is None else FINISHED_WITH_BODY
     message, journey = db.execute(_SAMPLE.format(condition), (route,)).fetchone()
@@ -99,7 +101,9 @@ def estimate_size(db: sqlite3.Connection, route: str) -> RouteSize:
 
 @dataclass
 class _Measurement:
-    """A measurement, which may take several runs: end and row of its last message. It ends with a `room` below 0."""
+    """The progress of adding up the sizes of messages, from the newest backwards, which may take several runs. `at` and
+    `row` are the end time and row of the last message counted. It is complete when `room` is below 0.
+    """
 
     room: int
     at: float = inf
@@ -109,8 +113,11 @@ class _Measurement:
 
 @dataclass
 class _Share:
-    """One kind of finished messages. The messages that ended after `cutoff` filled `size` bytes at the last
-    measurement. `measurement` is dropped when the store fits: messages that arrive later make it outdated."""
+    """The space that is reserved for one kind of finished messages: those with a body, or those without.
+
+    The messages that ended after `cutoff` filled `size` bytes at the last measurement. `measurement` is dropped when
+    the store fits, because messages that arrive later make it outdated.
+    """
 
     condition: str
     prune: Callable[[Transaction, str, float, WaitingParents], Pruned]
@@ -123,8 +130,11 @@ class _Share:
 
 @dataclass
 class SpaceRun:
-    """One run. `until` is its deadline on the clock of the event loop; `pruned` grows while it lasts. `holds` are
-    the names of the legal holds. `prune_sent` deletes sent records that have outlived their bodies, by routes."""
+    """The parameters and the result of one run of pruning for space.
+
+    `until` is its deadline on the clock of the event loop. `pruned` grows while it lasts. `holds` are the names of the
+    legal holds. `prune_sent` deletes the sent records of some routes that have outlived their bodies.
+    """
 
     routes: Sequence[str]
     space: int
@@ -140,7 +150,9 @@ class SpaceRun:
 
 
 class SpaceLimit:
-    """Prunes for space. `warning` is set while more than finished bodies have to give way."""
+    """Prunes the oldest finished messages to keep the store within `retain.space`. `warning` is set while deleting
+    their bodies is not enough.
+    """
 
     def __init__(self, readers: Readers, write: RunTransaction, parents: WaitingParents) -> None:
         self._readers = readers
@@ -178,7 +190,7 @@ class SpaceLimit:
             self.warning = ON_HOLD.format(", ".join(run.holds[:5]))
 
     async def _group_routes(self, run: SpaceRun) -> None:
-        """Sets the order in which routes give way: those that flood the store, then all."""
+        """Decides in which order routes are pruned for space: first those that flood the store, then all."""
         if abs(run.now - self._grouped_at) < FLOOD_CHECK_S and tuple(run.routes) in self._shares:
             return
         sizes = {route: (await self._readers.read(estimate_size, route)).total for route in run.routes}
@@ -190,7 +202,10 @@ class SpaceLimit:
         self._grouped_at = run.now
 
     async def _count_used(self, run: SpaceRun) -> int:
-        """The bytes of the store. When it fits, its measurements end."""
+        """Returns the bytes that the store takes.
+
+        If it fits into its space, the measurements in progress are dropped.
+        """
         used = await self._readers.read(retention.count_used_bytes)
         if used <= run.space:
             self._is_overfull = False
@@ -199,7 +214,9 @@ class SpaceLimit:
         return used
 
     async def _shrink(self, share: _Share, size: int, run: SpaceRun) -> bool:
-        """Prunes the oldest messages of one kind. True when that kind is down to `size`, and the store is too large."""
+        """Prunes the oldest messages of one kind while the store is too large. Returns True if that kind is down to
+        `size` bytes, and the store is still too large.
+        """
         if size != share.size:
             share.size = size
             share.cutoff = -inf
@@ -231,7 +248,9 @@ class SpaceLimit:
         share.measure_at = run.now + MEASURING_PAUSE_FACTOR * (state.seconds - QUICK_S)
 
     async def _prune_to_cutoff(self, share: _Share, run: SpaceRun) -> bool:
-        """Prunes the oldest messages until the store fits. True when it does not, and the cutoff is reached."""
+        """Prunes the oldest messages of a share until the store fits. Returns True if the cutoff is reached, and the
+        store still does not fit.
+        """
         routes = list(share.routes)
         while run.has_time and await self._count_used(run) > run.space:
             oldest = await self._readers.read(retention.find_oldest, share.condition, routes)
@@ -261,7 +280,9 @@ def _prune(share: _Share, route: str, before: float, parents: WaitingParents, tr
 def _measure_page(
     db: sqlite3.Connection, condition: str, routes: Sequence[str], behind: tuple[float, int], room: int
 ) -> tuple[float, int, int] | None:
-    """End, row and summed bytes of the message at which the room or the page ends; None behind the last page."""
+    """Adds up the sizes of one page of messages, the newest first, until they exceed `room`. Returns the end time and
+    the row of the last message counted, and the sum. Returns None after the last page.
+    """
     given = {"routes": msgspec.json.encode(routes).decode(), "at": behind[0], "row": behind[1], "room": room}
     found = db.execute(_MEASURE.format(condition), {**given, "limit": PAGE_MESSAGES}).fetchone()
     if found is None:

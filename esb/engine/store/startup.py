@@ -44,7 +44,9 @@ AND state IN ('due', 'forwarded', 'parked', 'dead') AND target = ?"""
 
 
 class StartReport(Struct, frozen=True, kw_only=True):
-    """The findings of the start."""
+    """What opening the store has found: how the last run ended, crashes, a jump of the clock, and waiting
+    deliveries.
+    """
 
     clean: bool
     """Whether the last run ended cleanly."""
@@ -64,10 +66,11 @@ class StartReport(Struct, frozen=True, kw_only=True):
 def begin_run(
     db: sqlite3.Connection, folder: Path, journal: InflightJournal, clock: Clock, numbers: RowNumbers
 ) -> StartReport:
-    """Checks the file and counts the work that was in progress. From now on the end is unclean until it is recorded as
-    clean.
+    """Prepares the store for a new run: checks the file, counts a crash for the work that was in progress, and reports
+    the findings.
 
-    Raises StoreCorrupt: the file is kept, nothing is accepted.
+    From now on the end of the run counts as unclean until it is recorded as clean. Raises StoreCorrupt. The file is
+    then kept, and nothing is accepted.
     """
     file = folder / open_checks.DATABASE_NAME
     clean = db.execute("SELECT clean FROM node").fetchone()[0]
@@ -197,7 +200,7 @@ def _read_crashes(db: sqlite3.Connection, now: float) -> dict[tuple[str, str], i
 
 
 class Crashes:
-    """The crashes that the start has found."""
+    """The counts of recent crashes, by the item that was in progress, as they were found when the store was opened."""
 
     def __init__(self, start: StartReport, clock: Clock, write: RunTransaction) -> None:
         self._counts = dict(start.crashes)
@@ -213,7 +216,7 @@ class Crashes:
         return self._counts.get((kind, encode_key(key).hex()), 0)
 
     def is_before_crash(self, at: float) -> bool:
-        """Whether the last run did not end cleanly, and this time is not of the present run."""
+        """Whether the last run crashed, and the time `at` is before the start of this run."""
         return not self._was_clean and at <= self._opened_at
 
     async def forget(self, work_id: str) -> None:

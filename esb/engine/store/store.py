@@ -115,7 +115,9 @@ class Listeners(Struct, eq=False):
 
 
 class Store:
-    """One open store, made by `open_store`."""
+    """An open store, made by `open_store`: it commits messages and the outcomes of deliveries, and runs transactions
+    and queries.
+    """
 
     def __init__(self, parts: StoreParts, start: StartReport) -> None:
         self.folder = parts.folder
@@ -206,7 +208,7 @@ class Store:
     def set_slots(
         self, on_settled: Sequence[OnSettled], on_dead: Sequence[OnSettled], prune: Sequence[DeleteExpired]
     ) -> None:
-        """Takes the functions that features add to the commit of an outcome, and to pruning."""
+        """Registers the functions that features add to the commit of an outcome, and to pruning."""
         self.writer.on_settled = on_settled
         self.writer.on_dead = on_dead
         self.maintenance.deletions = prune
@@ -254,7 +256,8 @@ class Store:
         return await self.readers.query(lambda db: call(db, *arguments, **options), seconds=QUERY_TIMEOUT_S)
 
     def admit(self, targets: Collection[str]) -> None:
-        """Admits a new message for these targets, before anything is done for it.
+        """Checks that a new message for these targets can be stored, before anything is done for it. This is the
+        backpressure on sources.
 
         Raises Closing while the bus stops, Busy when a backlog is full, StoreFull or StoreError when nothing can be
         stored.
@@ -277,8 +280,11 @@ class Store:
         return await future if files is None else await self._await_with_files(files, future)
 
     def enqueue(self, acceptance: Acceptance, after: asyncio.Future[Stored] | None = None) -> asyncio.Future[Stored]:
-        """Like `accept`, for a message whose large bodies are in files. The future is resolved when it is on disk.
-        `after` is the future of an earlier message: when that is not stored, this one is refused."""
+        """Queues a message for its commit without waiting, and returns a future that is resolved when it is on disk.
+
+        Unlike for `accept`, its large bodies must be in files already. `after` is the future of an earlier message:
+        when that is not stored, this one is refused.
+        """
         future: asyncio.Future[Stored] = asyncio.get_running_loop().create_future()
         try:
             self._enqueue_acceptance(acceptance, future, after)
@@ -287,11 +293,11 @@ class Store:
         return future
 
     def enqueue_all(self, acceptances: Sequence[Acceptance]) -> list[asyncio.Future[Stored]]:
-        """Like `enqueue`, for several messages in their order."""
+        """Queues several messages for their commit, in their order, and returns a future for each."""
         return list(map(self.enqueue, acceptances))
 
     def enqueue_in_order(self, acceptances: Sequence[Acceptance]) -> list[asyncio.Future[Stored]]:
-        """Like `enqueue_all`, but the messages behind one that is not stored are refused."""
+        """Queues several messages for their commit, so that those after a message that is not stored are refused."""
         futures: list[asyncio.Future[Stored]] = []
         for acceptance in acceptances:
             futures.append(self.enqueue(acceptance, futures[-1] if futures else None))

@@ -27,8 +27,11 @@ SettleAll = Callable[[Sequence[Settlement]], "asyncio.Future[Sequence[Settlement
 
 
 class UnsavedChunk:
-    """Messages of one route that are committed together. `rows` are the deliveries of the messages that can be sent
-    first. `closed` is done when the commit has succeeded or failed."""
+    """A group of messages of one route that are sent first, and then committed together.
+
+    `rows` are the deliveries of the messages that can be sent first. `closed` is done when the commit has succeeded or
+    failed.
+    """
 
     def __init__(self, messages: Sequence[NewMessage | None], numbers: RowNumbers, now: float) -> None:
         self._own_rows = [[] if new is None else _deliveries(new, numbers, now) for new in messages]
@@ -54,7 +57,9 @@ class UnsavedChunk:
         return await asyncio.shield(running)
 
     def note_outcomes(self, settlements: Sequence[Settlement]) -> bool:
-        """Notes the outcomes of its own deliveries. Returns whether there were any."""
+        """Records which deliveries of this chunk have been delivered. Returns whether any of the settlements belongs to
+        the chunk.
+        """
         own = [item for item in settlements if item.delivery.row in self.rows]
         delivered = [item.delivery.row for item in own if lifecycle.is_simple_delivered(item)]
         self._undelivered.difference_update(delivered)
@@ -69,7 +74,9 @@ class UnsavedChunk:
         return [bool(rows) and self._undelivered.isdisjoint([row.row for row in rows]) for rows in self._own_rows]
 
     def to_save(self, index: int, new: NewMessage) -> NewMessage:
-        """The message with this index as it is saved: its deliveries keep the numbers by which the lanes know them."""
+        """Returns the message with this index as it must be saved: its deliveries keep the row numbers by which the
+        lanes know them.
+        """
         if not (rows := self._own_rows[index]):
             return new
         return replace(
@@ -78,7 +85,9 @@ class UnsavedChunk:
 
 
 def _deliveries(message: NewMessage, numbers: RowNumbers, now: float) -> list[StoredDelivery]:
-    """The deliveries of a message. It gets none here when something has to find it, to follow it or to wait for it."""
+    """Builds the deliveries of a message that can be sent before it is stored. Returns an empty list if it must be
+    stored first, because something has to find it, to follow it or to wait for it.
+    """
     if message.state != "open" or message.stage or message.made_messages:
         return []
     if message.keys or message.part_key or message.answer or message.must_be_stored:
@@ -95,8 +104,11 @@ def _deliveries(message: NewMessage, numbers: RowNumbers, now: float) -> list[St
 
 
 class UnsavedMessages:
-    """The chunks that are being sent. `settle_all` writes the outcomes of deliveries that have rows.
-    Without `is_allowed` all messages are saved first, whatever their `keep` says."""
+    """Tracks the chunks of messages that are sent before they are stored, and holds their outcomes until the commit.
+
+    `settle_all` writes the outcomes of deliveries that have rows. Without `is_allowed` all messages are saved first,
+    whatever their `keep` says.
+    """
 
     def __init__(self, numbers: RowNumbers, settle_all: SettleAll) -> None:
         self.is_allowed = True
@@ -106,8 +118,9 @@ class UnsavedMessages:
 
     @contextmanager
     def open(self, messages: Sequence[NewMessage | None], now: float) -> Iterator[UnsavedChunk]:
-        """Holds back the outcomes of the chunk during the block, which has to commit it. None stands for a
-        message that is saved in any case."""
+        """Opens a chunk of messages to send first, and holds back their outcomes during the block, which has to commit
+        it. None stands for a message that is saved in any case.
+        """
         chunk = UnsavedChunk(messages, self._numbers, now)
         self._chunks.append(chunk)
         try:
@@ -142,7 +155,10 @@ class UnsavedMessages:
     async def _settle_after(
         self, commits: Sequence[asyncio.Future[None]], settlements: Sequence[Settlement]
     ) -> Sequence[SettlementResult]:
-        """A delivery that has no row after the commit was counted, or is planned again because the commit failed."""
+        """Waits for the commits of the chunks, and then writes the outcomes of those deliveries that got rows.
+
+        A delivery that has no row after the commit was counted, or is planned again because the commit failed.
+        """
         if commits:
             await asyncio.wait(commits)
         saved = [item for item in settlements if not item.delivery.is_unsaved]

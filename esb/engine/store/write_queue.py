@@ -41,8 +41,9 @@ class Outcomes(NamedTuple):
 
 
 class Job(Struct, Generic[T], eq=False):
-    """Any other write: a function that runs in a transaction of its own, or on the bare connection
-    (`outside_transaction`)."""
+    """A queued write that is neither an acceptance nor an outcome. It is a function that runs in a transaction of its
+    own, or with `outside_transaction` on the bare connection.
+    """
 
     call: Callable[..., T]
     future: asyncio.Future[T]
@@ -50,8 +51,9 @@ class Job(Struct, Generic[T], eq=False):
 
 
 class Batch(Struct, eq=False):
-    """The contents of one transaction: acceptances and outcomes (plain deliveries apart). `is_isolated`: one item
-    alone, after its batch has failed."""
+    """The acceptances and outcomes that are written in one transaction. `delivered` has the plain successes, and
+    `settlements` all other outcomes. With `is_isolated` it is one item that is tried alone after its batch has failed.
+    """
 
     drafts: list[Draft]
     delivered: list[Outcomes]
@@ -62,7 +64,10 @@ class Batch(Struct, eq=False):
         return len(self.drafts) + len(self.delivered) + len(self.settlements)
 
     def split(self) -> list[Batch]:
-        """Each item as a batch of its own, outcomes first: nothing may block them."""
+        """Returns a batch for each item, to try them one by one.
+
+        Outcomes come first, because nothing may block them.
+        """
         others = [*self.delivered, *self.settlements]
         return [
             *(Batch([], [], [item], is_isolated=True) for item in others),
@@ -71,7 +76,9 @@ class Batch(Struct, eq=False):
 
 
 class WriteQueue:
-    """Acceptances, outcomes and jobs, each in their order."""
+    """The queue of the store's writer, which groups acceptances and outcomes into transactions. Acceptances, outcomes
+    and jobs each stay in their order.
+    """
 
     def __init__(self) -> None:
         self.is_closed = False
@@ -93,6 +100,7 @@ class WriteQueue:
             self._wake()
 
     def add_outcomes(self, outcomes: Outcomes) -> None:
+        """Queues outcomes of deliveries. While many messages arrive, plain successes are held for up to HOLD_S."""
         if not (outcomes.items and all(map(lifecycle.is_simple_delivered, outcomes.items))):
             self._settlements.append(outcomes)
             self._end_hold()
@@ -113,16 +121,17 @@ class WriteQueue:
         self._end_hold()
 
     def put_back(self, batch: Batch) -> None:
-        """The outcomes of this batch are the next ones again."""
+        """Returns the outcomes of a batch to the front of the queue."""
         self._delivered[:0] = batch.delivered
         self._settlements[:0] = batch.settlements
 
     def close(self) -> None:
-        """`wait` returns False as soon as everything is taken."""
+        """Closes the queue, so that `wait` returns False as soon as everything is taken."""
         self.is_closed = True
         self._end_hold()
 
     def _is_busy(self) -> bool:
+        """Whether so many messages arrive that plain outcomes should be held, and no message waits for its turn."""
         now = self._loop.time()
         has_many = len(self._accepted_at) == BUSY_DRAFTS and now - self._accepted_at[0] < HOLD_S
         return has_many and now >= self._turns_until
@@ -136,7 +145,7 @@ class WriteQueue:
         return self._is_busy() and not self._has_followers()
 
     def _continues_line(self, drafts: Sequence[Draft]) -> bool:
-        """Whether a new delivery would have to wait for an outcome that is held."""
+        """Whether a new delivery has the target and order key of a held outcome, and so would have to wait for it."""
         lines = self._ended_lines
         return bool(lines) and any((row.target, row.order_key) in lines for item in drafts for row in item.rows)
 
@@ -182,17 +191,17 @@ class WriteQueue:
         return Batch(drafts, delivered, _take_outcomes(self._settlements))
 
     def note_committed(self, batch: Batch) -> None:
-        """Notes how many messages arrive."""
+        """Records the time of a batch's acceptances, to tell whether many messages arrive."""
         self._accepted_at.extend([self._loop.time()] * min(len(batch.drafts), BUSY_DRAFTS))
 
     def note_followers(self) -> None:
-        """Notes that deliveries wait for earlier ones of their order keys."""
+        """Stops holding ordered outcomes for a while, because deliveries wait for earlier ones of their order keys."""
         self._followers_until = self._loop.time() + FOLLOWERS_S
         if self._ended_lines:
             self._end_hold()
 
     def note_turns(self) -> None:
-        """Notes that messages wait for their turns. Any outcome may end one, so none is held."""
+        """Stops holding outcomes for a while, because messages wait for their turns, and any outcome may end one."""
         self._turns_until = self._loop.time() + FOLLOWERS_S
         self._end_hold()
 

@@ -46,7 +46,7 @@ _CORRECTION = OperatorAction(what="correct", actor="bus", why="it inherits the r
 
 
 class CommitUnknown(Exception):
-    """COMMIT raised: the transaction may or may not be on disk."""
+    """A COMMIT has raised an error, so its transaction may or may not be on disk."""
 
     def __init__(self, cause: sqlite3.Error) -> None:
         super().__init__(str(cause))
@@ -444,7 +444,9 @@ class Writer:
 
 
 def unstorable_error(error: Exception) -> EsbError:
-    """The error for a message that has no form on disk."""
+    """Converts the error from encoding or writing a message's values into the error M286, unless it is an EsbError
+    already.
+    """
     if isinstance(error, EsbError):
         return error
     if not isinstance(error, (ValueError, TypeError, OverflowError)):

@@ -17,22 +17,24 @@ _OWN_OBJECT: Final = re.compile(r"plan [0-9a-f]+|(?:message|delivery) [0-9a-f-]{
 
 
 def sealed(cipher: Cipher, value: Any) -> Any:
-    """Sealed anew each time."""
+    """Encrypts a value so that its stored form differs each time, and cannot be compared."""
     return cipher.seal_text(value) if isinstance(value, str) else cipher.seal(value)
 
 
 def indexed(cipher: Cipher, text: Any) -> Any:
-    """Equal texts stay equal, for an index or a grouping."""
+    """Encrypts a text so that equal texts stay equal, for an index or a grouping."""
     return cipher.index(text)
 
 
 def fold_key(value: str) -> str:
-    """The spelling that a business key has in common with its other spellings. Most keys have it already."""
+    """Normalizes the case and the Unicode form of a business key, so that all its spellings become equal. Most keys
+    have that form already.
+    """
     return value.upper() if value.isascii() else unicodedata.normalize("NFC", value.lower().upper())
 
 
 def business_key(cipher: Cipher, value: Any) -> Any:
-    """The spellings of one key stand together in the index."""
+    """Encrypts a business key so that all its spellings are next to each other in the index."""
     return cipher.index_in(fold_key(value), value)
 
 
@@ -41,7 +43,7 @@ def _order_key(cipher: Cipher, key: Any) -> Any:
 
 
 def _caller(cipher: Cipher, caller: Any) -> Any:
-    """Probe messages have an index by their caller."""
+    """Encrypts the name of a caller, except that of a probe message, because those have an index by their caller."""
     return caller if not caller or caller.startswith("esb-probe ") else cipher.seal_text(caller)
 
 

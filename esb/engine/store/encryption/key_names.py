@@ -21,7 +21,9 @@ ScopedKey = tuple[str, str]
 
 
 def stored_names(db: sqlite3.Connection, names: Sequence[ScopedKey], table: str = "ledger") -> Sequence[ScopedKey]:
-    """The names under which these keys are stored, in a writing transaction."""
+    """Returns the stored, possibly encrypted form of each pair of scope and key. Call it in a writing transaction:
+    during a change of the key it first converts the rows that have an older form.
+    """
     if not isinstance(db, SealingConnection):
         return names
     scopes = {scope: _index_tail(db.cipher, scope) for scope in {scope for scope, _ in names}}
@@ -37,16 +39,18 @@ def stored_name(db: sqlite3.Connection, name: ScopedKey, table: str = "ledger") 
 
 
 def seal_name(cipher: Cipher, name: ScopedKey) -> ScopedKey:
+    """Encrypts a pair of scope and key with the current key, and keeps their plain prefixes."""
     return _index_tail(cipher, name[0]), _index_key(cipher, *name)
 
 
 def open_name(cipher: Cipher, name: ScopedKey) -> ScopedKey:
+    """Decrypts a stored pair of scope and key."""
     scope, key = name
     return open_tail(cipher, scope), open_tail(cipher, key) if scope == SOURCE_ID_SCOPE else cipher.open_text(key)
 
 
 def read_names(db: sqlite3.Connection, query: str, parameters: Mapping[str, Any] = {}) -> list[ScopedKey]:
-    """The plain names from a query for `scope, key`."""
+    """Runs a query for `scope, key`, and returns these pairs decrypted."""
     return [open_name(cipher_of(db), name) for name in read_stored(db, query, parameters)]
 
 
@@ -56,6 +60,7 @@ def scope_forms(db: sqlite3.Connection, scope: str) -> list[str]:
 
 
 def open_tail(cipher: Cipher, text: str) -> str:
+    """Decrypts the part of a text after its first colon."""
     head, colon, tail = text.partition(":")
     return head + colon + cipher.open_text(tail)
 
@@ -75,7 +80,9 @@ def _tail_forms(cipher: Cipher, text: str) -> list[str]:
 
 
 def _forms(cipher: Cipher, name: ScopedKey) -> list[ScopedKey]:
-    """Scope and key of a row have the same key. An empty text has only one form."""
+    """Returns each form in which a pair of scope and key may be stored: plain, or encrypted with one of the keys. Both
+    columns of a row have the same encryption key. An empty text has only one form.
+    """
     scope, key = name
     scopes = _tail_forms(cipher, scope)
     count = len(cipher.keys.all) + 1
@@ -84,7 +91,9 @@ def _forms(cipher: Cipher, name: ScopedKey) -> list[ScopedKey]:
 
 
 def _rename(db: SealingConnection, table: str, changes: Sequence[tuple[str, str, str, str]]) -> None:
-    """The other columns are sealed anew too: the row may move to a place that the conversion has passed."""
+    """Changes the scope and key of existing rows from an old stored form to the new one. Their other columns are sealed
+    anew too, because a row may move to a place that the conversion has passed.
+    """
     resealed = "".join(f", {column} = {column}" for column in SEALED[table])
     for at in range(0, len(changes), MAX_STATEMENT_ROWS):
         size, values = padded_values(list(zip(*changes[at : at + MAX_STATEMENT_ROWS], strict=True)))

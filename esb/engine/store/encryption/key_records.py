@@ -19,7 +19,9 @@ _WAS_USED: Final = "SELECT 1 FROM node WHERE seen IS NOT NULL UNION ALL SELECT 1
 
 
 class StoreKeys(Struct, frozen=True):
-    """The key for new values, and the keys that other values have until they are converted."""
+    """The ids of a store's encryption keys: the `current` one for new values, and `earlier` ones that other values have
+    until they are converted.
+    """
 
     current: str = NO_KEY
     earlier: tuple[str, ...] = ()
@@ -33,7 +35,7 @@ class StoreKeys(Struct, frozen=True):
 
 
 def read_keys(db: sqlite3.Connection) -> StoreKeys:
-    """Also for a store of an older version, which has none."""
+    """Returns the ids of the store's encryption keys. A plain store has none, nor has one of an older version."""
     if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'store_key'").fetchone() is None:
         return StoreKeys()
     ids = [name for (name,) in db.execute("SELECT id FROM store_key ORDER BY is_current DESC, id")]
@@ -47,7 +49,9 @@ def read_current_cipher(db: sqlite3.Connection, cipher: Cipher) -> Cipher:
 
 
 def check_keys(keys: StoreKeys, cipher: Cipher, file: Path, cause: str = "") -> None:
-    """Raises StoreKeyMissing. `cause` is the reason why the secret cannot be read."""
+    """Raises StoreKeyMissing if the cipher lacks a key that the store needs. `cause` is the reason why the secret
+    cannot be read.
+    """
     if not (missing := keys.missing_in(cipher.keys)):
         return
     needed = f"{file} is encrypted with the key {' and the key '.join(missing)}"
@@ -61,7 +65,7 @@ def check_keys(keys: StoreKeys, cipher: Cipher, file: Path, cause: str = "") -> 
 
 
 def unlock(db: sqlite3.Connection, cipher: Cipher, file: Path, cause: str = "") -> None:
-    """Lets a connection open the store's values. Raises StoreKeyMissing."""
+    """Gives a connection the cipher that decrypts the store's values. Raises StoreKeyMissing."""
     keys = read_keys(db)
     check_keys(keys, cipher, file, cause)
     if isinstance(db, SealingConnection):
@@ -79,7 +83,9 @@ def follow_store(db: sqlite3.Connection, cipher: Cipher) -> None:
 
 
 def make_current(db: SealingConnection) -> bool:
-    """Records the first key of the connection's cipher as the current one. True when rows have another one."""
+    """Records the first key of the connection's cipher as the store's current one. Returns True if that is a change,
+    and existing rows must be converted.
+    """
     before = read_keys(db)
     if before.current == db.cipher.key_id:
         return False
@@ -94,6 +100,6 @@ def make_current(db: SealingConnection) -> bool:
 
 
 def forget_earlier(db: sqlite3.Connection) -> None:
-    """Records that all values have the current key."""
+    """Forgets the store's earlier encryption keys, once all values have the current one."""
     db.execute("DELETE FROM store_key WHERE NOT is_current")
     db.execute("DELETE FROM conversion")
