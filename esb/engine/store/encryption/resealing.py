@@ -1,5 +1,8 @@
-"""Gives rows the current key, a chunk at a time. A chunk is read with one statement and written with another, because
-each statement has to win the interpreter lock back from a busy event loop."""
+"""Encrypts existing rows with the current key, a chunk at a time.
+
+A chunk is read with one statement and written with another, because each statement has to win the interpreter lock back
+from a busy event loop.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,10 @@ RowKey = tuple[Any, ...]
 
 
 class Table:
-    """The key and the sealed columns of a table."""
+    """Encrypts the rows of one table with the current key.
+
+    It knows the table's primary `key` and its `sealed` columns.
+    """
 
     def __init__(self, db: sqlite3.Connection, name: str) -> None:
         columns = db.execute("SELECT name, type, pk FROM pragma_table_info(?) ORDER BY pk", (name,)).fetchall()
@@ -34,7 +40,9 @@ class Table:
         self._db = db
 
     def read(self, columns: Sequence[str], rest: str, given: Sequence[Any] = ()) -> list[RowKey]:
-        """Rows as they are stored, in the order of the key. NULL is read as an empty value."""
+        """Returns these columns of the rows that the SQL ending `rest` selects, sorted and not decrypted. NULL is read
+        as an empty value.
+        """
         kinds = [self._types[column] for column in columns]
         cells = ", ".join(f"c{at}" if kind == "INTEGER" else f"hex(c{at})" for at, kind in enumerate(kinds))
         named = ", ".join(f"{column} AS c{at}" for at, column in enumerate(columns))
@@ -47,7 +55,9 @@ class Table:
         return rows[0] if rows else None
 
     def convert_next(self, after: RowKey | None, last: RowKey) -> list[RowKey]:
-        """Converts the next chunk of the rows up to `last`, and returns the keys that they had."""
+        """Encrypts the next chunk of the rows between `after` and `last` with the current key, and returns the primary
+        keys that they had.
+        """
         key = ", ".join(self.key)
         marks = ", ".join("?" * len(self.key))
         lower = "" if after is None else f"AND ({key}) > ({marks})"
@@ -61,7 +71,9 @@ class Table:
         return self.convert(rest, (*given, limit))
 
     def convert(self, rest: str, given: Sequence[Any]) -> list[RowKey]:
-        """Converts the rows that the end of a query selects, and returns the keys that they had."""
+        """Encrypts the rows that the SQL ending `rest` selects with the current key, and returns the primary keys that
+        they had.
+        """
         width = len(self.key)
         cipher = cipher_of(self._db)
         rows = self.read([*self.key, *self.sealed], rest, given)
@@ -98,11 +110,16 @@ def _from_hex(kind: str, cell: Any) -> Any:
 
 
 def key_prefix(key_id: str, kind: type) -> Any:
+    """Returns the prefix of all values, text or bytes, that are encrypted with this key."""
     return TEXT_MARK + key_id if kind is str else BYTES_MARK + bytes.fromhex(key_id)
 
 
 def begin(db: sqlite3.Connection) -> None:
-    """Makes the first key of the connection's cipher the current one, in the open transaction."""
+    """Begins a change of the store's encryption key, if the connection's cipher has a new one.
+
+    In the open transaction it makes the cipher's first key the current one, and converts the rows of
+    CONVERTED_AT_START.
+    """
     if not isinstance(db, SealingConnection) or not key_records.make_current(db):
         return
     for name, conditions in CONVERTED_AT_START.items():

@@ -21,7 +21,10 @@ run_sealed = sqlite3.Connection.execute
 
 
 class SealingConnection(sqlite3.Connection):
-    """`use` starts the encryption. Statements must go through `execute` and `executemany`, not through a cursor."""
+    """An SQLite connection that encrypts the values written to sealed columns, and decrypts the rows that it reads.
+
+    `use` starts the encryption. Statements must go through `execute` and `executemany`, not through a cursor.
+    """
 
     cipher: Cipher = NO_CIPHER
     indexer: Cipher = NO_CIPHER
@@ -30,7 +33,9 @@ class SealingConnection(sqlite3.Connection):
     """Whether rows may have an earlier key, or none."""
 
     def use(self, cipher: Cipher, key_id: str) -> None:
-        """`key_id` is the current key of the store; "" when it is not encrypted yet."""
+        """Starts to encrypt and decrypt with this cipher. `key_id` is the current key of the store, or "" if it is not
+        encrypted yet.
+        """
         key = cipher.keys.find(key_id)
         self.cipher = cipher
         self.indexer = NO_CIPHER if key is None else cipher if key_id == cipher.key_id else KeyedCipher(Keys((key,)))
@@ -67,19 +72,19 @@ class SealingConnection(sqlite3.Connection):
 
 
 def read_stored(db: sqlite3.Connection, query: str, parameters: Sequence[Any] | Mapping[str, Any]) -> list[Any]:
-    """The rows of a query as they are stored, not opened."""
+    """Runs a query, and returns its rows as they are stored, without decrypting them."""
     return iter_stored(db, query, parameters).fetchall()
 
 
 def iter_stored(db: sqlite3.Connection, query: str, parameters: Sequence[Any] | Mapping[str, Any]) -> sqlite3.Cursor:
-    """As `read_stored`, one row at a time."""
+    """Runs a query, and returns a cursor that gives its rows without decrypting them."""
     cursor = db.cursor()
     cursor.row_factory = None
     return cursor.execute(query, parameters)
 
 
 def connection_class(cipher: Cipher) -> type[sqlite3.Connection]:
-    """The `factory` for `sqlite3.connect`."""
+    """Returns the class of connection for a store with this cipher, as the `factory` for `sqlite3.connect`."""
     return SealingConnection if cipher.is_on else sqlite3.Connection
 
 
@@ -88,7 +93,9 @@ def cipher_of(db: sqlite3.Connection) -> Cipher:
 
 
 def index_of(db: sqlite3.Connection, text: str) -> str:
-    """A text as an `indexed` column has it in the rows of CONVERTED_AT_START. For other rows see `any_form`."""
+    """Returns the stored form of a text in an `indexed` column, for comparing it in SQL. It is right only for the rows
+    of CONVERTED_AT_START. For other rows see `any_form`.
+    """
     return db.indexer.index(text) if isinstance(db, SealingConnection) else text
 
 
@@ -100,7 +107,7 @@ def key_forms(db: sqlite3.Connection, text: str) -> list[str]:
 
 
 def _list_forms(cipher: Cipher, text: str | None) -> str:
-    """The forms of a text in an `indexed` column, and as a business key."""
+    """Returns as a JSON list all stored forms that a text can have, in an `indexed` column or as a business key."""
     return json.dumps([*cipher.index_forms(text), *cipher.index_forms(text, fold_key(text))] if text else [text])
 
 

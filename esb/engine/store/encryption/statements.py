@@ -28,7 +28,9 @@ def opened(column: str) -> str:
 
 
 def folded_if_sealed(column: str) -> str:
-    """As `opened`. In an encrypted store the value is that of `fold_key`."""
+    """Returns SQL for the plain value of a sealed column. In an encrypted store the value is also normalized by
+    `fold_key`.
+    """
     return f"{_FOLD}({column})"
 
 
@@ -55,7 +57,9 @@ _Write = tuple[str, str, int, int]
 
 
 def prepare(sql: str, columns_of: Callable[[str], Sequence[str]]) -> Statement:
-    """Raises StoreError for a write of a shape that is not known here: it could store a plain value."""
+    """Rewrites an SQL statement for an encrypted store, and finds the parameters that must be encrypted. Raises
+    StoreError for a write of an unknown shape, because that could store a plain value.
+    """
     sql = sql.replace(_OPEN, " esb_open").replace(_FOLD, " esb_fold").replace(_END_FORMS, "))")
     sql = sql.replace(_FORMS, "(SELECT value FROM json_each(esb_forms")
     tokens = [_Token(item[0], *item.span()) for item in _TOKEN.finditer(sql) if not item[0].startswith(("--", "/*"))]

@@ -128,7 +128,7 @@ class AccountSums(Struct, frozen=True):
 
 
 class AccountingCheck(Struct, frozen=True):
-    """The accounting compared with a recount."""
+    """The result of comparing the accounting with a recount of the rows: the sums, and the differences."""
 
     sums: tuple[AccountSums, ...]
     differences: tuple[str, ...]
@@ -206,7 +206,9 @@ def _read_sums(db: sqlite3.Connection, hour: int) -> tuple[Counts, Counts]:
 
 
 def count_rows(db: sqlite3.Connection, since: float = 0.0) -> Counts:
-    """Counts the rows by state, and under "" all of them."""
+    """Counts the stored messages by route and state, and the deliveries by target and state. The state "" has the
+    total.
+    """
     counted: Counts = Counter()
     messages = "SELECT route, state, count(*) FROM message WHERE accepted_at >= ? GROUP BY 1, 2"
     deliveries = "SELECT target, state, count(*) FROM delivery GROUP BY 1, 2"

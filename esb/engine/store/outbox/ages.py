@@ -36,14 +36,18 @@ _LATE_MARK: Final = (sys.maxsize,) * 3
 
 
 class LateArrival(NamedTuple):
-    """The time at which a message should have come in, and the row that it has got later."""
+    """Describes a message that its source has read late: the time at which it should have come in, and the row that it
+    got.
+    """
 
     as_of_us: int
     row: int
 
     @classmethod
     def of(cls, age: Age) -> LateArrival | None:
-        """Returns the arrival in the age of a late message, or of one that is made of it."""
+        """Extracts the late arrival from the age of a late message, or of one that is made of it. Returns None for any
+        other age.
+        """
         return cls(*age[4:6]) if age[1:4] == _LATE_MARK and len(age) >= 6 else None
 
     @property
@@ -51,7 +55,9 @@ class LateArrival(NamedTuple):
         return self.as_of_us / 1e6
 
     def age_after(self, row: int) -> Age:
-        """Returns the age behind the message in this row. Late messages at one place are ordered by time."""
+        """Returns the age that sorts this late message right after the message in `row`. Late messages at one place are
+        ordered by time.
+        """
         return row, *_LATE_MARK, *self
 
 
@@ -84,13 +90,15 @@ def inherit_newest_age(transaction: Transaction, uid: str, members: Sequence[int
 
 
 def save_age(transaction: Transaction, uid: str, age: Age) -> None:
-    """Gives a message this age instead of that of its row."""
+    """Stores an age for a message, which replaces its row number in deciding which of two values is newer."""
     cells = (uid, json.dumps(age), transaction.now + _LIFETIME_S)
     transaction.db.execute("INSERT OR REPLACE INTO inherited_age VALUES (?, ?, ?)", cells)
 
 
 def delete_expired(transaction: Transaction, limit: int) -> int:
-    """Deletes or renews up to `limit` old ages, and returns their number."""
+    """Deletes up to `limit` expired ages whose messages are gone, and renews the others. Returns how many it has
+    handled.
+    """
     uids = transaction.db.execute(_RENEW_EXPIRED, (transaction.now + _LIFETIME_S, transaction.now, limit)).fetchall()
     transaction.db.executemany(_DELETE_UNUSED, uids)
     return len(uids)

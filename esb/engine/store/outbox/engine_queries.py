@@ -20,7 +20,7 @@ _NEXT_DUE = "SELECT min(due) FROM delivery WHERE target = ? AND state = 'due' AN
 
 
 class RowSet(Container[int], Sized, Protocol):
-    """The rows that a lane has in memory."""
+    """A set of delivery row numbers, such as those that a lane has in memory."""
 
 
 def read_due(
@@ -86,7 +86,7 @@ def body_file_names(db: sqlite3.Connection) -> set[str]:
 
 
 def definition(db: sqlite3.Connection, name: str) -> bytes | None:
-    """Returns a definition by its hash."""
+    """Returns the bytes of a stored configuration or plan by its hash, or None."""
     body = select_value(db, "SELECT body FROM definition WHERE hash = ?", (name,))
     return None if body is None else bytes(body)
 

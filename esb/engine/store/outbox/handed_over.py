@@ -34,17 +34,17 @@ node."""
 
 
 def save_members(transaction: Transaction, data: bytes) -> None:
-    """Replaces the list of members."""
+    """Saves the encoded list of the nodes in the group, in place of the earlier one."""
     cursor_table.save(transaction.db, *_MEMBERS, data)
 
 
 def delete_members(transaction: Transaction) -> None:
-    """Deletes the list: a bus without a group has no members."""
+    """Deletes the list of the group's nodes, because the bus runs without a group."""
     cursor_table.delete(transaction.db, *_MEMBERS)
 
 
 def read_members(db: sqlite3.Connection) -> bytes | None:
-    """Returns the list of members; None when there is none."""
+    """Returns the encoded list of the nodes in the group, or None if there is none."""
     return cursor_table.read(db, *_MEMBERS)
 
 
@@ -92,14 +92,16 @@ def list_queues(db: sqlite3.Connection) -> list[tuple[str, str]]:
 
 
 def release_all(transaction: Transaction) -> int:
-    """Lets all waiting messages go on: without a group no other node can own a key. Returns how many."""
+    """Lets all messages go on that wait for other nodes to decide on their idempotency key, and returns how many.
+    Without a group no other node can own a key.
+    """
     return transaction.db.execute(
         f"UPDATE message SET stage = '{KEY_OWNED}' WHERE stage <> '' AND stage = '{KEY_PENDING}'"
     ).rowcount
 
 
 def delete_expired(transaction: Transaction, limit: int) -> int:
-    """Deletes keys that have expired, `limit` at most; returns how many."""
+    """Deletes up to `limit` expired idempotency keys from the group's table `keyring`, and returns how many."""
     return transaction.db.execute(
         "DELETE FROM keyring WHERE (scope, key) IN (SELECT scope, key FROM keyring WHERE expires <= ? LIMIT ?)",
         (transaction.now, limit),

@@ -1,4 +1,6 @@
-"""A node's records on homes: where each resource is at home, and which values stayed here when a home moved away."""
+"""A node's records of homes: which node owns each resource, such as a target, and which values stayed here when that
+changed.
+"""
 
 from __future__ import annotations
 
@@ -16,14 +18,16 @@ _KEY_NODES: Final = ("group", "nodes with keys")
 
 
 class Departure(Struct, frozen=True):
-    """The time at which this node learned that a home has left it, and its last message row then."""
+    """Records when this node learned that it is no longer the home (the owner) of a resource, and its last message row
+    then.
+    """
 
     at: float
     last_message: int
 
 
 class Claim(Struct, frozen=True):
-    """A node's record of the home of one resource."""
+    """A node's record of which node is the home (the owner) of one resource, and which were before."""
 
     holders: tuple[str, ...] = ()
     """The ids of its homes, the present one last."""
@@ -44,7 +48,7 @@ class Claim(Struct, frozen=True):
 
 
 def read_claims(db: sqlite3.Connection) -> dict[str, Claim]:
-    """Returns the claims by resource."""
+    """Returns this node's record of the home of each resource, by the name of the resource."""
     return msgspec.json.decode(cursor_table.read(db, *_HOMES) or b"{}", type=dict[str, Claim])
 
 
@@ -57,6 +61,6 @@ def read_key_nodes(db: sqlite3.Connection) -> list[str]:
 
 
 def save_homes(db: sqlite3.Connection, claims: dict[str, Claim], key_nodes: Sequence[str]) -> None:
-    """Replaces the records that `read_claims` and `read_key_nodes` return."""
+    """Saves the records of all homes, and the nodes whose older idempotency keys count here."""
     cursor_table.save(db, *_HOMES, msgspec.json.encode(claims))
     cursor_table.save(db, *_KEY_NODES, " ".join(key_nodes).encode())

@@ -19,13 +19,17 @@ _PARAMS = "SELECT params FROM delivery WHERE message = ? AND round = 0 AND param
 
 
 def count_made(transaction: Transaction, route: str, created: float, rows: int) -> None:
-    """Counts rows that have joined a part; a negative number those that have left one."""
+    """Adds to the count of a route's rows that were joined into parts. A negative number counts rows that have left a
+    part.
+    """
     transaction.entries.add((ROWS_BOOK, route, hour_of(created), JOINED_ENTRY), rows)
     transaction.entries.add((JOINED_MESSAGES, route, hour_of(created), "accepted"), rows)
 
 
 def count_copied(transaction: Transaction, route: str, created: float, rows: int, state: str) -> None:
-    """Keeps rows from counting twice when they get messages of their own. `state` is that of their part."""
+    """Subtracts rows of a part that get messages of their own, so that they are not counted twice. `state` is that of
+    their part.
+    """
     count_made(transaction, route, created, -rows)
     if state == "done":  # else they leave a delivery of the part, which `count_ended` sees
         transaction.entries.add((JOINED_MESSAGES, route, hour_of(created), state), -rows)
@@ -38,7 +42,9 @@ def count_delivered(transaction: Transaction, row: StoredDelivery) -> None:
 
 
 def count_ended(transaction: Transaction, message: int, route: str, created: float, state: str, sign: int = 1) -> None:
-    """Counts the rows of a message that has reached this state; with the `sign` -1, that has left it."""
+    """Counts the further rows of a joined part under the end state that its message has reached. The `sign` -1 takes
+    them out of that state again.
+    """
     stored = marking_damage(transaction.db.execute(_PARAMS, (message,)))
     of_deliveries = (DeliveryRows.of(read_params(params).values) for (params,) in stored)
     sent = [joined for joined in of_deliveries if joined is not None]

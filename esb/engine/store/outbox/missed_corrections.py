@@ -19,7 +19,11 @@ WHERE id BETWEEN :first AND :group AND made <> 'source' AND (id = :first OR f.ga
 
 
 class MissedCorrections:
-    """Answers for one state of the store. Only `strict` holds such work, because it may not need the correction."""
+    """Finds out whether a message was made in a called route before its caller was corrected.
+
+    An instance is valid for one state of the store. Only `strict` holds such work, because it may not need the
+    correction.
+    """
 
     def __init__(self, db: sqlite3.Connection, config: Config) -> None:
         self._db = db
@@ -36,7 +40,9 @@ class MissedCorrections:
         return str(caller.uid) if is_strict else ""
 
     def _follow(self, message: Any, passed_body: int | None) -> Any:
-        """Returns the corrected caller above a message. `passed_body` is the row of the body that it has passed on."""
+        """Follows a message up through its origins, and returns the caller that was corrected after it passed on its
+        body, or None. `passed_body` is the row of that body.
+        """
         if message is None:
             return None
         if message.made == "call":

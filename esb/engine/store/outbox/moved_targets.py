@@ -1,4 +1,5 @@
-"""After `--move OLD=NEW`, the guards for repairs take the deliveries of OLD for those of NEW.
+"""Follows the moves of removed targets (`--move OLD=NEW`), so that the guards for repairs treat deliveries of OLD as
+those of NEW.
 
 Only waiting deliveries are rewritten. Delivered and held ones keep the removed target, until they are sent again.
 """
@@ -13,7 +14,7 @@ from esb.engine.store.config_changes import read_moved_targets
 
 
 def follow_move(db: sqlite3.Connection, config: Config, target: str) -> str:
-    """Returns the target that gets the deliveries of this one."""
+    """Returns the target to which a removed target was moved, or else the target itself."""
     return target if target in config.targets else read_moved_targets(db).get(target, target)
 
 

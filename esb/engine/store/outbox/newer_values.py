@@ -72,7 +72,7 @@ class Planned(NamedTuple):
 
 
 class Outdated(NamedTuple):
-    """A delivery or message that would overwrite a newer value."""
+    """The finding that sending a delivery or message would, or may, overwrite a newer value."""
 
     id: str
     newer: str
@@ -105,7 +105,10 @@ class Outdated(NamedTuple):
 
 
 class NewerValues:
-    """Asks the index for the items of one repair. Ask the first question outside a transaction: see `ValueIndex`."""
+    """Checks whether the items of one repair would overwrite newer values at their targets.
+
+    Make the first check outside a transaction: see `ValueIndex`.
+    """
 
     def __init__(self, config: Config, depth: int = sys.maxsize, report: Listener = ignore_guess) -> None:
         self._report = report
@@ -121,7 +124,7 @@ class NewerValues:
         """The ids of the items that `reenter` has not sent."""
 
     def of_lists(self) -> NewerValues:
-        """Returns this guard for only the targets that take whole lists."""
+        """Returns a copy of this guard that checks only the targets that take whole lists."""
         guard = copy(self)
         guard.targets = list(filter(self.takes_lists, self.records.targets))
         return guard
@@ -145,9 +148,9 @@ class NewerValues:
         replanned: Mapping[int, Planned] = {},
         age: Age | None = None,
     ) -> dict[int, Outdated]:
-        """Returns the outdated ones among these deliveries, by row.
+        """Checks stored deliveries, and returns a finding, by row, for each that may overwrite a newer value.
 
-        One that has kept its position in its line is before the waiting values, unless it has only just got that
+        A delivery that has kept its position in its line is before the waiting values, unless it has only just got that
         position (`are_new`). `replanned` has the contents that a replay gives them, and `age` replaces their own ages.
         """
         deliveries = {it.id: it for it in self._read_guarded(db, rows, are_new=are_new)}
@@ -241,9 +244,10 @@ class NewerValues:
         return found
 
     def _weigh(self, db: sqlite3.Connection, delivery: Any, finding: Outdated, *, is_new: bool) -> Outdated:
-        """Returns the finding with `is_weak`, where holding a right value would cost more than a warning.
+        """Decides whether a finding only warns (`is_weak`) or holds its delivery, and returns it with that flag.
 
-        A held request fails its whole message, a dead letter blocks its line, and nobody attends to a subscriber.
+        It warns where holding a right value would cost more: a held request fails its whole message, a dead letter
+        blocks its line, and nobody attends to a subscriber.
         """
         config = self.records.config
         target = config.targets[self._receiver_of(db, delivery)]
@@ -277,7 +281,9 @@ class NewerValues:
         return follow_move(db, self.records.config, delivery.target)
 
     def _is_guarded(self, target: str, order_key: str | None) -> bool:
-        """False for a delayed delivery, which has no line because it is meant to come after later ones."""
+        """Whether a delivery with this target and order key is checked for newer values. A delayed delivery is not: it
+        has no line, because it is meant to come after later ones.
+        """
         if target not in self.targets:
             return False
         has_lines = self.records.config.targets[target].overwrites is not None
@@ -301,7 +307,9 @@ class NewerValues:
 
     @cached_property
     def _index_of_originals(self) -> ValueIndex:
-        """Another index, so that `find` keeps the values that it has loaded."""
+        """A second index of values, for judging the bad rows that were corrected. So `find` keeps the values that it
+        has loaded into the first.
+        """
         return ValueIndex(self.records)
 
     def find_left_behind(self, db: sqlite3.Connection, rows: Sequence[int]) -> dict[int, Outdated]:
@@ -342,12 +350,13 @@ class NewerValues:
         marked: Collection[int] = (),
         is_correction: bool = False,
     ) -> list[Outdated]:
-        """Returns the outdated ones among messages.
+        """Checks the deliveries that messages would get, and returns a finding for each message that may overwrite a
+        newer value.
 
-        `plans` has, by the row of each, its id and the deliveries that it would get. With `part` they are those of the
-        row with that number, in a part of many rows. The messages in the rows `marked` have the mark of
-        `outdated_marks.py`, which decides where the index does not. With `is_correction` the plans replace delivered
-        contents, and are judged as `find` judges those.
+        `plans` has, by the row of each message, its id and those deliveries. With `part` they are those of the row with
+        that number, in a part of many rows. The messages in the rows `marked` have the mark of `outdated_marks.py`,
+        which decides where the index does not. With `is_correction` the plans replace delivered contents, and are
+        judged as `find` judges those.
         """
         age_of = age_reader(db)
         writes: dict[str, list[Write]] = {}
@@ -447,12 +456,16 @@ def _describe_doubt(target: str) -> Guess:
 
 
 def _keeps_position(delivery: Any, target: str) -> bool:
-    """Whether it stays before the waiting values of its line. A moved one goes behind those of its new target."""
+    """Whether a held delivery keeps its place before the waiting values of its order key. One that was moved goes
+    behind those of its new target.
+    """
     return delivery.line is not None and delivery.target == target
 
 
 def _unless_delivered(delivery: Any) -> tuple[int, ...]:
-    """Returns the row to ignore: the later rows of a part replace its earlier ones only once they have arrived."""
+    """Returns the delivery's own row, to be ignored in the check for newer values, unless it is delivered. The later
+    rows of a part replace its earlier ones only once they have arrived.
+    """
     return () if delivery.state == "delivered" else (delivery.id,)
 
 
@@ -461,7 +474,8 @@ def _are_equal(verdicts: Sequence[Verdict]) -> bool:
 
 
 def _as_correction(verdicts: Sequence[Verdict]) -> list[Verdict]:
-    """Returns the verdicts for the correction of a delivered value, which is left out even if it is equal.
+    """Returns the verdicts without `is_equal`, so that the correction of a delivered value counts as outdated even if
+    it equals the newer value.
 
     Otherwise a second run would send the older values that equal those which the first run has corrected.
     """
@@ -469,7 +483,7 @@ def _as_correction(verdicts: Sequence[Verdict]) -> list[Verdict]:
 
 
 def _sum_up(name: str, verdicts: Sequence[Verdict], *, is_held: bool) -> Outdated | None:
-    """Returns the finding for an item whose writes have these verdicts."""
+    """Combines the verdicts on an item's writes into one finding, or None if no write may overwrite a newer value."""
     replaced = [verdict for verdict in verdicts if verdict.kind == "outdated"]
     certain = [verdict for verdict in replaced if not verdict.is_equal]
     if certain:

@@ -78,7 +78,7 @@ _decode_heads = msgspec.json.Decoder(dict[int, int]).decode
 
 
 class Head(Struct, frozen=True):
-    """The first delivery of a line."""
+    """The first delivery in the line of an order key, which the others wait for."""
 
     row: int
     state: str
@@ -103,7 +103,9 @@ def last_row(db: sqlite3.Connection) -> int:
 
 
 def has_open_up_to(db: sqlite3.Connection, targets: Sequence[str], last: int) -> bool:
-    """Whether a line of these targets begins with a delivery up to this number that is on its way, and not stuck."""
+    """Whether an order key at these targets has a first delivery, with a row up to `last`, that is due or forwarded and
+    not stuck.
+    """
     return any(db.execute(_OPEN_HEAD, (target, last)).fetchone() for target in targets)
 
 
@@ -123,7 +125,9 @@ def _line_end(db: sqlite3.Connection, target: str, key: str | None) -> tuple[int
 
 
 def _line_ends(db: sqlite3.Connection, lines: Sequence[tuple[str, str | None]]) -> dict[Line, tuple[int, int]]:
-    """Returns the `_line_end` of many lines, with few statements. Slips are left out, and so is a single line."""
+    """Returns the state and the last position of many lines, with few statements. Slips are left out, and the result
+    for a single line is empty.
+    """
     wanted = list({(target, key) for target, key in lines if key is not None and not is_slip(key)})
     if len(wanted) < 2:
         return {}
@@ -195,7 +199,7 @@ def _remove_waiting(draft: Draft, followers: set[int]) -> None:
 
 
 def leave_line(transaction: Transaction, row: int, target: str, key: str) -> list[StoredDelivery]:
-    """Removes a row from its line; releases the next one and returns it."""
+    """Removes a delivery from the line of its order key. Makes the next one due, and returns it."""
     transaction.db.execute("UPDATE delivery SET line = NULL WHERE id = ?", (row,))
     return wake_head(transaction, target, key)
 
@@ -224,7 +228,9 @@ def wake_heads(transaction: Transaction, ended: Sequence[int]) -> dict[int, Stor
 
 
 def park_line(transaction: Transaction, row: int, target: str, key: str) -> int:
-    """Parks all rows behind the stuck first one, and all that come later; returns how many it parked now."""
+    """Parks the deliveries behind the stuck first one of an order key, and marks the line so that later ones are parked
+    too. Returns how many it parked now.
+    """
     transaction.db.execute("UPDATE delivery SET line = ? WHERE id = ?", (STUCK_HEAD, row))
     parameters = (STUCK_REASON, fingerprint(STUCK_REASON), target, index_of(transaction.db, key))
     return transaction.db.execute(_PARK_FOLLOWERS, parameters).rowcount

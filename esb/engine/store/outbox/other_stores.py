@@ -29,7 +29,9 @@ _FIRST_AFTER: Final = (
 
 
 class OtherStore:
-    """One such store. Its connection lasts as long as this object, because a repair asks for each of its rows."""
+    """Reads the store of another worker. Its connection lasts as long as this object, because a repair asks for each of
+    its rows.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._file = folder / DATABASE_NAME
@@ -37,7 +39,7 @@ class OtherStore:
 
     @contextmanager
     def reading(self) -> Iterator[sqlite3.Connection]:
-        """Raises StoreError."""
+        """Yields a read-only connection to the store, which is opened on first use. Raises StoreError."""
         try:
             db = self._db = self._db or self._connect()
             yield db

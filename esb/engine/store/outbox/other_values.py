@@ -33,9 +33,10 @@ Findings = Iterable[tuple[Write, Verdict]]
 
 
 class OtherValues:
-    """Serves one repair. It reads all stores of the machine, because a repair may have sent a value from any of them.
+    """Checks the writes of one repair against the newer values that other workers or nodes may have sent.
 
-    Another node cannot be read, so the verdict on its values is "unknown".
+    It reads all stores of the machine, because a repair may have sent a value from any of them. Another node cannot be
+    read, so the verdict on its values is "unknown".
     """
 
     def __init__(self, records: RecordKeys, depth: int = sys.maxsize) -> None:
@@ -44,7 +45,9 @@ class OtherValues:
         self._indexes: dict[OtherStore, ValueIndex] | None = None
 
     def judge(self, db: sqlite3.Connection, writes: Iterable[Write], known_until: float = 0.0) -> dict[Write, Verdict]:
-        """Returns the verdicts other than "newer". Deliveries that have ended by `known_until` do not count."""
+        """Returns a verdict for each write that another worker or node has, or may have, overtaken. Deliveries that
+        have ended by `known_until` do not count.
+        """
         keyed = list(filter(keys_of, writes))
         if not keyed:
             return {}
@@ -65,7 +68,9 @@ class OtherValues:
 
     @cached_property
     def _with_home(self) -> set[str]:
-        """A claim outlasts the need for it, and the group."""
+        """The resources that need a home in the present configuration. A stored claim does not show that, because it
+        outlasts the need for it, and the group.
+        """
         return {resource for group in find_home_groups(self._records.config).values() for resource in group.resources}
 
     def _ask_homes(self, db: sqlite3.Connection, writes: Sequence[Write]) -> Findings:
@@ -93,7 +98,7 @@ class OtherValues:
 
 
 class _EndedRows:
-    """The rows of the deliveries that had ended at a time."""
+    """A container of the row numbers of the deliveries that had ended by a given time. Each test queries the store."""
 
     def __init__(self, db: sqlite3.Connection, at: float) -> None:
         self._db = db
@@ -104,7 +109,9 @@ class _EndedRows:
 
 
 def add_others(writes: Sequence[Write], own: Sequence[Verdict], others: Mapping[Write, Verdict]) -> list[Verdict]:
-    """Returns the verdicts on these writes, from those of their own store and those of `OtherValues`."""
+    """Merges the verdicts from the writes' own store with those of `OtherValues`, and returns the graver one for each
+    write.
+    """
     if not others:
         return list(own)
     return [_choose_graver(verdict, others.get(write, NEWER)) for write, verdict in zip(writes, own, strict=True)]
@@ -122,6 +129,7 @@ def _find_time(age: Age, time_of_row: Callable[[int], float]) -> float:
 def _find_later(
     other: sqlite3.Connection, index: ValueIndex, times: Mapping[Write, float], ignored: Container[int]
 ) -> Findings:
+    """Returns the verdicts for the writes to which another worker's store has, or may have, later values."""
     ages = {at: find_age(other, at) for at in set(times.values())}
     asked = {}
     for write, at in times.items():
@@ -134,7 +142,9 @@ def _find_later(
 
 
 def _find_pruned(other: sqlite3.Connection, config: Config, times: Mapping[Write, float]) -> Findings:
-    """A store keeps the keys of pruned values only for its own older items."""
+    """Yields the verdict "unknown" for each write whose target has had later deliveries that the other store has
+    pruned. A store keeps the keys of pruned values only for its own older items.
+    """
 
     @cache
     def has_pruned(target: str, hour: int) -> bool:
@@ -147,7 +157,9 @@ def _find_pruned(other: sqlite3.Connection, config: Config, times: Mapping[Write
 
 
 def _doubt_without_time(db: sqlite3.Connection, write: Write, verdict: Verdict) -> Verdict:
-    """A write may have the age of a pruned message, whose time is only estimated."""
+    """Weakens the verdict "outdated" to "unknown" if the write has the age of a pruned message, whose time is only
+    estimated.
+    """
     if LateArrival.of(write.age):
         return verdict
     if verdict.kind != "outdated" or select_value(db, "SELECT 1 FROM message WHERE id = ?", write.age[:1]):

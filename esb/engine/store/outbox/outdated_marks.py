@@ -15,14 +15,15 @@ _IS_ITEM: Final = "id = ? AND (target = '') = ?"
 
 
 def has_mark(db: sqlite3.Connection, row: int, *, is_message: bool) -> bool:
-    """Whether an item is held and marked."""
+    """Whether a message or delivery is held and marked as outdated."""
     return bool(select_value(db, f"SELECT is_outdated FROM held WHERE {_IS_ITEM}", (row, is_message)))
 
 
 def was_overwritten(db: sqlite3.Connection, message: int, target: str | None = None) -> bool:
-    """Whether marks tell of a newer value for a held message: at this target, or else for all that is held of it.
+    """Whether a held message is marked as outdated, or all its held deliveries are. `target` limits that to the
+    deliveries to one target.
 
-    A row with the cause `corrected` has its mark only because it needs nobody any more.
+    A message with the cause `corrected` does not count: it has its mark only because it needs nobody any more.
     """
     if has_mark(db, message, is_message=True):
         return not select_value(db, "SELECT cause = 'corrected' FROM message_facts WHERE id = ?", (message,))
@@ -32,5 +33,5 @@ def was_overwritten(db: sqlite3.Connection, message: int, target: str | None = N
 
 
 def set_mark(db: sqlite3.Connection, row: int, *, is_message: bool, is_outdated: bool) -> None:
-    """Marks a held item, or removes its mark."""
+    """Marks a held message or delivery as outdated, or removes that mark."""
     db.execute(f"UPDATE held SET is_outdated = ? WHERE {_IS_ITEM}", (is_outdated, row, is_message))

@@ -21,7 +21,9 @@ AND EXISTS (SELECT 1 FROM answer a WHERE a.message IN (SELECT id FROM called) AN
 
 
 def find_outdated_saga(db: sqlite3.Connection, guard: NewerValues, row: int) -> Outdated | None:
-    """Returns the finding for the message in this row, if the guard would hold that request back again."""
+    """Returns a finding if the saga of this message was undone for an outdated request, and the guard would hold that
+    request back again.
+    """
     requests = [request for (request,) in db.execute(_HELD_BACK, {"row": row}).fetchall()]
     if not requests:
         return None

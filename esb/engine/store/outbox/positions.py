@@ -46,9 +46,9 @@ def delete_positions(transaction: Transaction, source: str, partitions: Collecti
 
 
 def save_positions(transaction: Transaction, drafts: Sequence[Draft]) -> None:
-    """Sets the positions to the drafts that are stored.
+    """Saves the offsets of the stored messages as the positions of their sources.
 
-    A duplicate only moves one forwards. A new message also moves it back: its partition has begun again.
+    A duplicate only moves a position forwards. A new message also moves it back, because its partition has begun again.
     """
     offsets: dict[tuple[str, str], int] = {}
     for draft in drafts:

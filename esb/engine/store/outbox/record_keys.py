@@ -83,7 +83,7 @@ class Write(NamedTuple):
 
 
 class TargetRecords:
-    """Finds the writes to one target."""
+    """Finds the records that a delivery overwrites at one target, from its address or the rows of its body."""
 
     def __init__(self, config: Config, spec: TargetSpec, key: OverwrittenKey) -> None:
         self._spec = spec
@@ -108,7 +108,9 @@ class TargetRecords:
 
     @cached_property
     def _names(self) -> tuple[list[str], list[str]]:
-        """The placeholders of an address's key, and those of its detail. Any data in a request may name a tenant."""
+        """The names of the placeholders that make up an address's key, and of those that make up its detail. The detail
+        has all data in a request, because any of it may name a tenant.
+        """
         if callable(self._key):
             return [], []
         environment = Environment(checked=False)  # only the texts of the placeholders are needed
@@ -124,13 +126,15 @@ class TargetRecords:
 
     @property
     def has_one_record_per_key(self) -> bool:
-        """False for a collection, and where a query or header may name another record."""
+        """Whether a key names exactly one record. That is not so for a collection, or where a query or header may name
+        another record.
+        """
         of_key, of_detail = self._names
         return self._is_readable and set(of_key) == set(of_detail)
 
     @property
     def is_named_by_key(self) -> bool:
-        """Whether a later write with the same key surely meets an earlier one."""
+        """Whether a later write with the same key surely overwrites an earlier one."""
         return self.is_certain and self.has_one_record_per_key
 
     @cached_property
@@ -151,7 +155,8 @@ class TargetRecords:
         whole: bytes | None,
         wanted: Collection[str] = (),
     ) -> list[Write]:
-        """Returns the writes of a body. If they cannot be read, its order key stands for them.
+        """Returns a `Write` for each record that a delivery with this body changes. If the records cannot be read, its
+        order key stands for them.
 
         `whole` is the body if it is in memory. A file is not read only to compare it.
         """
@@ -188,13 +193,17 @@ class TargetRecords:
         return repr(written)
 
     def widen(self, writes: list[Write]) -> list[Write]:
-        """Returns the writes of a held item, where a PATCH may meet any later one of its record.
+        """Returns the writes of a held item without the columns of a PATCH, so that it conflicts with any later write
+        to its record.
 
         An API can have several fields for one value, such as a net and a gross price.
         """
         return [write._replace(columns=frozenset()) for write in writes] if self._is_patch else writes
 
     def _of_address(self, blank: Write, values: Mapping[str, str], pieces: Iterable[bytes]) -> list[Write] | None:
+        """Returns the write of a delivery whose address names its record, or None if a value of the address is
+        missing.
+        """
         assert not callable(self._key)
         of_key, of_detail = self._names
         if not values.keys() >= set(of_key):
@@ -221,6 +230,9 @@ class TargetRecords:
         is_list: bool,
         wanted: Collection[str] = (),
     ) -> list[Write] | None:
+        """Returns the writes of a delivery whose body has the keys: one for each row, or for each scope of a whole
+        list. Returns None for an empty body.
+        """
         of_list = self.list_key
         if of_list and (is_list or not of_list.fields):
             # Each later list outdates all rows of its scopes, also those that it lacks. Its own rows do not.
@@ -278,7 +290,9 @@ class TargetRecords:
 
 
 class RecordKeys:
-    """Finds writes by one configuration. `targets` has those that overwrite."""
+    """Finds the records that deliveries overwrite, by the rules of one configuration. `targets` has the targets that
+    overwrite.
+    """
 
     def __init__(self, config: Config) -> None:
         self.config = config

@@ -95,13 +95,15 @@ class Output(Struct, frozen=True):
 
 
 class Release(Struct, frozen=True):
-    """A dead or parked delivery begins again. It keeps its id, so that the target still recognises a repeat."""
+    """The repair that makes a dead or parked delivery due again. It keeps its id, so that the target still recognises a
+    repeat.
+    """
 
     row: int
 
 
 class Replay(Struct, frozen=True):
-    """A delivery is sent once more, as it is or with these outputs.
+    """The repair that sends a delivery once more, as it is or with these outputs.
 
     A failed one keeps its id, and is left alone when the target has it by now. A delivered one gets a new round with an
     id of its own (`.rN`).
@@ -114,7 +116,7 @@ class Replay(Struct, frozen=True):
 
 
 class Update(Struct, frozen=True):
-    """A waiting delivery gets these outputs.
+    """The repair that replaces the content of a waiting delivery with these outputs.
 
     It keeps its position and its id, and a parked one stays parked. One that may have been sent by now is left alone.
     """
@@ -125,7 +127,10 @@ class Update(Struct, frozen=True):
 
 
 class Add(Struct, frozen=True):
-    """A stored message gets deliveries and messages that it lacks. New parts become its siblings."""
+    """The repair that gives a stored message the deliveries and messages that it lacks.
+
+    New parts become its siblings.
+    """
 
     row: int
     outputs: Sequence[Output] = ()
@@ -133,13 +138,18 @@ class Add(Struct, frozen=True):
 
 
 class Withdraw(Struct, frozen=True):
-    """A delivery ends, because its message goes to other targets. One that may have been sent is left alone."""
+    """The repair that ends a delivery because its message goes to other targets. One that may have been sent is left
+    alone.
+    """
 
     row: int
 
 
 class Edit(Struct, frozen=True):
-    """A held delivery or message gets another body, and stays held. The original is kept beside it."""
+    """The repair that gives a held delivery or message another body.
+
+    It stays held, and the original is kept beside it.
+    """
 
     row: int
     body: NewBody
@@ -147,7 +157,7 @@ class Edit(Struct, frozen=True):
 
 
 class PlanAgain(Struct, frozen=True):
-    """A held message is planned with the running configuration."""
+    """The repair that plans a held message again, with the running configuration."""
 
     row: int
     choice: Choice | None = None
@@ -159,7 +169,7 @@ class PlanAgain(Struct, frozen=True):
 
 
 class Correct(Struct, frozen=True):
-    """A message that a sender has corrected replaces its original, and repeats none of its writes."""
+    """The repair that lets a sender's corrected message replace its original, without repeating any of its writes."""
 
     row: int
     original: Original
@@ -195,10 +205,10 @@ class FoundDelivery(NamedTuple):
 def reenter(
     transaction: Transaction, items: Sequence[Item], act: OperatorAction, guard: NewerValues | None = None
 ) -> list[str]:
-    """Applies the repairs in their order, and writes the log of actions.
+    """Applies repairs such as releases, replays and edits in their order, and records them in the journal of actions.
 
-    Returns the present ids of each item, separated by spaces; "" for one that was left alone. Raises StoreError when a
-    body is deleted, or an item cannot be edited.
+    Returns the present ids of each item, separated by spaces, or "" for one that was left alone. Raises StoreError when
+    a body is deleted, or an item cannot be edited.
 
     With a `guard` no held item overwrites a newer value, and nothing a later list. Without one the operator insists.
     """
@@ -237,6 +247,7 @@ def reenter(
 
 
 def _stays_back(db: sqlite3.Connection, outdated: FoundDelivery, guard: NewerValues) -> bool:
+    """Whether an outdated delivery must not be sent again: it is held, or its target takes whole lists."""
     return outdated.is_held or guard.takes_lists(follow_move(db, guard.records.config, outdated.target))
 
 
@@ -477,7 +488,9 @@ def _withdraw(transaction: Transaction, delivery: FoundDelivery, act: OperatorAc
 
 
 def _add(transaction: Transaction, item: Add, act: OperatorAction, release: int) -> str:
-    """Adds the deliveries and messages. `release` is as for `_plan_again`."""
+    """Adds new deliveries and messages to a stored message, and returns their ids. `release` is the number for
+    RELEASED_KEY, or 0 where newer values may be overwritten.
+    """
     message = _read_message(transaction.db, item.row)
     if message is None:
         return ""

@@ -391,7 +391,7 @@ def due_delivery(
 
 
 class DeliveryParams(Struct, frozen=True, array_like=True):
-    """The cell `params` of a delivery."""
+    """The parameters of a delivery beside its body, as they are packed into its column `params`."""
 
     values: Mapping[str, str] = {}
     """The values of the target's `{CEL}` parts."""
@@ -459,9 +459,9 @@ def _with_texts(decoded: Any) -> dict[str, str]:
 
 
 def unreadable(name: str, error: Exception) -> dict[str, str]:
-    """Returns the mapping that replaces a damaged cell.
+    """Returns the mapping that replaces a damaged cell, with the error under UNREADABLE_KEY.
 
-    An error would stop all rows that are read together with its row.
+    Raising that error would stop all rows that are read together with its row.
     """
     return {UNREADABLE_KEY: f"damaged row: its {name} cannot be read ({error}); discard it, and send the message again"}
 
@@ -469,9 +469,9 @@ def unreadable(name: str, error: Exception) -> dict[str, str]:
 def marking_damage(
     cursor: sqlite3.Cursor, columns: Columns | None = None, instead: bytes | None = None
 ) -> sqlite3.Cursor:
-    """Lets the cursor of an encrypted store give a row without its damaged cells.
+    """Makes a cursor replace the cells that cannot be decrypted instead of raising, and returns it.
 
-    The `headers` among its `columns` then say so. `instead` replaces damaged bytes.
+    The `headers` among its `columns` then report the damage. `instead` replaces damaged bytes.
     """
     if cursor.row_factory is not None:
         cursor.row_factory = partial(_open_or_mark, cursor.row_factory, columns, instead)

@@ -199,7 +199,7 @@ class Transaction:
         _KEYED.insert(self.db, business_keys)
 
     def add_repaired(self, draft: Draft) -> None:
-        """Notes the waiting deliveries of this draft for the check for newer values."""
+        """Registers the waiting deliveries of these new rows, to be checked for newer values before the commit."""
         self.repaired += [row[_DELIVERY_ID] for row in draft.deliveries if row[_DELIVERY_STATE] in WAITING_STATES]
 
     def _count_messages(self, messages: Sequence[Row], hours: dict[int, int]) -> None:
