@@ -33,12 +33,17 @@ class BrokerSession(ABC, Generic[Item]):
         return
 
     def returns_of(self, item: Item, /) -> int:
-        """How often the broker has counted a return of this item. An item with a return does not wait for room in a
-        backlog, and is stored before its session ends."""
+        """Returns how often the broker has taken this item back unacknowledged, by the broker's own count.
+
+        An item with a return does not wait for room in a backlog, and is stored before its session ends.
+        """
         return 0
 
     def may_have_returned(self, item: Item, times: int, /) -> bool:
-        """Whether this can be an item that has returned so often. Override it if `returns_of` may count too few."""
+        """Whether the item may have gone back to the broker at least `times` times.
+
+        Override it if `returns_of` may count too few.
+        """
         return self.returns_of(item) >= times
 
     @property
@@ -52,7 +57,7 @@ class BrokerSession(ABC, Generic[Item]):
         return False
 
     def take_unfetched(self) -> Sequence[Item]:
-        """The session ends: the items that it has received, and that no `fetch` has returned."""
+        """Hands over, when the session ends, the items that it has received and that no `fetch` has returned."""
         return ()
 
     @abstractmethod
@@ -61,7 +66,7 @@ class BrokerSession(ABC, Generic[Item]):
 
     @abstractmethod
     def to_incoming(self, item: Item, /) -> Incoming:
-        """The message of an item. Is called again for each attempt to store it."""
+        """Converts an item to the message for the bus. It is called again for each attempt to store the item."""
 
     @abstractmethod
     async def acknowledge(self, items: Sequence[Item], /) -> None:
@@ -77,21 +82,29 @@ class BrokerSession(ABC, Generic[Item]):
         return None
 
     async def fetch_unacknowledged(self, limit: int, /) -> Sequence[Item]:
-        """The next items that an earlier session has left, where the broker does not send them again by itself. Is
-        called before the first `fetch`, until it returns none, and each time after the items before are settled."""
+        """Fetches the next items that an earlier session has left unacknowledged, if the broker does not resend them.
+
+        It is called before the first `fetch`, until it returns none, and each time after the items before are settled.
+        """
         return ()
 
     async def pause(self) -> None:
-        """The bus is full: no `fetch` begins until `resume`. The session keeps its connection and its leases alive."""
+        """Tells the session of backpressure: the bus is full, and no `fetch` begins until `resume`.
+
+        The session keeps its connection and its leases alive.
+        """
         return
 
     async def resume(self) -> None:
-        """The items that have waited are stored."""
+        """Tells the session that the waiting items are stored, and that fetching goes on."""
         return
 
     def report_wait(self, reason: str, /) -> None:
-        """The source has waited for room, or for a reply, for over a second; "" when it goes on. A session shows the
-        reason in its health, beside its own problems."""
+        """Tells the session why the source has waited for over a second, for room or for a reply, or "" when it goes
+        on.
+
+        A session shows the reason in its health, beside its own problems.
+        """
         return
 
     async def refuse(self, item: Item, error: MessageError, /) -> None:
@@ -105,6 +118,9 @@ class BrokerSession(ABC, Generic[Item]):
         return None
 
     async def rescue(self, waiting: Sequence[Item], store: Callable[[Incoming], Awaitable[bool]], /) -> None:
-        """The connection was lost while these items waited for room. Stores those that the broker might not send again:
-        `store` waits for room, and returns whether the message was accepted."""
+        """Stores those items that the broker might not send again, after the connection was lost while they waited for
+        room.
+
+        `store` waits for room, and returns whether the message was accepted.
+        """
         return

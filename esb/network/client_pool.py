@@ -1,4 +1,8 @@
-"""The clients of a library that an adapter uses: each carries one call at a time, and is reused until one fails."""
+"""A pool for the clients of a library that an adapter uses. Each carries one call at a time, and is reused until one
+fails.
+
+A *use* is a source, target or lookup that borrows from a pool.
+"""
 
 from __future__ import annotations
 
@@ -46,11 +50,11 @@ class Loan(Generic[Client]):
         return time.monotonic() >= self._expires_at
 
     def keep(self) -> None:
-        """The client is used again, even if the block raises."""
+        """Marks the client as sound, so that it is used again even if the block raises."""
         self._verdict = "sound"
 
     def discard(self, *, is_dead: bool = False) -> None:
-        """The client is closed after the block. With `is_dead` the idle ones are closed too."""
+        """Marks the client to be closed after the block. With `is_dead` the idle clients are closed too."""
         self._verdict = "dead" if is_dead else "spent"
 
 
@@ -114,15 +118,20 @@ class ClientPool(Generic[Client]):
         return self.__pool.figures().limit
 
     def make_private(self, group: Hashable) -> None:
-        """The clients of this use are private from now on. Only in a full pool do they pass between uses of an equal
-        `group`, which spares a login."""
+        """Stops sharing the clients of this source or target with others.
+
+        Only in a full pool do they still pass between uses of an equal `group`, which spares a login.
+        """
         self.__use.is_private = True
         self.__use.group = group
 
     @asynccontextmanager
     async def client(self, *deliveries: Delivery) -> AsyncIterator[Client]:
-        """A client for these deliveries alone. A fault is `Unavailable` while connecting, and `MaybeSent` in the block;
-        so is the target's timeout. The client is used again after a return, `Rejected` and `Throttled`."""
+        """Lends a client for these deliveries alone, and turns faults of the connection into delivery errors.
+
+        A fault is `Unavailable` while connecting, and `MaybeSent` in the block; so is the target's timeout. The client
+        is used again after a return, `Rejected` and `Throttled`.
+        """
         loan = None
         try:
             async with self.borrow(*deliveries) as loan:
@@ -188,6 +197,7 @@ class ClientPool(Generic[Client]):
             yield
 
     async def __wait(self, claim: Claim, deliveries: Sequence[Delivery], timer: asyncio.Timeout | None) -> Slot:
+        """Waits until the claim gets a slot. In a shared pool the timeouts stand still meanwhile."""
         try:
             with ExitStack() as pauses:
                 if self.__server is not UNSHARED:
@@ -203,7 +213,10 @@ class ClientPool(Generic[Client]):
             raise
 
     async def __wait_until_expiry(self, claim: Claim, deliveries: Sequence[Delivery]) -> None:
-        """Raises NotAttempted when a delivery expires first: it must not be sent after its caller has left."""
+        """Waits for the claim until the first delivery expires, and then raises NotAttempted.
+
+        A delivery must not be sent after its caller has left.
+        """
         times = [item.exchange.expires for item in deliveries if item.exchange.expires is not None]
         if times:
             await asyncio.wait([claim.granted], timeout=min(times) - self._context.clock.now())
@@ -211,7 +224,10 @@ class ClientPool(Generic[Client]):
                 raise NotAttempted(f"all connections to {self.__server.title} were in use; nothing was sent")
 
     async def __log_in(self, slot: Slot, claim: Claim) -> Loan[Client] | None:
-        """Returns None if the login has failed, but an open client can do the work, or has made room."""
+        """Opens a new client in the slot, and returns its loan.
+
+        Returns None, for another try, if the login has failed but an open client can do the work or has made room.
+        """
         slot.client = PooledClient(self._connect, self._context)
         try:
             client = await slot.client.opened
@@ -227,7 +243,7 @@ class ClientPool(Generic[Client]):
         return Loan(client, is_new=True, is_same_use=False, expires_at=slot.opened_at + self.__max_age)
 
     async def __take_over(self, slot: Slot, pooled: PooledClient) -> Loan[Client] | None:
-        """Resets and tries an idle client. Returns None if it had to be discarded."""
+        """Pings and resets an idle client as needed, and returns its loan. Returns None if it had to be discarded."""
         loan: Loan[Client] = Loan(
             pooled.opened.result(),
             is_new=False,

@@ -66,14 +66,14 @@ class Connection(asyncio.Protocol):
         return len(self._buffer) + self._found_bytes
 
     def take_skipped(self) -> int:
-        """The number of bytes outside of frames since the last call."""
+        """Returns the number of bytes that have come outside of frames, and resets the count."""
         count, self._buffer.skipped = self._buffer.skipped, 0
         self._buffer.outside.clear()
         return count
 
     @property
     def outside(self) -> bytes:
-        """The beginning of the bytes that `take_skipped` counts."""
+        """The first of the bytes that have come outside of frames since the last `take_skipped`."""
         return bytes(self._buffer.outside)
 
     @property
@@ -109,7 +109,10 @@ class Connection(asyncio.Protocol):
         return message
 
     def take_arrived(self, count: int) -> list[bytes]:
-        """Up to `count` messages that are complete now. A broken frame ends them, and is left for `receive`."""
+        """Returns up to `count` messages that are complete now, without waiting.
+
+        A broken frame ends them, and is left for `receive`.
+        """
         messages: list[bytes] = []
         try:
             while len(messages) < count:
@@ -163,7 +166,10 @@ class Connection(asyncio.Protocol):
         return None if self._frames.quiet else asyncio.get_running_loop().time() + seconds
 
     def _time_pause(self, *, is_last_read: bool = False) -> None:
-        """Pauses are timed as the bytes come, so that they separate messages also while no task receives."""
+        """Restarts the timer that ends a frame after `quiet` seconds without a byte.
+
+        Pauses are timed as the bytes come, so that they separate messages also while no task receives.
+        """
         if self._pause_timer is not None:
             self._pause_timer.cancel()
         if self._frames.quiet is None or self._is_paused or self._end is not None:
@@ -175,6 +181,7 @@ class Connection(asyncio.Protocol):
             self._pause_timer = loop.call_later(self._frames.quiet, lambda: self._time_pause(is_last_read=True))
 
     def _end_quiet_frame(self) -> None:
+        """Queues the buffered bytes as one message, because the line has been quiet."""
         try:
             self._buffer.next()
             if (message := self._buffer.finish("")) is not None:
@@ -185,19 +192,26 @@ class Connection(asyncio.Protocol):
         self._wake()
 
     def _end_after_pause(self) -> bytes | None:
+        """Ends the begun frame after its timeout: returns it if it counts as complete, or raises BrokenFrame."""
         cause = f"no byte came for {self._frames.patience:g}s"
         if self._frames.is_open_ended and not self._frames.keep_rest:
             raise self._buffer.abandon(cause)
         return self._buffer.finish(cause)
 
     def _last_message(self) -> bytes | None:
-        """Only an orderly end by the peer completes an open-ended frame."""
+        """Returns the message that the end of the connection completes, if any. Raises BrokenFrame for a cut one.
+
+        Only an orderly end by the peer completes an open-ended frame.
+        """
         if self._is_cut_off and self._frames.is_open_ended and self._buffer.is_begun and not self._frames.keep_rest:
             raise self._buffer.abandon(str(self._end))
         return self._buffer.finish(str(self._end))
 
     async def _wait_for_bytes(self, until: float | None) -> None:
-        """Raises TimeoutError. A future with a timer costs half as much as an event within `asyncio.timeout`."""
+        """Waits until more bytes come or the connection ends. Raises TimeoutError at the loop time `until`.
+
+        A future with a timer costs half as much as an event within `asyncio.timeout`.
+        """
         if self._is_paused and not self._is_stopped:
             self._is_paused = False
             self._transport.resume_reading()
@@ -313,7 +327,10 @@ class Connection(asyncio.Protocol):
             self._time_pause()
 
     def eof_received(self) -> bool:
-        """Stays open for writing: a sender may end its side and then wait for the answer."""
+        """Notes that the peer has ended its side, and without TLS stays open for writing.
+
+        A sender may end its side and then wait for the answer.
+        """
         self._set_end(ConnectionResetError("the peer closed the connection"), is_cut_off=False)
         return self._transport.get_extra_info("sslcontext") is None
 

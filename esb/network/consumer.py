@@ -64,7 +64,10 @@ class Consumer(Generic[Item]):
         self._flow: _Flow[Item] | None = None
 
     async def run(self, accept: Accept, /) -> None:
-        """Runs until cancelled. Commits that have begun are finished and acknowledged before the session is closed."""
+        """Consumes from the broker until it is cancelled, and reconnects with a growing pause after each failure.
+
+        Commits that have begun are finished and acknowledged before the session is closed.
+        """
         context = self._context
         pause = FIRST_RECONNECT_DELAY_S
         health = ConsumerHealth(context, self._name)
@@ -107,7 +110,7 @@ class Consumer(Generic[Item]):
 
 
 def _check_message(message: Incoming) -> None:
-    """Raises an error for a message that could not even be quarantined."""
+    """Raises an error for a message whose body or texts are so malformed that it could not even be quarantined."""
     if not isinstance(message.body, _BODY_TYPES):
         raise TypeError(f"its body is {type(message.body).__name__}, not bytes")
     try:
@@ -126,13 +129,16 @@ def _may_pass(message: Incoming, in_order: bool) -> bool:
 
 
 class _EarlierWaits(Exception):
-    """Earlier items are not stored or not acknowledged, so these must wait too."""
+    """Stops the commit of a batch, because earlier items are not yet stored or not acknowledged."""
 
 
 class _Flow(Generic[Item]):
-    """The items of one session: `_unread` were fetched, `_commits` are being stored, `_waiting` were refused for now.
-    A waiting item with True is stored, but must be acknowledged behind the others. An odd item is one for which
-    `to_incoming` fails; `_odd_item` describes the first one that stays at the broker."""
+    """Moves the items of one broker session through fetching, storing and acknowledging, with backpressure.
+
+    `_unread` were fetched, `_commits` are being stored, `_waiting` were refused for now. A waiting item with True is
+    stored, but must be acknowledged behind the others. An odd item is one for which `to_incoming` fails; `_odd_item`
+    describes the first one that stays at the broker.
+    """
 
     def __init__(
         self,
@@ -178,7 +184,7 @@ class _Flow(Generic[Item]):
             self._health.repeat_notice()
 
     async def run(self) -> None:
-        """Raises the error that ends the session."""
+        """Fetches, stores and acknowledges items until the session ends, and raises the error that has ended it."""
         reader = asyncio.ensure_future(self._read())
         reader.add_done_callback(self._wake)
         if self._context.lag is not None:
@@ -214,7 +220,10 @@ class _Flow(Generic[Item]):
         return [*(item for item, is_stored in self._waiting if not is_stored), *self._unread]
 
     def _count_return(self, unstored: Sequence[Item]) -> None:
-        """Sets `return_cause`. A session that rescues items has stored all those that are at risk."""
+        """Records in `return_cause` why the end of the session gives items back to the broker, if it does.
+
+        A session that rescues items has stored all those that are at risk.
+        """
         if self._session.has_failed_to_read:
             self.return_cause = "failed read"
         elif self._session.has_unread_bytes:
@@ -271,7 +280,10 @@ class _Flow(Generic[Item]):
                 await asyncio.sleep(0)  # a `fetch` that never waits must not hold the event loop
 
     async def _start(self) -> None:
-        """A window that is taken without room would return at the next stop, and each restart would count."""
+        """Lets the broker send items. If the broker counts returns, it first waits until the route has room.
+
+        A window that is taken without room would return at the next stop, and each restart would count.
+        """
         reported = ""
         while self._session.counts_returns:
             lack = self._context.lack_of_room()
@@ -290,7 +302,10 @@ class _Flow(Generic[Item]):
         await self._session.start()
 
     async def _read_unacknowledged(self) -> None:
-        """Ends also when only odd items come twice in a row: they stay unacknowledged, and would come for ever."""
+        """Fetches and settles the items that an earlier session has left unacknowledged.
+
+        It also ends when only unreadable items come twice in a row: they stay unacknowledged, and would come for ever.
+        """
         in_vain = 0
         while in_vain < 2:
             items = await self._session.fetch_unacknowledged(self._batch)
@@ -313,7 +328,10 @@ class _Flow(Generic[Item]):
             await self._may_fetch.wait()
 
     async def _next_change(self) -> None:
-        """Raises Stalled."""
+        """Lets the reader go on, and waits for the next change of state.
+
+        Raises Stalled if a watcher has found a stall.
+        """
         for watcher in self._watchers:
             if watcher.done():
                 watcher.result()
@@ -339,7 +357,10 @@ class _Flow(Generic[Item]):
                 await self._next_change()
 
     async def _begin_batch(self) -> None:
-        """Begins to store the unread items up to the first odd one, which waits until all before it are settled."""
+        """Begins to store the next batch of fetched items, up to the first one that cannot be converted to a message.
+
+        That item waits until all before it are settled.
+        """
         items: list[Item] = []
         messages: list[Incoming] = []
         for _ in range(min(self._batch, len(self._unread))):
@@ -358,8 +379,11 @@ class _Flow(Generic[Item]):
         self._begin(self._store(items, messages, self._commits[-1] if self._commits else None))
 
     def _leave_odd_item(self, error: Exception) -> None:
-        """Leaves the next item at the broker. It has no body that could be quarantined, and `refuse` might delete a
-        good message for a fault of the adapter. Its own text is not shown, because nothing could mask it."""
+        """Reports the next item, which cannot be converted to a message, and leaves it unacknowledged at the broker.
+
+        It has no body that could be quarantined, and `refuse` might delete a good message for a fault of the adapter.
+        Its own text is not shown, because nothing could mask it.
+        """
         if isinstance(error, DeliveryError | OSError):
             raise error
         item = self._unread.popleft()
@@ -401,7 +425,11 @@ class _Flow(Generic[Item]):
         self._commits.append(commit)
 
     def _to_message(self, item: Item) -> Incoming:
-        """Raises the error of an odd item, and Unavailable for a message that must not pass one."""
+        """Converts an item to its message, with the flags that the session needs.
+
+        Raises the error of an item that cannot be converted, and Unavailable for a message that must not overtake such
+        an item.
+        """
         message = self._session.to_incoming(item)
         _check_message(message)
         if self._session.counts_returns and self._is_urgent(item):
@@ -417,8 +445,11 @@ class _Flow(Generic[Item]):
         return replace(message, can_reject=can_reject, in_order=keeps_order)
 
     def _is_urgent(self, item: Item) -> bool:
-        """Whether an item must not return once more. An urgent one also passes the `limit` of its source, so there
-        it waits for its turn after the first return, until the session ends."""
+        """Whether an item must be stored even without room, because it must not go back to the broker once more.
+
+        An urgent item also passes the `limit` of its source. So with a limit it waits for its turn after the first
+        return, until the session ends.
+        """
         returns = self._session.returns_of(item)
         if returns > self._most_returns:
             self._most_returns = returns
@@ -458,6 +489,7 @@ class _Flow(Generic[Item]):
         self._waiting += entries
 
     async def _may_follow(self, earlier: asyncio.Future[None]) -> None:
+        """Waits for the earlier commit, and raises _EarlierWaits unless all its items are stored and acknowledged."""
         await asyncio.wait([earlier])
         if self._waiting or self._session.lost is not None or earlier.cancelled() or earlier.exception() is not None:
             raise _EarlierWaits

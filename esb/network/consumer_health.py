@@ -23,8 +23,11 @@ class Stalled(Unavailable):
 
 
 class ConsumerHealth:
-    """A stall outlasts its session: a new connection does not prove that items come. `unacknowledged` counts the items
-    that this session has left at the broker, which may be part of the lag."""
+    """Reports the health of a broker's source: stalls, unreadable items, and items that go back to the broker.
+
+    A stall outlasts its session: a new connection does not prove that items come. `unacknowledged` counts the items
+    that this session has left at the broker, which may be part of the lag.
+    """
 
     def __init__(self, context: Context, name: str) -> None:
         self._context = context
@@ -41,18 +44,21 @@ class ConsumerHealth:
         self._report()
 
     def note_progress(self) -> None:
-        """The broker has sent items, or has taken their acknowledgement."""
+        """Records that the broker has sent items or taken their acknowledgement, which ends a stall."""
         self._has_progress = True
         self._end_stall()
 
     def note_lost_connection(self, reason: str) -> None:
-        """A connection was lost with items that are not stored. A few such losses are only logged."""
+        """Counts a connection that was lost with unstored items. A few such losses are only logged."""
         self.returns.note_lost_connection(reason)
         if self.returns.count >= REPORTED_RETURNS:
             self._context.logger("sources").warning("%s: %s", self._name, describe_returns(self.returns.count, reason))
 
     def note_stored(self, *, has_returned: bool) -> None:
-        """Items are stored after a return. With `has_returned` they are the ones that had returned."""
+        """Updates the notice of returned items when items are stored.
+
+        With `has_returned` they are the returned ones.
+        """
         before = self.returns.notice
         self.returns.note_stored(has_returned=has_returned)
         if self.returns.notice != before:
@@ -71,13 +77,18 @@ class ConsumerHealth:
             self._report()
 
     def note_odd_item(self, reason: str) -> None:
-        """Reports only the first one of a session, because a broker may send such an item again and again."""
+        """Reports an item that cannot be converted to a message.
+
+        Only the first one of a session is reported, because a broker may send such an item again and again.
+        """
         if not self._odd_item:
             self._odd_item = reason
             self._report()
 
     async def watch(self, ask: Callable[[], Awaitable[Lag]], waits_for_broker: Callable[[], bool]) -> None:
-        """Asks for the lag while nothing comes. Raises Stalled."""
+        """Asks the broker for the lag while no items come, and raises Stalled if messages keep waiting or the lag stays
+        unknown.
+        """
         doubts = 0
         reason = ""
         before = None

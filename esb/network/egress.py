@@ -25,14 +25,14 @@ _NUMBER: Final = re.compile(r"[0-9]+|0x[0-9a-f]*")
 
 
 class EgressRule(Struct, frozen=True):
-    """One entry: a name, which may begin with `*.`, or a network. The port 0 stands for all."""
+    """One entry of `[bus] egress`: a host name, which may begin with `*.`, or a network. The port 0 stands for all."""
 
     hosts: str | ipaddress.IPv4Network | ipaddress.IPv6Network
     port: int = 0
 
     @classmethod
     def parse(cls, text: str) -> EgressRule:
-        """Raises ValueError."""
+        """Parses a host name or a network, with an optional `:PORT`. Raises ValueError if it is invalid."""
         found = _WITH_PORT.fullmatch(text)
         host, port = (_normalised(found[1]), int(found[2])) if found else (_normalised(text), 0)
         if found and not 0 < port < 65_536:
@@ -40,7 +40,10 @@ class EgressRule(Struct, frozen=True):
         return cls(host if _is_name(host.removeprefix("*.")) else ipaddress.ip_network(host), port)
 
     def allows(self, host: str, port: int) -> bool:
-        """A name is never resolved: it fits only a name, and an address only a network."""
+        """Whether this entry permits a connection to the host and port.
+
+        A name is never resolved: it fits only a name, and an address only a network.
+        """
         if self.port not in (0, port):
             return False
         host = _normalised(host)
@@ -61,7 +64,9 @@ def _is_name(host: str) -> bool:
 
 
 class Egress:
-    """The entries of `[bus] egress`. None allows every host; an invalid entry allows nothing."""
+    """The allow list of `[bus] egress` for outgoing connections. None allows every host; an invalid entry allows
+    nothing.
+    """
 
     def __init__(self, entries: Sequence[str] | None) -> None:
         self._is_open = entries is None
@@ -98,7 +103,7 @@ def check_egress(host: str, port: int) -> None:
 
 
 def check_url_egress(*urls: str | None) -> None:
-    """`check_egress` for the host of each URL."""
+    """Raises Unavailable unless `[bus] egress` allows the host and port of each URL."""
     for url in filter(None, urls):
         remote = Remote.of_url(url)
         check_egress(remote.host, remote.port)

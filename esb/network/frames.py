@@ -228,6 +228,10 @@ class FrameBuffer:
         return at >= 0
 
     def _next_delimited(self) -> bytes | None:
+        """Returns the next message that ends with the end mark, or None.
+
+        Raises BrokenFrame for a cut or too large one.
+        """
         start = self._frames.start
         end = self._frames.end
         at = self._bytes.find(end, self._searched)
@@ -251,7 +255,7 @@ class FrameBuffer:
         return self._end_frame(at, len(end))
 
     def _find_short_end(self, before: int) -> int:
-        """The position of a short end that only blanks separate from this position; -1 when there is none."""
+        """Returns the position of a `short_end` mark that only blanks separate from `before`, or -1."""
         mark = self._frames.short_end
         begin = max(0, before - _TAIL_BYTES)
         tail = self._bytes[begin:before].rstrip(_BLANKS)
@@ -265,6 +269,7 @@ class FrameBuffer:
         return message
 
     def _next_counted(self) -> bytes | None:
+        """Returns the next message that has a length prefix or a fixed size, or None. Raises BrokenFrame."""
         skip = 0
         length = self._frames.size
         end = self._frames.end
@@ -285,7 +290,9 @@ class FrameBuffer:
         return self._remove(length, len(end))
 
     def _lose_frame(self, fault: str) -> BrokenFrame:
-        """The error for a frame whose length is wrong. Only a start mark leads to the next frame."""
+        """Leaves a frame whose length is wrong, and returns the error for it. Only a start mark leads to the next
+        frame.
+        """
         self._is_inside = False
         return BrokenFrame(fault, bytes(self._bytes[:HEAD_BYTES]), is_fatal=not self._frames.start)
 

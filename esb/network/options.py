@@ -64,11 +64,13 @@ class PortOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         return [] if self.dial or self.address.endswith(":0") else [f"{PORT_PREFIX}{self.address}"]
 
     def single_node(self) -> bool:
-        """Only one node dials, since the peer would send each message to both."""
+        """Whether only one node of a cluster may run the source: with `dial` the peer would send each message to
+        all.
+        """
         return self.dial
 
     def calls(self, context: Context) -> list[Remote]:
-        """The system that it dials."""
+        """Returns the remote system that the source connects to with `dial`, or none if it listens."""
         return [Remote(*split_address(self.address), self.tls is not None)] if self.dial else []
 
     def refusal(self, host: str, open_count: int) -> str:
@@ -111,5 +113,5 @@ class PoolOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
             raise OptionError("connections", "no connection would be opened", "write 1 or more")
 
     def calls(self, context: Context) -> list[Remote]:
-        """The system that it connects to."""
+        """Returns the remote system that the target connects to."""
         return [Remote(*split_address(self.address), self.tls is not None)]

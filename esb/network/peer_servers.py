@@ -52,6 +52,8 @@ async def serve_program(*command: str) -> AsyncIterator[PeerServer]:
 
 
 class _StandIn:
+    """An in-process TCP server for tests, which can be frozen, stopped, and started again on the same port."""
+
     def __init__(self, serve: Serve) -> None:
         self._serve = serve
         self._port = 0
@@ -99,7 +101,10 @@ class _StandIn:
 
 
 class _Program:
-    """Uses no subprocess of asyncio, whose watcher is a thread that the check would count as a leak."""
+    """A server program for tests, in a child process that can be frozen, stopped, and started again.
+
+    It uses no subprocess of asyncio, whose watcher is a thread that the check would count as a leak.
+    """
 
     def __init__(self, command: Sequence[str], port: int, folder: Path) -> None:
         self._command = command

@@ -31,16 +31,21 @@ Greeting = Callable[[Connection], Awaitable[object]]
 
 
 class Heartbeat(Struct, frozen=True):
-    """`send` is called for a connection that was idle for `every` seconds. When it raises, the connection is closed."""
+    """A keep-alive for idle connections: `send` is called after `every` idle seconds. If it raises, the connection is
+    closed.
+    """
 
     every: float
     send: Greeting
 
 
 class ConnectionPool:
-    """Open it with `async with`. `login` is called once for each new connection, and raises `Unauthorized` when the
+    """Keeps the connections of a target with a framed protocol, and lends each for one exchange at a time.
+
+    Open it with `async with`. `login` is called once for each new connection, and raises `Unauthorized` when the
     peer refuses. `dial` replaces the TCP connection to `options.address`, for example by a serial line.
-    `on_unasked` may read what has come on an idle connection; one that it leaves stale is replaced."""
+    `on_unasked` may read what has come on an idle connection; one that it leaves stale is replaced.
+    """
 
     def __init__(
         self,
@@ -117,7 +122,10 @@ class ConnectionPool:
         return None
 
     def _discard_idle(self, *, before: float) -> None:
-        """A firewall that has dropped one connection has probably dropped all that were idle with it."""
+        """Closes the connections that were already idle at the time `before`.
+
+        A firewall that has dropped one connection has probably dropped all that were idle with it.
+        """
         for connection, idle_since in list(self._idle.items()):
             if idle_since <= before:
                 del self._idle[connection]
@@ -125,6 +133,7 @@ class ConnectionPool:
                 self._discard(connection)
 
     def _is_stale(self, connection: Connection) -> bool:
+        """Lets `on_unasked` read unrequested bytes, and returns whether the connection is then unfit for a request."""
         if not (connection.is_stale or connection.outside):
             return False
         if self._on_unasked is not None:
@@ -202,7 +211,9 @@ class _Attempt:
             delivery.exchange.is_unsent = False
 
     def note_skipped(self, connection: Connection) -> None:
-        """Describes the bytes that are no answer, unless the adapter has done that."""
+        """Records in each delivery's exchange the bytes that came but are no answer, unless the adapter has done
+        that.
+        """
         came = connection.unfinished.strip() or connection.outside
         kind = "an incomplete answer" if connection.unfinished.strip() else "bytes outside of a frame"
         for exchange in (delivery.exchange for delivery in self._deliveries):
@@ -210,6 +221,7 @@ class _Attempt:
                 exchange.skipped = f"{kind} came: {quoted(came.decode('utf-8', 'backslashreplace'))}"
 
     def failure(self, address: str, error: Exception) -> DeliveryError:
+        """Returns the delivery error for a fault: MaybeSent if a byte was sent, and else Rejected or Unavailable."""
         skipped = next((f"; {item.exchange.skipped}" for item in self._deliveries if item.exchange.skipped), "")
         if not self._is_sent:
             if isinstance(error, EncodeError):

@@ -1,4 +1,4 @@
-"""The shares of a pool that its uses may take, so that none of them starves the others."""
+"""The fair shares of a connection pool, so that none of its sources, targets and lookups starves the others."""
 
 from __future__ import annotations
 
@@ -18,8 +18,11 @@ SLOW_S: Final = 5.0
 
 
 class Use(Struct, eq=False, kw_only=True):
-    """A source, target or lookup; `ClientPool` explains the fields. `is_slow` and `returned_at` describe its last
-    loan. `claims_of_poll` counts the claims since its last pause. The pool sets `is_reserved`."""
+    """A source, target or lookup that borrows from a pool, with its settings and its recent loans.
+
+    `ClientPool` explains the settings. `is_slow` and `returned_at` describe its last loan. `claims_of_poll` counts the
+    claims since its last pause. The pool sets `is_reserved`.
+    """
 
     context: Context
     is_alive: Callable[[Any], bool]
@@ -37,7 +40,7 @@ class Use(Struct, eq=False, kw_only=True):
 
 
 class Slot(Struct, eq=False):
-    """Room for one client, which is None before the login. `use` had it last, until `idle_since`."""
+    """A place in a pool for one client, which is None before the login. `use` had it last, until `idle_since`."""
 
     use: Use
     client: PooledClient | None = None
@@ -57,8 +60,11 @@ class Claim(Struct, eq=False, kw_only=True):
 
 
 class Shares:
-    """Long loans get half of the limit, and so do slow uses. The last quarter is for subjects without a loan, and the
-    last tenth for callers. So a locked table leaves room for other work."""
+    """Decides from the current loans whether a claim may take a slot of the pool without starving others.
+
+    Long loans get half of the limit, and so do slow uses. The last quarter is for subjects without a loan, and the
+    last tenth for callers. So a locked table leaves room for other work.
+    """
 
     def __init__(self, loans: Collection[Claim], limit: int, *, extra: int) -> None:
         self._limit = limit
@@ -68,7 +74,7 @@ class Shares:
         self._free = limit + extra - len(self._counted)
 
     def exempts(self, claim: Claim) -> bool:
-        """Whether the claim is outside the limit. A task that waits while it has a client might wait for itself."""
+        """Whether the claim may exceed the limit, because its task has a client already and might wait for itself."""
         return claim.task in self._tasks
 
     def allows(self, claim: Claim) -> bool:
@@ -83,7 +89,10 @@ class Shares:
         return True
 
     def _count_kept_from(self, claim: Claim) -> int:
-        """The slots that this claim must leave free. Callers who hold half of the pool get no further room."""
+        """Returns how many slots this claim must leave free for other subjects and for urgent claims.
+
+        Urgent claims that hold half of the pool get no further room.
+        """
         limit = self._limit
         for_callers = math.ceil(limit / 10) if limit > 2 else 0
         if claim.use.subject in self._subjects:
@@ -94,6 +103,9 @@ class Shares:
 
 
 def rank(claim: Claim, now: float) -> tuple[bool, int]:
-    """A use that has waited long ranks as a caller does. Otherwise steady callers would starve it."""
+    """Returns the sort key of a waiting claim: urgent and overdue claims come first, then the uses with fewer loans.
+
+    A claim that has waited long ranks as an urgent one, because steady callers would otherwise starve it.
+    """
     is_overdue = now - claim.since > (claim.use.context.timeout if claim.use.is_slow else SLOW_S)
     return not (claim.is_urgent or is_overdue), claim.use.loans

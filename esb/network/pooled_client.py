@@ -37,7 +37,7 @@ class PooledClient:
         self.task = asyncio.create_task(self._hold(connect), name=f"client of {context.name}")
 
     def count_for(self, context: Context) -> None:
-        """Moves the connection to the figures of another component."""
+        """Counts the connection in the metrics of another component from now on."""
         if self.is_open:
             self._context.count_connections(-1)
             context.count_connections(1)
@@ -50,6 +50,7 @@ class PooledClient:
             self.task.add_done_callback(lambda _: timer.cancel())
 
     async def _hold(self, connect: Connect) -> None:
+        """Opens the client, publishes it in `opened`, and keeps it open until `close` is called."""
         try:
             async with logged_in(connect, self._context) as client:
                 if self.opened.cancelled():

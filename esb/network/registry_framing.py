@@ -138,7 +138,10 @@ class RegistryFraming(Generic[T]):
         return self._cache.get(key, f"the id of {options.schema}", find)
 
     def _find_head(self, subject: str, schema: Schema, is_preview: bool, registry: SchemaRegistry) -> bytes:
-        """A preview registers nothing. Its records have the id 0 where the bus would register the schema."""
+        """Finds or registers the schema in the registry, and returns the five bytes that begin its records.
+
+        A preview registers nothing. Its records have the id 0 where the bus would register the schema.
+        """
         try:
             ask = registry.register if self._options.register and not is_preview else registry.find
             number = ask(subject, schema).id

@@ -20,13 +20,14 @@ NOTICE_LIFETIME_S: Final = 86_400.0
 
 
 class RepeatedReturns:
-    """The returns since an item was last stored, and the notice of them.
+    """Counts how often items have gone back to the broker since one was last stored, and keeps a warning of that.
 
     A broker deletes an item at its delivery limit without a word, and the next connection then works. So the notice
     does not end with a good connection, but only when the returned items are stored, or after a day.
 
     A connection ends either at a failed read, which is esb's own doing, or is lost. Only failed reads lengthen the
-    pause, because a broker or network that has come back must be used at once."""
+    pause, because a broker or network that has come back must be used at once.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -47,16 +48,20 @@ class RepeatedReturns:
         return max(0.0, self._notice_ends_at - self._clock.now()) if self._notice else 0.0
 
     def pause_s(self, first_s: float) -> float:
-        """The shortest pause after a failed read. It gives a person time to act before the limit is reached."""
+        """Returns the least seconds to wait before reconnecting, which grow with each failed read in a row.
+
+        The pause gives a person time to act before the broker's delivery limit is reached.
+        """
         if self._failed_reads_in_row <= REPORTED_RETURNS:
             return 0.0
         growth: int = PAUSE_FACTOR ** (min(self._failed_reads_in_row, MAX_COUNTED_RETURNS) - 1)
         return min(first_s * growth, MAX_PAUSE_S)
 
     def note_failed_read(self, reason: str) -> None:
-        """A connection has ended at an unreadable item.
+        """Counts a connection that has ended at an unreadable item, and begins the notice if that repeats.
 
-        Stored items do not end this notice: a queue may send the unreadable item behind others each time."""
+        Stored items do not end this notice: a queue may send the unreadable item behind others each time.
+        """
         now = self._clock.now()
         earlier = self._failed_reads if now - self._failed_read_at < NOTICE_LIFETIME_S else 0
         self._failed_reads = earlier + 1
@@ -68,13 +73,16 @@ class RepeatedReturns:
             self._missing_until = self._notice_ends_at
 
     def note_lost_connection(self, reason: str) -> None:
-        """A connection was lost with items that are not stored."""
+        """Counts a connection that was lost with unstored items, and begins the notice after many in a row."""
         self.count += 1
         if self.count >= RISKY_RETURNS:
             self._begin_notice(self.count, reason)
 
     def note_stored(self, *, has_returned: bool) -> None:
-        """Items are stored. With `has_returned` they are the counted ones, so the broker has not deleted those."""
+        """Resets the count because items are stored, and ends the notice unless items may be missing.
+
+        With `has_returned` they are the counted items, so the broker has not deleted those.
+        """
         if self.count >= RISKY_RETURNS and not has_returned:
             self._missing_until = self._notice_ends_at
         self._notice_ends_at = self._missing_until

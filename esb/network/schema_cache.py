@@ -1,4 +1,4 @@
-"""The answers of a schema registry for planning, which must not wait on the event loop.
+"""Caches the answers of a schema registry, so that the planning of messages need not wait on the event loop.
 
 A missing answer is fetched by a thread of its own. Planning in a thread waits for it. Planning on the event loop gets
 `NotReady` with the pending request, and is repeated when that has ended.
@@ -33,6 +33,8 @@ T = TypeVar("T")
 
 
 class _Refusal(NamedTuple):
+    """A cached DecodeError of a request, which is raised again until the time `until`."""
+
     text: str
     code: str
     until: float
@@ -49,7 +51,10 @@ class _Request:
 
 
 class SchemaCache:
-    """Caches what is made of the answers of one registry. `report` gets its health: a state and the reason."""
+    """Caches the prepared schemas and the ids from one registry, and fetches missing ones in background threads.
+
+    `report` gets its health: a state and the reason.
+    """
 
     def __init__(self, registry: SchemaRegistry, report: Callable[[str, str], None]) -> None:
         self._registry = registry
@@ -65,8 +70,11 @@ class SchemaCache:
         self._closed.set()
 
     def get(self, key: Hashable, subject: str, fetch: Callable[[SchemaRegistry], T]) -> T:
-        """The result of `fetch`, which is called once for a key. `subject` names the answer in the status. Raises the
-        DecodeError of `fetch`, and NotReady after any other failure or while the event loop would have to wait."""
+        """Returns the cached result of `fetch` for a key, and starts fetching it if it is missing.
+
+        `subject` names the answer in the status. Raises the DecodeError of `fetch`, and NotReady after any other
+        failure or while the event loop would have to wait.
+        """
         try:
             return self._get_or_request(key, subject, fetch)
         except NotReady as error:
@@ -120,6 +128,7 @@ class SchemaCache:
             delay_s = min(delay_s * 2, MAX_RETRY_DELAY_S)
 
     def _end(self, key: Hashable, results: SizedCache[Hashable, Any], result: Any) -> None:
+        """Caches the result of a request, and takes the request off the pending ones."""
         size = measure_bytes((key, result), MAX_CACHE_BYTES)  # before the lock, for which the event loop may wait
         with self._lock:
             results.put(key, result, size)

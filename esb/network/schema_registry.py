@@ -41,6 +41,8 @@ class _NoSuchPath(Unavailable):
 
 
 class Reference(Struct, frozen=True):
+    """A schema's reference to another schema: the name by which it is imported, its subject and its version."""
+
     name: str
     subject: str
     version: int
@@ -72,8 +74,10 @@ class _Verdict(Struct):
 
 
 class SchemaRegistry:
-    """The registry at `url`, which may have a path. Every method raises DeliveryError. `auth` must be used by nobody
-    else: it runs in the threads of the callers."""
+    """A blocking client for the schema registry at `url`, which may have a path.
+
+    Every method raises DeliveryError. `auth` must be used by nobody else: it runs in the threads of the callers.
+    """
 
     def __init__(self, url: str, auth: Auth | None = None, tls: Tls = Tls(), folder: Path = Path()) -> None:
         self.url = url.rstrip("/")
@@ -154,7 +158,10 @@ class SchemaRegistry:
         return found
 
     def _register(self, subject: str, body: Mapping[str, Any]) -> Registered:
-        """Looks first, because a registry that is read-only still finds what it has."""
+        """Registers a compatible schema under a subject, unless the subject has it, and returns its version.
+
+        It looks first, because a registry that is read-only still finds what it has.
+        """
         try:
             return self._find(subject, body)
         except NotRegistered:

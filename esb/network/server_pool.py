@@ -1,4 +1,7 @@
-"""The clients that all uses of one server share: which use gets a client next, and when another one may log in."""
+"""The connection pool that all *uses* (sources, targets and lookups) of one server share.
+
+It decides which use gets a client next, and when another client may log in.
+"""
 
 from __future__ import annotations
 
@@ -31,9 +34,12 @@ MIN_DEFAULT_LIMIT: Final = 4
 
 
 class PoolServer(Struct, frozen=True):
-    """Uses with an equal `key` share clients, so it holds the server, the login and all settings of a connection.
+    """Identifies the server of a shared connection pool, and gives the pool's default size.
+
+    Uses with an equal `key` share clients, so it holds the server, the login and all settings of a connection.
     `title` is shown to operators, and has no secret. `limit` applies unless a connection has `pool_size`. Pools
-    with an equal `address`, such as host and port, take turns to log in."""
+    with an equal `address`, such as host and port, take turns to log in.
+    """
 
     key: Hashable
     title: str
@@ -57,7 +63,7 @@ class PoolFigures(Struct, frozen=True, kw_only=True):
 
 
 class ServerPools:
-    """The pools of one bus. They outlast a reload."""
+    """The shared connection pools of one bus, one for each server. They outlast a reload."""
 
     def __init__(self) -> None:
         self.pools: dict[Hashable, ServerPool] = {}
@@ -74,15 +80,20 @@ class ServerPools:
             pool.update_limit()
 
     def limit_of(self, server: PoolServer, uses: list[Use]) -> int:
-        """This worker's share of the smallest stated size, or of the default."""
+        """Returns a pool's limit in this worker: its share of the smallest `pool_size` of the uses, or of the
+        default.
+        """
         stated = [self._sizes[use.context.name] for use in uses if use.context.name in self._sizes]
         if stated:
             return max(min(stated) // self.workers, 1)
         return max(server.limit // self.workers, min(server.limit, MIN_DEFAULT_LIMIT), 1)
 
     def is_outside_limit(self, use: Use, uses: list[Use]) -> bool:
-        """A use without a size has a client for each delivery. If its `concurrency` was raised, only a stated size
-        limits it."""
+        """Whether the clients of a use are exempt from the limit of the pool.
+
+        Reserved clients are. A use without a size has a client for each delivery. If its `concurrency` was raised, only
+        a stated size limits it.
+        """
         if use.is_always_reserved:
             return True
         is_raised = use.size == math.inf and use.context.name in self._with_raised_concurrency
@@ -94,6 +105,7 @@ class ServerPools:
         return pools
 
     def join(self, server: PoolServer, use: Use) -> ServerPool:
+        """Adds a use to the pool of its server, which is created if needed, and returns the pool."""
         if server.key not in self.pools:
             self.pools[server.key] = ServerPool(server, self)
         pool = self.pools[server.key]
@@ -109,7 +121,10 @@ UNSHARED: Final = PoolServer(key=None, title="", limit=0)
 
 
 class ServerPool:
-    """A slot is lent, idle or closing, and counts against the limit in each state."""
+    """Lends the connections to one server fairly to its sources, targets and lookups, within one limit.
+
+    A slot is lent, idle or closing, and counts against the limit in each state.
+    """
 
     def __init__(self, server: PoolServer, pools: ServerPools) -> None:
         self._server = server
@@ -134,7 +149,9 @@ class ServerPool:
         self.update_limit()
 
     async def remove(self, use: Use) -> None:
-        """Closes the clients that the use had last, and waits for their end."""
+        """Takes a use out of the pool: fails its claims, closes the clients that it had last, and waits for their
+        end.
+        """
         self._uses.remove(use)
         self._fail([claim for claim in self._claims if claim.use is use], Unavailable("it was closed in the meantime"))
         self.close_idle(lambda slot: slot.use is use)
@@ -191,8 +208,11 @@ class ServerPool:
         self._end_login(slot)
 
     def fail_login(self, slot: Slot, error: BaseException) -> None:
-        """The claims that wait to log in get the same error, so that one wrong password is sent only once. After a
-        refusal, those that an open client can serve go on waiting."""
+        """Frees the slot of a failed login, and passes the error on to the claims that wait to log in.
+
+        So one wrong password is sent only once. After a refusal, the claims that an open client can serve go on
+        waiting.
+        """
         seconds = time.monotonic() - self._lent[slot].since
         self._is_login_proven = False
         self._end_loan(slot)
@@ -282,6 +302,7 @@ class ServerPool:
         self._serve()
 
     def _keep(self, slot: Slot) -> None:
+        """Makes a returned client idle, or closes it if the pool is over its limit or its use has left."""
         is_surplus = not slot.use.is_reserved and self._count_open() >= self._limit + self._count_extra()
         if is_surplus or slot.use not in self._uses:
             self._close(slot)
@@ -301,7 +322,9 @@ class ServerPool:
         slot.client.task.add_done_callback(on_closed)
 
     def _serve(self) -> None:
-        """Grants what can be granted: first to callers, then to the uses with the fewest loans, then by age."""
+        """Grants slots to the waiting claims: first to urgent ones, then to the uses with the fewest loans, then by
+        age.
+        """
         if not self._claims:
             return
         now = time.monotonic()
@@ -327,6 +350,7 @@ class ServerPool:
                 claim.granted.set_result(slot)
 
     def _find_slot(self, claim: Claim, *, is_exempt: bool) -> Slot | None:
+        """Returns an idle client for the claim, or an empty slot for a new login, or None if the claim must wait."""
         if not self._idle and not self._may_log_in():
             return None
         is_poll = claim.use.context.every is not None
@@ -346,7 +370,11 @@ class ServerPool:
         return slot
 
     def _count_extra(self) -> int:
-        """A long loan may wait for a target of the same pool. At a limit of 1 it stops counting after a while."""
+        """Returns 1 if a pool with a limit of 1 may open a second client, because a long loan has lasted a while; else
+        0.
+
+        A long loan may wait for a target of the same pool.
+        """
         if self._limit > 1:
             return 0
         for loan in self._lent.values():
@@ -363,7 +391,9 @@ class ServerPool:
         return sum(not slot.use.is_reserved for slot in (*self._lent, *self._idle))
 
     def _take_idle(self, use: Use) -> Slot | None:
-        """The client that came back last, so that the others can expire."""
+        """Takes the usable idle client that came back last, so that the others can expire. Closes dead ones that it
+        meets.
+        """
         for slot in self._idle[::-1]:
             if _may_take(use, slot):
                 self._idle.remove(slot)
@@ -373,7 +403,9 @@ class ServerPool:
         return None
 
     def _take_from_group(self, use: Use) -> Slot | None:
-        """The longest idle client of the group, if a client would otherwise be closed to make room."""
+        """Takes the longest idle client of the use's group, if the pool is full and would otherwise have to close
+        one.
+        """
         if use.group is None or use.is_reserved or self._count_open() < self._limit:
             return None
         for slot in self._idle:
@@ -436,7 +468,10 @@ class ServerPool:
 
 
 def _copy_error(error: Exception) -> Exception:
-    """Tasks must not share a traceback. `copy.copy` fails for an error whose constructor has other arguments."""
+    """Copies an exception without its traceback, which tasks must not share.
+
+    `copy.copy` fails for an error whose constructor has other arguments.
+    """
     copy = type(error).__new__(type(error), *error.args)
     copy.args = error.args
     copy.__cause__ = error.__cause__

@@ -21,8 +21,10 @@ _CHECK_INTERVAL_S: Final = 1.0
 
 
 class ServerTls:
-    """Provides the TLS context. Handshakes after a change of the files use the new certificate; while it cannot be
-    read, the old one remains in use."""
+    """Provides the TLS context of a listener, and reloads it when the certificate files change.
+
+    Handshakes after a change use the new certificate. While that cannot be read, the old one remains in use.
+    """
 
     def __init__(self, cert: Path, key: Path, client_ca: Path | None, clock: Clock, alpn: Sequence[str] = ()) -> None:
         self._alpn = list(alpn)

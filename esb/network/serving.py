@@ -38,7 +38,10 @@ CERTIFICATE_CHECK_S: Final = 3600.0
 
 
 class FrameHandlers(NamedTuple):
-    """`idle` is the time in seconds after which a connection without a message is closed."""
+    """The callbacks of a framed source: `handle` takes each message, and `refuse` answers a frame that is too large.
+
+    `idle` is the time in seconds after which a connection without a message is closed.
+    """
 
     handle: Handler
     refuse: Refuse | None
@@ -57,7 +60,7 @@ class Receiver:
         self._has_problem = False
 
     async def serve(self, connection: Connection, accept: Accept) -> None:
-        """Returns when the connection has ended, and closes it."""
+        """Serves one connection until it ends, reports any error, and closes it."""
         self._context.count_connections(1)
         try:
             await self._serve(connection, accept)
@@ -190,7 +193,7 @@ def _with_listener(options: PortOptions, context: Context) -> PortOptions:
 
 
 class ListeningSource:
-    """Listens while it runs. `port` is the bound port, 0 before that."""
+    """A source that listens on a TCP port, and serves each connection in a task. `port` is 0 until it is bound."""
 
     def __init__(self, options: PortOptions, frames: Frames, receiver: Receiver, context: Context) -> None:
         self.port = 0
@@ -201,7 +204,10 @@ class ListeningSource:
         self._tasks: dict[Connection, asyncio.Task[None]] = {}
 
     async def run(self, accept: Accept) -> None:
-        """Raises OSError when the port or the certificate cannot be used."""
+        """Listens until it is cancelled, and then lets the messages that have arrived be answered.
+
+        Raises OSError when the port or the certificate cannot be used.
+        """
         server = await self._listen(accept)
         try:
             self.port = server.sockets[0].getsockname()[1]
@@ -225,6 +231,7 @@ class ListeningSource:
         )
 
     def _admit(self, accept: Accept, connection: Connection) -> None:
+        """Begins to serve a new connection, or cuts it off if `allow` or `max_connections` refuses it."""
         if not self.port:
             connection.abort()
         elif refusal := self._options.refusal((connection.detail("peername") or ("::",))[0], len(self._tasks)):
@@ -238,7 +245,7 @@ class ListeningSource:
 
 @dataclass(eq=False, repr=False)
 class DialingSource:
-    """Keeps one connection to its peer while it runs."""
+    """A source that connects to its peer to receive messages, and reconnects when the connection ends."""
 
     _dial: Callable[[], Awaitable[Connection]]
     _receiver: Receiver

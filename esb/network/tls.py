@@ -52,7 +52,9 @@ class Tls(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
             raise Unavailable(f"the files of ca, cert and key cannot be used: {error}", code="D413") from error
 
     def server(self, folder: Path, clock: Clock) -> ServerTls:
-        """The certificate of a port. Raises OSError."""
+        """Loads the certificate for a listening port, as a `ServerTls` that follows changes of its files. Raises
+        OSError.
+        """
         self.check(listens=True)
         client_ca = None if self.client_ca is None else folder / self.client_ca
         return ServerTls(folder / str(self.cert), folder / str(self.key), client_ca, clock)
@@ -74,7 +76,10 @@ def client_context(
 def _cached_context(
     files: tuple[Path | None, ...], modified: object, trusts_system: bool, legacy: bool
 ) -> ssl.SSLContext:
-    """The modification times of the files are part of the cache key, so that changed certificates are read again."""
+    """Builds a TLS client context, and caches it.
+
+    The modification times of the files are part of the cache key, so that changed certificates are read again.
+    """
     context = client_context(*files)
     if trusts_system:
         context.load_default_certs()

@@ -47,7 +47,10 @@ def _post(url: str, body: bytes, headers: Mapping[str, str], tls: Tls, folder: P
 def send_request(
     url: str, body: bytes | None, headers: Mapping[str, str], tls: ssl.SSLContext, max_bytes: int
 ) -> tuple[int, bytes]:
-    """Blocks for a POST, or without a body a GET, by the rules of `post_form`."""
+    """Sends a blocking HTTP POST, or without a body a GET, and returns the status and up to `max_bytes` of the body.
+
+    It uses the proxy of `$HTTPS_PROXY`, and follows no redirect. Raises Unavailable.
+    """
     from http.client import HTTPException
     from urllib import request
 

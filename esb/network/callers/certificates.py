@@ -16,14 +16,20 @@ NAME_FORM: Final = re.compile(r"(DNS|URI|email):.+|[A-Za-z][A-Za-z0-9.]*=.+")
 
 
 class ClientCertificates:
-    """`names` has the name that the certificate of each caller must have."""
+    """Authenticates callers by their TLS client certificates (mutual TLS).
+
+    `names` has the name that the certificate of each caller must have.
+    """
 
     def __init__(self, names: Mapping[str, str], clock: Clock) -> None:
         self._names = {caller: comparable_name(name) for caller, name in names.items()}
         self._clock = clock
 
     async def authenticate(self, credentials: Credentials, /) -> Caller:
-        """Raises Unauthorized. The end of a certificate counts here too: a connection or its session can outlast it."""
+        """Returns the one known caller whose name the client certificate has. Raises Unauthorized.
+
+        The expiry of a certificate is checked here too, because a connection or its session can outlast it.
+        """
         if not credentials.certificate:
             raise NoCredentials("no client certificate was sent")
         claims, names, ends = _read_certificate(credentials.certificate)
@@ -38,7 +44,10 @@ class ClientCertificates:
 
 
 def comparable_name(name: str) -> str:
-    """The case of a host name does not count, nor does a space behind a comma of a subject."""
+    """Normalises a certificate's name for comparison.
+
+    The case of a host name does not count, nor does a space behind a comma of a subject.
+    """
     if name.startswith("DNS:"):
         return f"DNS:{name[4:].lower()}"
     return name if name.startswith(("URI:", "email:")) else re.sub(r"((?<!\\)(?:\\\\)*,) +", r"\1", name)
@@ -46,7 +55,7 @@ def comparable_name(name: str) -> str:
 
 @sized_cache(256)
 def _read_certificate(der: bytes) -> tuple[Mapping[str, Any], frozenset[str], float]:
-    """The claims of a certificate, all its names, and its end."""
+    """Parses a DER certificate, and returns its claims, all its names, and its expiry time. Raises Unauthorized."""
     from cryptography import x509
 
     try:

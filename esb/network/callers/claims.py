@@ -32,9 +32,12 @@ _LOGOUT_EVENT: Final = "http://schemas.openid.net/event/backchannel-logout"
 
 
 class ClaimRules(Struct, frozen=True, kw_only=True):
-    """A token must have one of the `issuer` and one of the `audience`, where these are given. `caller_claim` has the id
+    """The rules by which the claims of a token are checked, and turned into a caller.
+
+    A token must have one of the `issuer` and one of the `audience`, where these are given. `caller_claim` has the id
     of the caller, and `scope_claim` its scopes; each claim is a name, or a path with dots. With `id_tokens`, an ID
-    token counts like an access token."""
+    token counts like an access token.
+    """
 
     issuer: tuple[str, ...] = ()
     audience: tuple[str, ...] = ()
@@ -43,7 +46,10 @@ class ClaimRules(Struct, frozen=True, kw_only=True):
     id_tokens: bool = False
 
     def check(self, claims: Mapping[str, Any], clock: Clock) -> float:
-        """Returns the seconds for which the token stays valid: infinite without `exp`. Raises Unauthorized."""
+        """Checks a token's issuer, audience and times, and raises Unauthorized if one is wrong.
+
+        Returns the seconds for which the token stays valid: infinite without `exp`.
+        """
         if self.issuer and all(claims.get("iss") != issuer for issuer in self.issuer):
             raise Unauthorized("the token is of another issuer")
         named = claims.get("aud")
@@ -58,8 +64,12 @@ class ClaimRules(Struct, frozen=True, kw_only=True):
         return remaining
 
     def check_kind(self, claims: Mapping[str, Any], header_type: object = None) -> None:
-        """Raises Unauthorized for a token that is no permission to call (RFC 8725, 3.11). No claim marks an ID token at
-        every provider, so that one with the claims of a sign-in and without scopes counts as such."""
+        """Raises Unauthorized for a token that is no access token, such as a refresh, logout or ID token (RFC 8725,
+        3.11).
+
+        No claim marks an ID token at every provider, so a token with the claims of a sign-in and without scopes counts
+        as one. It is allowed only with `id_tokens`.
+        """
         named = (header_type, *map(claims.get, _KIND_CLAIMS))
         kinds = {str(kind).lower().removeprefix("application/").removesuffix("+jwt") for kind in named}
         is_access = bool(kinds & _ACCESS_KINDS or claims.keys() & _SCOPE_CLAIMS)
@@ -70,7 +80,9 @@ class ClaimRules(Struct, frozen=True, kw_only=True):
             raise Unauthorized("the token is no access token")
 
     def caller(self, claims: Mapping[str, Any]) -> Caller:
-        """Raises Unauthorized for a token that names no caller."""
+        """Builds the caller, with its id and scopes, from the claims. Raises Unauthorized for a token that names no
+        caller.
+        """
         names = _ID_CLAIMS if self.caller_claim is None else (self.caller_claim,)
         found = next((value for name in names if (value := claim_at(claims, name)) not in (None, "")), None)
         identity = str(found) if type(found) is int else found
@@ -87,7 +99,10 @@ def is_caller_id(value: object) -> bool:
 
 
 def storable(caller: Caller) -> Caller:
-    """Raises Unauthorized for claims that the store cannot hold: they would fail the commit of other messages too."""
+    """Returns the caller if the store can encode its claims, and else raises Unauthorized.
+
+    Such claims would fail the commit of other messages too.
+    """
     try:
         msgpack.encode(caller.claims)
     except (OverflowError, ValueError, RecursionError):
@@ -138,7 +153,7 @@ def check_binding(caller: Caller, credentials: Credentials) -> None:
 
 
 class TokenCache:
-    """The callers of the tokens that were last checked. Expired and unused entries make room for a new one."""
+    """Caches the caller of each recently checked token until a given time. Expired and unused entries make room."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock

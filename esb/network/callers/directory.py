@@ -51,7 +51,10 @@ class DirectorySettings(Struct, frozen=True, kw_only=True):
 
 
 class Directory:
-    """Each login has a connection of its own, and nothing is cached."""
+    """Authenticates users by name and password at an LDAP directory, such as Active Directory.
+
+    Each login has a connection of its own, and nothing is cached.
+    """
 
     def __init__(
         self, settings: DirectorySettings, secret: Callable[[str], str], folder: Path, report: Report | None
@@ -72,8 +75,11 @@ class Directory:
         self._turns = asyncio.Semaphore(MAX_LOGINS)
 
     async def authenticate(self, credentials: Credentials, /) -> Caller:
-        """The claims are `dn` and `groups`, and the scopes those of the groups. Raises Unauthorized and
-        ProviderUnavailable."""
+        """Checks the user and password of HTTP Basic at the directory, and returns the caller.
+
+        The claims are `dn` and `groups`, and the scopes those of the groups. Raises Unauthorized and
+        ProviderUnavailable.
+        """
         if (login := credentials.basic) is None:
             raise NoCredentials("no user and password were sent", is_usual="authorization" not in credentials.headers)
         name = login[0].rpartition("\\")[2].strip()
@@ -100,6 +106,7 @@ class Directory:
         return tuple(dict.fromkeys(scope for group, scopes in self._scopes if group in own for scope in scopes))
 
     def _read_account(self) -> tuple[str, str] | None:
+        """Returns the user and password of the service account for searches, or None if there is none."""
         user = self._settings.user
         password = self._settings.password
         if user is None or password is None:
@@ -107,8 +114,11 @@ class Directory:
         return self._secret(user) if user.startswith("secret:") else user, self._secret(password)
 
     def _ask_servers(self, name: str, password: str, account: tuple[str, str] | None) -> Caller:
-        """Blocks. A server that fails goes to the end of the list. A refused password is not tried at another one,
-        which would count it again towards a lock. Raises WrongLogin and Unavailable."""
+        """Tries the login at each server in turn, until one answers. It blocks, and raises WrongLogin or Unavailable.
+
+        A server that fails goes to the end of the list. A refused password is not tried at another one, which would
+        count it again towards a lock.
+        """
         reasons = []
         for url in (urls := self._urls):
             try:
@@ -121,8 +131,11 @@ class Directory:
         raise Unavailable("; ".join(sorted(set(reasons))))
 
     def _log_in(self, url: str, name: str, password: str, account: tuple[str, str] | None) -> Caller:
-        """The password is always proven for the entry that was found: a name may fit another one than the bind by
-        `user@domain` has meant."""
+        """Finds the person at one server, checks the password by a bind, and returns the caller with its groups.
+
+        The password is always proven for the entry that was found: a name may fit another one than the bind by
+        `user@domain` has meant.
+        """
         settings = self._settings
         attributes = _NAME_ATTRIBUTES if settings.caller_claim is None else (settings.caller_claim,)
         with self._open_session(url, Tls(ca=settings.ca).client(self._folder), settings.base) as session:

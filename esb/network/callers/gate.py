@@ -75,9 +75,12 @@ class Slowdown:
 
 
 class Gate:
-    """One for all sources of a process. `refusals` are counted for each route since the start; `count_refusal` gets
-    the route and the code of each, `journal_refusal` also the address and the reason. Without `delays` a refusal is
-    answered at once: the clock of a test stands still."""
+    """Admits the callers of all sources of a process, and logs, counts and delays refused logins.
+
+    `refusals` are counted for each route since the start; `count_refusal` gets the route and the code of each,
+    `journal_refusal` also the address and the reason. Without `delays` a refusal is answered at once: the clock of a
+    test stands still.
+    """
 
     def __init__(self, clock: Clock, *, delays: bool = True) -> None:
         self.refusals: Counter[str] = Counter()
@@ -96,17 +99,22 @@ class Gate:
         self._outages[auth] = (reason, self._clock.now() + OUTAGE_SHOWN_S)
 
     def outages(self) -> dict[str, str]:
-        """The reason for each login that cannot be checked. It is no health of a component: a load balancer sends no
-        request to a bus that is not ready, so that one would never end."""
+        """Returns, by its name, why each `[auth.NAME]` cannot check logins at present.
+
+        This is no health of a component: a load balancer sends no request to a bus that is not ready, so the outage
+        would never end.
+        """
         now = self._clock.now()
         return {auth: reason for auth, (reason, until) in self._outages.items() if reason and now < until}
 
     async def admit(
         self, component: str, auth: Auth, credentials: Credentials, scopes: Collection[str], is_tentative: bool
     ) -> Caller:
-        """Implements `Context.authenticate`.
+        """Authenticates a request, checks its scopes, and returns its caller. This implements `Context.authenticate`.
 
-        A valid key, token or certificate never waits: many callers may have the address of one proxy."""
+        A refusal is recorded and delayed, unless `is_tentative`. A valid key, token or certificate never waits: many
+        callers may have the address of one proxy.
+        """
         try:
             caller = await self._withhold_guesses(auth, credentials)
             if missing := [scope for scope in scopes if scope not in caller.scopes]:
@@ -122,7 +130,10 @@ class Gate:
         return caller
 
     async def report_login(self, component: str, address: str, refusal: Problem | None, user: str | None) -> None:
-        """Implements `Context.report_login`. A password has the rules of Basic."""
+        """Records and delays a login that an adapter has checked itself. This implements `Context.report_login`.
+
+        With `user` it was a password, which is slowed down as one of HTTP Basic is.
+        """
         if user is not None:
             guessed = (component, address, hash(user))
             try:
@@ -138,8 +149,11 @@ class Gate:
             await self._delay(component, address, refusal.code, refusal.message)
 
     async def _withhold_guesses(self, auth: Auth, credentials: Credentials) -> Caller:
-        """A password can be guessed. So after wrong ones for a user at an address the right one waits too, and beyond
-        the longest wait both get the same answer."""
+        """Authenticates a request, and slows down the guessing of passwords.
+
+        After wrong passwords for a user at an address the right one waits too, and beyond the longest wait both get the
+        same answer.
+        """
         if (login := credentials.basic) is None:
             return await _authenticate(auth, credentials)
         if _asks_directory(auth):
@@ -159,8 +173,11 @@ class Gate:
         return caller
 
     async def _ask_directory(self, auth: Auth, credentials: Credentials, name: str) -> Caller:
-        """A directory counts each wrong password towards a lock, so that the delays are checked before it is asked, for
-        a few requests of an address at a time. An address that tries many names goes on only with its proven users."""
+        """Authenticates a password at an LDAP directory, and keeps too many wrong guesses from reaching it.
+
+        A directory counts each wrong password towards a lock, so that the delays are checked before it is asked, for
+        a few requests of an address at a time. An address that tries many names goes on only with its proven users.
+        """
         address = credentials.address
         user = (id(auth), address, hash(account_key(name)))
         async with self._take_turn(address):
@@ -182,6 +199,7 @@ class Gate:
 
     @asynccontextmanager
     async def _take_turn(self, address: str) -> AsyncIterator[None]:
+        """Limits the concurrent directory logins of one address. Raises ProviderUnavailable after too long a wait."""
         turns = self._turns.setdefault(address, asyncio.Semaphore(MAX_LOGINS))
         try:
             await asyncio.wait_for(turns.acquire(), TIMEOUT_S)
@@ -207,6 +225,9 @@ class Gate:
             await self._delay(component, address, "A312", reason_of(refusal))
 
     async def _delay(self, component: str, address: str, code: str, reason: str) -> None:
+        """Records a refused login, and waits for the address's growing delay. Raises TooManyRefusals if that is too
+        long.
+        """
         if (wait := self._slowdown.wait_of(address)) >= MAX_WAIT_S:
             self._record(component, address, TooManyRefusals.code, f"too many refused logins; this one: {reason}")
             raise TooManyRefusals(_TOO_MANY, retry_after=MAX_WAIT_S) from None
@@ -215,6 +236,10 @@ class Gate:
         await self._clock.sleep(wait + self._delay_s)
 
     def _require_short_wait(self, user: Hashable) -> float:
+        """Returns the delay that a user or an address has earned.
+
+        Raises TooManyRefusals if it has reached the maximum.
+        """
         if (wait := self._slowdown.wait_of(user)) >= MAX_WAIT_S:
             raise TooManyRefusals(_TOO_MANY, retry_after=MAX_WAIT_S) from None
         return wait
@@ -249,7 +274,10 @@ def _asks_directory(auth: Auth) -> bool:
 
 
 async def _authenticate(auth: Auth, credentials: Credentials) -> Caller:
-    """The stand-in for a login in a plugin's tests may have only `caller`."""
+    """Returns the caller that `auth` finds for the credentials.
+
+    A stand-in in a plugin's tests may have only `caller`.
+    """
     if hasattr(auth, "authenticate"):
         return await auth.authenticate(credentials)
     return Caller(auth.caller(credentials.headers))

@@ -21,7 +21,10 @@ MAX_OPEN_QUESTIONS: Final = 256
 
 
 class Introspection:
-    """`client` returns our id and secret at the provider. Concurrent requests with one token share one question."""
+    """Authenticates bearer tokens by asking their provider's introspection endpoint, and caches active ones.
+
+    `client` returns our id and secret at the provider. Concurrent requests with one token share one question.
+    """
 
     def __init__(
         self, endpoint: ProviderEndpoint, rules: ClaimRules, clock: Clock, client: Callable[[], tuple[str, str]]
@@ -42,6 +45,7 @@ class Introspection:
         return caller
 
     def _question(self, token: str) -> asyncio.Task[Caller]:
+        """Returns the task that asks the provider about a token, and starts it unless one is running."""
         if token not in self._questions:
             if len(self._questions) >= MAX_OPEN_QUESTIONS:
                 raise ProviderUnavailable

@@ -71,7 +71,9 @@ class KeySet:
         return self._fetched_at + FRESH_S
 
     async def refresh_if_old(self) -> None:
-        """Raises ProviderUnavailable when there are no keys to use."""
+        """Fetches the provider's keys again if they are no longer fresh. Raises ProviderUnavailable if none can be
+        used.
+        """
         age = self._clock.now() - self._fetched_at
         if age >= MAX_AGE_S:
             await self.refresh(self._answered)
@@ -81,8 +83,10 @@ class KeySet:
                 await asyncio.wait([fetching], timeout=MAX_REFRESH_WAIT_S)
 
     async def refresh(self, requests: int) -> None:
-        """Returns when the keys are of a request behind this number of `requests`: one that is on its way may lack the
-        newest key. Raises ProviderUnavailable."""
+        """Fetches the keys until a request with a higher number than `requests` has been answered.
+
+        A request that is already on its way may lack the newest key. Raises ProviderUnavailable.
+        """
         while self._answered <= requests:
             if not await asyncio.shield(self._start()):
                 raise ProviderUnavailable
@@ -117,7 +121,10 @@ class KeySet:
 
 
 def _signing_keys(published: list[Any]) -> Iterator[Key]:
-    """A set may have keys for encryption, and of unknown types (RFC 7517, 5). These and weak keys are skipped."""
+    """Yields the public signature keys of a JWKS.
+
+    A set may have keys for encryption, and of unknown types (RFC 7517, 5). These and weak keys are skipped.
+    """
     from joserfc import jwk
     from joserfc.errors import JoseError, SecurityWarning
 
@@ -141,7 +148,10 @@ def _is_for_signatures(fields: dict[str, Any]) -> bool:
 
 
 class JwtVerifier:
-    """`endpoint` has the JWKS. A token needs `exp`, and a signature by one of the `algorithms`."""
+    """Authenticates bearer tokens that are JWTs, by their signatures and claims.
+
+    `endpoint` has the JWKS. A token needs `exp`, and a signature by one of the `algorithms`.
+    """
 
     def __init__(
         self,
@@ -180,7 +190,10 @@ class JwtVerifier:
         return (await self._verify(token))[0]
 
     async def read_signed(self, text: str) -> dict[str, Any]:
-        """The claims of a response that the provider has signed. No rule is applied to them. Raises as `verify`."""
+        """Checks only the signature of a response that the provider has signed, and returns its claims.
+
+        It raises the same errors as `verify`.
+        """
         return await self._read_claims(self._parse(text))
 
     async def _read_claims(self, signed: CompactSignature) -> dict[str, Any]:
@@ -214,7 +227,11 @@ class JwtVerifier:
         return signed
 
     async def _check_signature(self, signed: CompactSignature) -> None:
-        """Asks the provider before a token is refused: it may have a new key, also under an old id or without one."""
+        """Raises Unauthorized unless a key of the provider has signed the token.
+
+        It fetches the keys again before a refusal: the provider may have a new key, also under an old id or without
+        one.
+        """
         requests = self._keys.requests
         await self._keys.refresh_if_old()
         if self._is_signed(signed):

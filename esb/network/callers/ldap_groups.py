@@ -26,7 +26,10 @@ _ESCAPE: Final = re.compile(r"\\.")
 
 
 class GroupRules(Struct, frozen=True):
-    """`counts_distribution` is None where the format decides. `place` names the section in the notes of format 1."""
+    """The settings that decide which LDAP groups of a person count, such as distribution groups.
+
+    `counts_distribution` is None where the format decides. `place` names the section in the notes of format 1.
+    """
 
     format: ConfigFormat
     place: str
@@ -34,7 +37,7 @@ class GroupRules(Struct, frozen=True):
 
 
 class GroupSearch:
-    """Each method raises Unavailable."""
+    """Finds the direct and the nested LDAP groups of one person. Each method raises Unavailable if a search fails."""
 
     def __init__(self, session: Session, person: Entry, rules: GroupRules) -> None:
         self._session = session
@@ -61,6 +64,7 @@ class GroupSearch:
         return groups
 
     def _walk(self, level: Sequence[str], *, by_members: bool = False, by_member_of: bool = True) -> list[str]:
+        """Follows the groups in `level` up to all groups that contain them, and returns the sorted names that count."""
         seen: set[str] = set()
         groups: list[str] = []
         while new := {name.lower(): name for name in level if name.lower() not in seen}:
@@ -75,7 +79,10 @@ class GroupSearch:
         return sorted(groups)
 
     def _counts(self, group: Entry) -> bool:
-        """The members of a distribution group are often chosen by its owner, or by themselves."""
+        """Whether a group counts for rights. A security group always does, and a distribution group only by the rules.
+
+        The members of a distribution group are often chosen by its owner, or by themselves.
+        """
         kind = next(iter(group.values.get("grouptype", ())), "")
         rules = self._rules
         if not kind.removeprefix("-").isdecimal() or int(kind) & _SECURITY_FLAG:

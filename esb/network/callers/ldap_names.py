@@ -1,4 +1,6 @@
-"""The spellings of names that a directory takes for the same one."""
+"""Normalises user names and distinguished names, so that the spellings which a directory takes for equal compare
+equal.
+"""
 
 from __future__ import annotations
 

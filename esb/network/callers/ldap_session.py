@@ -43,13 +43,16 @@ _ACCOUNT_STATES: Final = {
 
 
 class Entry(Struct, frozen=True):
-    """The names of `values` are in lower case."""
+    """An entry of an LDAP directory: its distinguished name, and its attributes by their names in lower case."""
 
     dn: str
     values: Mapping[str, Sequence[str]]
 
     def name(self, attributes: Sequence[str]) -> str:
-        """The same name however the person has typed it. Raises Unavailable."""
+        """Returns the person's canonical name in lower case, from the first of `attributes` that has a value.
+
+        It is the same however the person has typed it. Raises Unavailable if there is none.
+        """
         names = next((self.values[key] for key in map(str.lower, attributes) if self.values.get(key)), [""])
         if not is_caller_id(min(names)):
             raise Unavailable(f"an entry has no name in {' or '.join(attributes)}; caller_claim names the attribute")
@@ -57,14 +60,20 @@ class Entry(Struct, frozen=True):
 
 
 class Session:
-    """Searches below `base`. Each method raises Unavailable for a result that says nothing about the person."""
+    """Runs the binds and searches of one login on an LDAP connection. It searches below `base`.
+
+    Each method raises Unavailable for a result that says nothing about the person.
+    """
 
     def __init__(self, connection: Any, base: str) -> None:
         self._connection = connection
         self._base = base
 
     def bind(self, name: str, password: str) -> None:
-        """Raises WrongLogin. The password is sent as bytes, because ldap3 would change a text (SASLprep)."""
+        """Logs in at the directory with a name and a password. Raises WrongLogin if they are refused.
+
+        The password is sent as bytes, because ldap3 would change a text (SASLprep).
+        """
         connection = self._connection
         connection.authentication = ldap3.SIMPLE
         connection.user = name
@@ -78,6 +87,7 @@ class Session:
         raise WrongLogin(f"the account {name} {state}" if state else "")
 
     def bind_account(self, name: str, password: str) -> None:
+        """Logs in with the service account for searches. A refusal raises Unavailable, and not WrongLogin."""
         refused = "it refuses the user and password for its searches"
         if not password:
             raise Unavailable(refused)
@@ -122,7 +132,10 @@ class Session:
         most: int = 0,
         tolerated: Sequence[int] = (),
     ) -> list[Entry]:
-        """Active Directory adds references to other partitions to its results; they are no entries."""
+        """Runs an LDAP search, and returns its entries. Raises Unavailable for a failure that is not `tolerated`.
+
+        Active Directory adds references to other partitions to its results; they are no entries.
+        """
         connection = self._connection
         connection.search(base, query, scope, ldap3.DEREF_NEVER, list(attributes), size_limit=most, auto_escape=False)
         if connection.result["result"] not in (0, *tolerated):
@@ -144,6 +157,6 @@ def _to_entry(item: Mapping[str, Any]) -> Entry:
 
 @contextmanager
 def open_session(url: str, context: ssl.SSLContext, base: str) -> Iterator[Session]:
-    """Raises Unavailable."""
+    """Connects to a directory with TLS, and yields a session that searches below `base`. Raises Unavailable."""
     with open_ldap(url, context, TIMEOUT_S) as connection:
         yield Session(connection, base)

@@ -61,7 +61,7 @@ class Attempt(Struct, frozen=True):
 
 
 class Discovery(Struct, frozen=True):
-    """The used fields of the provider's document."""
+    """The fields that esb uses of an OpenID provider's discovery document."""
 
     issuer: str
     authorization_endpoint: str
@@ -74,6 +74,8 @@ class Discovery(Struct, frozen=True):
 
 
 class _Provider(Struct, frozen=True):
+    """A provider's discovery document, with the token verifiers and the endpoints that were made from it."""
+
     discovery: Discovery
     id_tokens: JwtVerifier
     access_tokens: JwtVerifier
@@ -82,7 +84,10 @@ class _Provider(Struct, frozen=True):
 
 
 class OpenIdClient:
-    """Each method raises ProviderUnavailable when the provider cannot be asked."""
+    """The client of one OpenID Connect provider: signs people in through a browser, and checks access tokens.
+
+    Each method raises ProviderUnavailable when the provider cannot be asked.
+    """
 
     def __init__(
         self, settings: OpenIdSettings, secret: Callable[[str], str], folder: Path, clock: Clock, report: Report | None
@@ -110,7 +115,7 @@ class OpenIdClient:
         return caller
 
     async def begin(self, attempt: Attempt) -> str:
-        """The address at which the person signs in."""
+        """Returns the provider's authorization URL, to which the browser is sent to sign in."""
         address = (await self._discover(SIGN_IN_DISCOVERY_S)).discovery.authorization_endpoint
         challenge = urlsafe_b64encode(hashlib.sha256(attempt.verifier.encode()).digest()).rstrip(b"=").decode()
         fields = {
@@ -126,8 +131,11 @@ class OpenIdClient:
         return f"{address}{'&' if '?' in address else '?'}{urlencode(fields, quote_via=quote)}"
 
     async def finish(self, attempt: Attempt, code: str, issuer: str) -> Caller:
-        """The person to whom the provider has given this code. `issuer` came with the code, and keeps the code of one
-        provider from being sent to another (RFC 9207). Raises Unauthorized."""
+        """Completes a sign-in: redeems the authorization code, verifies the ID token, and returns the person.
+
+        `issuer` came with the code, and keeps the code of one provider from being sent to another (RFC 9207). Raises
+        Unauthorized.
+        """
         provider = await self._discover(DISCOVERY_S)
         client = self._resolve(self._settings.id)
         discovery = provider.discovery
@@ -165,7 +173,10 @@ class OpenIdClient:
         return claims
 
     async def _read_signed(self, provider: _Provider, endpoint: ProviderEndpoint, text: str) -> dict[str, Any]:
-        """A signed response may lack `iss` and `aud` (OpenID Connect Core, 5.3.2)."""
+        """Verifies a signed userinfo response, and returns its claims.
+
+        It may lack `iss` and `aud` (OpenID Connect Core, 5.3.2).
+        """
         issuer = provider.discovery.issuer
         client = self._resolve(self._settings.id)
         try:
@@ -178,7 +189,10 @@ class OpenIdClient:
         return claims
 
     async def _redeem(self, provider: _Provider, attempt: Attempt, code: str) -> Mapping[str, Any]:
-        """Raises Unauthorized for a refusal that concerns this sign-in only."""
+        """Exchanges an authorization code for tokens at the provider's token endpoint.
+
+        Raises Unauthorized for a refusal that concerns this sign-in only.
+        """
         endpoint = provider.tokens
         client = self._resolve(self._settings.id)
         secret = self._resolve(self._settings.secret)
@@ -206,7 +220,10 @@ class OpenIdClient:
         return tokens
 
     def _read_groups(self, claims: Mapping[str, Any]) -> Any:
-        """None when the claims say nothing about groups. Raises Unauthorized where the provider has left them out."""
+        """Returns the value of the groups claim, or None if there is none.
+
+        Raises Unauthorized if the provider has left the groups out because they are too many.
+        """
         name = self._settings.groups_claim or "groups"
         groups = claim_at(claims, name)
         left_out = claims.get("_claim_names")
@@ -232,7 +249,11 @@ class OpenIdClient:
         return better if self._settings.format.applies("name of a person") else usual
 
     async def _discover(self, max_age_s: float) -> _Provider:
-        """A token can be checked by the last document; its keys have an age limit of their own."""
+        """Returns the provider's endpoints, and fetches its discovery document again if that is older than `max_age_s`.
+
+        If that fails, a token can still be checked by the last document, because its keys have an age limit of their
+        own.
+        """
         if self._provider is None or self._clock.now() - self._asked_at >= max_age_s:
             try:
                 discovery = self._parse(await self._document.ask())

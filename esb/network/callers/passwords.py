@@ -13,7 +13,10 @@ from esb.plugin.callers import Caller, Credentials
 
 
 class Passwords:
-    """`users` has the reference of each password, and `secret` reads one."""
+    """Authenticates callers by the users and passwords that the configuration lists.
+
+    `users` has the reference of each password, and `secret` reads one.
+    """
 
     def __init__(self, users: Mapping[str, str], secret: Callable[[str], str], outage: Outage) -> None:
         self._outage = outage
@@ -22,8 +25,11 @@ class Passwords:
         self._unreadable: set[str] = set()
 
     async def authenticate(self, credentials: Credentials, /) -> Caller:
-        """Raises Unauthorized, and ProviderUnavailable when the password cannot be read. An unknown name is not
-        repeated: it may be a misplaced password."""
+        """Checks the user and password of HTTP Basic, and returns the caller.
+
+        Raises Unauthorized, and ProviderUnavailable when the password cannot be read. An unknown name is not repeated:
+        it may be a misplaced password.
+        """
         if (login := credentials.basic) is None:
             raise NoCredentials("no user and password were sent", is_usual="authorization" not in credentials.headers)
         user, password = login
@@ -45,5 +51,5 @@ class Passwords:
 
 
 def _digest(password: str) -> bytes:
-    """Digests have one length, so that the time of the comparison does not show that of the password."""
+    """Hashes a normalised password, so that the time of a comparison does not show the password's length."""
     return hashlib.sha256(unicodedata.normalize("NFC", password).encode("utf-8", "surrogatepass")).digest()

@@ -19,7 +19,10 @@ TIMEOUT_S: Final = 10.0
 
 @dataclass(eq=False, repr=False)
 class PluginCheck:
-    """A check that fails, hangs or returns no caller admits nobody. `check` is None when its plugin is not loaded."""
+    """Authenticates callers with the function of a plugin, within a time limit.
+
+    A check that fails, hangs or returns no caller admits nobody. `check` is None when its plugin is not loaded.
+    """
 
     _check: Authenticator | None
     _options: Mapping[str, Any]
@@ -27,7 +30,7 @@ class PluginCheck:
     _outage: Outage
 
     async def authenticate(self, credentials: Credentials, /) -> Caller:
-        """Raises Unauthorized or Busy."""
+        """Runs the plugin's check, and returns the caller that it has found. Raises Unauthorized or Busy."""
         if self._check is None:
             raise self._outage.begin("its plugin is not loaded")
         try:

@@ -46,7 +46,7 @@ def reason_of(refusal: Unauthorized) -> str:
 
 
 class Outage:
-    """The failure of whatever checks logins. `title` names that in the log, which gets each change."""
+    """Tracks whether a checker of logins, such as a directory, is failing, and logs each change under `title`."""
 
     def __init__(self, title: str, report: Report | None = None) -> None:
         self.reason = ""
@@ -54,7 +54,7 @@ class Outage:
         self._report = report
 
     def begin(self, reason: str) -> ProviderUnavailable:
-        """Returns the error for the caller, which does not have the reason."""
+        """Reports and logs a failure. Returns the error to raise to the caller, which does not have the reason."""
         text = f"{ProviderUnavailable.code} {self._title} cannot be used: {reason}"
         if self._report is not None:
             self._report(text)
@@ -72,7 +72,10 @@ class Outage:
 
 
 class Response(Struct, frozen=True):
-    """A refusal has no body. It may have an `error` of RFC 6749, 5.2; `cause` is that with its description."""
+    """An HTTP response of an identity provider.
+
+    A refusal has no body. It may have an `error` of RFC 6749, 5.2; `cause` is that with its description.
+    """
 
     status: int
     body: bytes
@@ -86,7 +89,10 @@ class _Refusal(Struct, frozen=True):
 
 
 def _read_error(body: bytes, secrets: Iterable[str]) -> tuple[str, str]:
-    """The error, and a text for the log. Entra ID ends its description with ids that differ each time."""
+    """Returns the OAuth error code in a refusal's body, and a text for the log without the secrets.
+
+    The text leaves out the ids at the end of Entra ID's description, which differ each time.
+    """
     try:
         refusal = msgspec.json.decode(body, type=_Refusal)
     except (msgspec.MsgspecError, ValueError, RecursionError):
@@ -105,8 +111,10 @@ def _sent_secrets(form: Mapping[str, str], headers: Mapping[str, str]) -> list[s
 
 
 class ProviderEndpoint:
-    """One URL of a provider, or `file:PATH`, which answers with a JSON object. `ca` is trusted beside the authorities
-    of the system. `title` names the endpoint in the log."""
+    """Fetches JSON objects from one URL of an identity provider, or from `file:PATH`, and tracks its outages.
+
+    `ca` is trusted beside the authorities of the system. `title` names the endpoint in the log.
+    """
 
     def __init__(
         self, url: str, title: str, *, ca: str | None = None, folder: Path = Path(), report: Report | None = None
@@ -122,7 +130,10 @@ class ProviderEndpoint:
         return self.read(await self.fetch(form, headers))
 
     async def fetch(self, form: Mapping[str, str] | None = None, headers: Mapping[str, str] = {}) -> Response:
-        """A response with any status. Raises ProviderUnavailable."""
+        """Sends a GET, or a POST of the form, and returns the response whatever its status.
+
+        Raises ProviderUnavailable.
+        """
         try:
             async with asyncio.timeout(TIMEOUT_S), self._turns:
                 with threads_of(f"provider {self._url}"):
@@ -137,7 +148,7 @@ class ProviderEndpoint:
         return Response(status, b"", *_read_error(body, _sent_secrets(form or {}, headers)))
 
     def read(self, response: Response) -> dict[str, Any]:
-        """The object in a response of success. Raises ProviderUnavailable."""
+        """Decodes the JSON object of a response. Raises ProviderUnavailable unless it has one, and the status 200."""
         if response.status != 200:
             raise self.fail(f"it answers with the status {response.status} {response.cause}".rstrip())
         try:

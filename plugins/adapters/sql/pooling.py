@@ -155,7 +155,8 @@ class Connections:
     def turn_at(self, free: asyncio.Semaphore) -> AbstractAsyncContextManager[None]:
         """Holds a slot of `free`, the target's own limit of concurrent transactions, for the `async with` block.
 
-        If no slot is free, the pool is told of the wait, because the holders of the slots may be waiting for the pool.
+        The holders of the slots may be waiting for the pool. So during a wait for a slot, too, the deliveries count as
+        unsent.
         """
         if not free.locked():
             return free
