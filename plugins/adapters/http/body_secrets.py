@@ -128,7 +128,7 @@ def without_echo(response: Response, sent: SentSecrets) -> Response:
 
 
 class EchoNotice:
-    """Warns once that the data of a component's responses was changed."""
+    """Warns once for a component that a response has repeated a secret, and was changed to hide it."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

@@ -119,9 +119,12 @@ async def open_tunnel(
 
 
 class ClientSettings(Struct, frozen=True):
-    """Connection settings. `ca` replaces the system's certificate authorities, unless `trusts_system`; `cert` and `key`
-    are the client certificate; `proxy` is `scheme://host:port`, and `proxy_login` returns its `user:password`.
-    Verification cannot be disabled."""
+    """The settings of an HTTP client for TLS, proxy and connecting.
+
+    `ca` replaces the system's certificate authorities, unless `trusts_system`; `cert` and `key` are the client
+    certificate; `proxy` is `scheme://host:port`, and `proxy_login` returns its `user:password`. Verification cannot be
+    disabled.
+    """
 
     ca: str | None = None
     cert: str | None = None
@@ -140,8 +143,10 @@ class ClientSettings(Struct, frozen=True):
 
 
 class Client:
-    """A pool of connections with the same settings. Use it with `async with`, which closes all connections at the
-    end."""
+    """An HTTP/1.1 client with a pool of kept-alive connections that have the same settings.
+
+    Use it with `async with`, which closes all connections at the end.
+    """
 
     def __init__(self, settings: ClientSettings = ClientSettings()) -> None:
         self._settings = settings
@@ -335,7 +340,9 @@ def _default_headers(names: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _check_headers(headers: Mapping[str, str]) -> None:
-    """Raises Rejected for a control character. A tab and other characters that are not printable are allowed."""
+    """Raises Rejected if a header has a control character. A tab and other characters that are not printable are
+    allowed.
+    """
     for name, value in headers.items():
         if control := CONTROL_CHARACTER.search(name + value):
             reason = f"holds a line break or another control character: {control[0]!r}"

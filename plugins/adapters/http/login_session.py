@@ -42,7 +42,7 @@ class Request(Struct, frozen=True):
 
 
 class Attempt(Protocol):
-    """The login of one request."""
+    """The session login as one request uses it: supplies its values, recognises its refusal, and renews it."""
 
     def beside_headers(self) -> tuple[Mapping[str, str], Mapping[str, str], Sequence[str]]:
         """Returns the parameters for the query, the fields for the body, and the secret values of the session."""
@@ -65,7 +65,9 @@ class Attempt(Protocol):
 
 @runtime_checkable
 class CallAuth(Protocol):
-    """A login of `[auth.NAME]` with `login`, or the `session` of one with `oauth2` and `refused`."""
+    """The interface of an `[auth.NAME]` that keeps a session: one with `login`, or the `session` of `oauth2` with
+    `refused`.
+    """
 
     @property
     def keeps_cookies(self) -> bool: ...

@@ -107,7 +107,10 @@ def is_part(response: Response) -> bool:
 
 
 def without_part(response: Response) -> Response:
-    """Marks a 206 with a part of the bytes as incomplete. A part of a list is a whole document with its status."""
+    """Returns the response marked as incomplete if it is a 206 with only a part of the bytes.
+
+    A 206 with a part of a list is a whole document, and stays as it is.
+    """
     is_of_bytes = response.headers.get("content-range", "").lower().startswith("bytes")
     return replace(response, is_complete=False) if is_of_bytes and is_part(response) else response
 
@@ -228,7 +231,9 @@ class OutcomeClassifier:
         self._only_reads = only_reads
 
     def recognises_result(self) -> bool:
-        """Whether there is an `ok` that asks for more than a 200 without any field or text."""
+        """Whether the option `ok` tests the content of a response: it is set, and is not true for a 200 with an empty
+        body.
+        """
         return self._ok is not None and not (_accepts(self._ok, {}) or _accepts(self._ok, ""))
 
     def of_status(self, status: int) -> OutcomeClass:

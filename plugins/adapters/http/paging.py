@@ -30,7 +30,7 @@ class DoubtedPoll(Struct, frozen=True, omit_defaults=True):
 
 
 class Doubts(Struct, frozen=True, omit_defaults=True):
-    """The unexpected pages that a source has passed."""
+    """The polls that got an unexpected page, such as an error with the status 200, and so may have missed items."""
 
     polls: tuple[DoubtedPoll, ...] = ()
     given_up: Mapping[str, Mapping[str, str]] = {}

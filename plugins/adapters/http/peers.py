@@ -25,6 +25,7 @@ async def _read_http_message(reader: asyncio.StreamReader) -> tuple[bytes, bytes
 
 
 def _http_message(first_line: bytes, body: bytes = b"") -> bytes:
+    """Builds the bytes of an HTTP request or response with this first line and a JSON body."""
     head = b"%b\r\nHost: check\r\nContent-Type: application/json\r\nContent-Length: %d" % (first_line, len(body))
     return head + b"\r\n\r\n" + body
 

@@ -215,8 +215,11 @@ def with_redirects(receipt: Receipt, response: Response) -> Receipt:
 
 @contextmanager
 def without_repeat(steps: Collection[str], is_result: bool, *, is_verdict: bool = False) -> Iterator[None]:
-    """Parks a delivery that fails while its result is fetched: the work is done, and a retry would do it again. With
-    `is_verdict` the result has come, so that a rejection stands."""
+    """Turns a delivery error in the block into MaybeSent if `is_result`, so that the request is not sent again.
+
+    `is_result` means that the work is done, and that only its result is being fetched. A retry would do the work again.
+    With `is_verdict` the result has come, so that a rejection stands.
+    """
     try:
         yield
     except DeliveryError as error:

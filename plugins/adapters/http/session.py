@@ -24,7 +24,7 @@ MAX_JARS: Final = 256
 
 @runtime_checkable
 class NtlmAuth(Protocol):
-    """A login of `[auth.NAME]` with `ntlm`. It has no headers."""
+    """The interface of an `[auth.NAME]` with `ntlm`, which gives a user and a password instead of headers."""
 
     def credentials(self) -> tuple[str, str]:
         """Returns the user and the password. Raises Unauthorized."""
@@ -89,7 +89,9 @@ class Session:
         return await self._send(request)
 
     def _logs_in_for_cookie(self, request: Request) -> bool:
-        """Whether the request has esb's own password, and no cookie that a server could take in its place."""
+        """Whether the request counts as a login: it has esb's own Basic password, and no session cookie can replace
+        that.
+        """
         if self._cookies is None or not self._takes_cookies or self._passed_logins:
             return False
         is_first = self._last_status is None and not self._cookies.values()

@@ -417,7 +417,9 @@ async def ping(options: HttpTarget, context: Context) -> tuple[bool, str]:
 
 
 def _choose_builder(options: HttpTarget) -> Callable[[HttpTarget, Context], Callable[[Delivery], BuiltRequest]] | None:
-    """Returns the function that shows a request without sending it, or None if the body is sent as it is."""
+    """Returns the factory of the function that shows a request without sending it, or None if the body is sent as it
+    is.
+    """
     upload = options.upload
     if upload is not None:
         return lambda options, context: partial(show_form, upload)

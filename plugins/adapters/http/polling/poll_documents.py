@@ -38,7 +38,7 @@ class UnexpectedPage(Struct, frozen=True):
 
 
 class PollDocuments:
-    """Compares the pages of one source with its earlier ones."""
+    """Detects and reports the unexpected pages of a poll, such as errors with the status 200, by its earlier pages."""
 
     def __init__(self, options: HttpPoll, context: Context) -> None:
         self._context = context
@@ -54,7 +54,9 @@ class PollDocuments:
         return self._context.documents.is_waived(self._config_path)
 
     def find_unexpected(self, response: Response, tree: Any, *, has_items: bool) -> UnexpectedPage | None:
-        """Describes a page that is not the expected document. From any other page it learns, and returns None."""
+        """Returns the description of a page that is not the expected document. From any other page it learns, and
+        returns None.
+        """
         media_type = response.headers.get("content-type", "")
         reason = self._partner.check_response(response.body, media_type) if response.body else ""
         names = ""

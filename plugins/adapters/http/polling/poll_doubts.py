@@ -22,7 +22,10 @@ MAX_LAST_PAGES: Final = 3
 
 
 def with_poll(doubts: Doubts, poll: DoubtedPoll) -> Doubts:
-    """Adds a poll, unless an earlier page has added it. Gives up the oldest if there are too many."""
+    """Returns the doubts with a further poll to repeat, unless an earlier page has added it.
+
+    The oldest poll is given up if there are too many.
+    """
     if any(_beginning(known.position) == _beginning(poll.position) for known in doubts.polls):
         return doubts
     polls = [*doubts.polls, poll]
@@ -88,12 +91,12 @@ def _without_poll(doubts: Doubts, poll: DoubtedPoll) -> Doubts:
 
 
 def list_forms(doubts: Doubts) -> set[str]:
-    """Returns the forms of the pages behind which items may be missing."""
+    """Returns the forms (fingerprints) of the unexpected pages behind which items may be missing."""
     return {poll.form for poll in doubts.polls}.union(doubts.given_up)
 
 
 def without_forms(doubts: Doubts, forms: Collection[str]) -> Doubts:
-    """Forgets the polls whose pages are known to be empty."""
+    """Returns the doubts without the polls whose unexpected pages have these forms, which are known to mean "empty"."""
     return replace(
         doubts,
         polls=tuple(poll for poll in doubts.polls if poll.form not in forms),

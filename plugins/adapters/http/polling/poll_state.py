@@ -105,8 +105,11 @@ def _values_of_items(program: Program, scope: Mapping[str, Any], items: Sequence
 
 
 def _latest_value(values: Sequence[Any], current: Any, begun: Any) -> Any:
-    """Returns the highest of the values and the current one. Returns the last value if they have no order, and if all
-    are lower than at the beginning: then the API is read from new to old."""
+    """Returns the new value of a state variable: the highest of the items' values and the current one.
+
+    It is the last value if they have no order, and if all are lower than at the beginning: then the API is read from
+    new to old.
+    """
     ranks = [rank for rank in map(_rank, values) if rank is not None]
     if len(ranks) < len(values) or len({kind for kind, _ in ranks}) > 1:
         return values[-1]

@@ -290,17 +290,19 @@ class HttpPoller:
         return True
 
     def _should_restart(self, page: UnexpectedPage, *, has_next: bool) -> bool:
-        """Whether a poll that cannot be repeated later begins again after an unexpected later page.
+        """Whether a poll goes back to its first page after an unexpected later page, because it cannot be repeated
+        later.
 
         Restarts are limited only if the page may be a usual one: it has a next page, or no poll with items has ever
-        ended without it."""
+        ended without it.
+        """
         if not self.progress.url or page.form in self.progress.doubts.given_up:
             return False
         may_be_usual = has_next or not self.progress.first
         return not may_be_usual or self._restarts < poll_doubts.MAX_REPEATS
 
     def _is_covered_by_next_poll(self) -> bool:
-        """Whether a poll from the same beginning also brings the later items."""
+        """Whether the next poll can simply begin where this one did, and still brings the items that come later."""
         progress = self.progress
         window = progress.window
         if window is None or window.end is None or self._options.period is None:
