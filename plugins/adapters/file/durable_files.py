@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 from uuid import uuid4
 
-from esb_plugins.file_kit.file_modes import folder_mode
+from esb_plugins.adapters.file.new_folders import create_folder
 from esb_plugins.file_kit.numbered_names import Earlier, names_to_try
 from msgspec import Struct
 
@@ -170,20 +170,15 @@ def make_folder(folder: Path, file_mode: int | None = None) -> None:
     if folder.is_dir():
         return
     missing = [level for level in (folder, *folder.parents) if not level.exists()]
-    try:
-        folder.mkdir(parents=True, exist_ok=True)
-    except FileExistsError as error:
-        raise NotADirectoryError(errno.ENOTDIR, f"{folder} is no folder") from error
-    for level in missing:
-        _set_folder_mode(level, file_mode)
+    for level in reversed(missing):
+        with suppress(FileExistsError):
+            create_folder(level, file_mode)
         with suppress(PermissionError):  # a folder may allow writing without reading
             sync_folder(level.parent)
-
-
-def _set_folder_mode(folder: Path, file_mode: int | None) -> None:
-    """Gives a new folder the rights that go with the mode of its files."""
-    if file_mode is not None:
-        folder.chmod(folder_mode(file_mode, folder.stat().st_mode))
+        if not level.is_dir():
+            break
+    if not folder.is_dir():
+        raise NotADirectoryError(errno.ENOTDIR, f"{folder} is no folder")
 
 
 def make_parents(folder: Path, path: str, file_mode: int | None = None) -> Path:
@@ -193,8 +188,7 @@ def make_parents(folder: Path, path: str, file_mode: int | None = None) -> Path:
     for level in path.split("/")[:-1]:
         folder /= level
         with suppress(FileExistsError):
-            folder.mkdir()
-            _set_folder_mode(folder, file_mode)
+            create_folder(folder, file_mode)
         if not stat.S_ISDIR(folder.lstat().st_mode):
             raise Rejected(f"{level} already exists, and is a file or a link, not a folder", code="D471")
         sync_folder(folder.parent)  # also for one that exists: another thread may just have created it
