@@ -18,7 +18,7 @@ def load_config_plugins(file: Path, text: str | None = None) -> Registry:
     """The plugins for a configuration that is not loaded yet, including the folder `[bus] plugins`. `text` replaces the
     content of the file."""
     folder = plugins_folder(file, text)
-    return load_plugins(folder if folder is not None and folder.is_dir() else None)
+    return load_plugins(folder if folder is not None and folder.is_dir() else None, config_file=file)
 
 
 def load_last_good(file: Path | None) -> tuple[Config, Registry] | None:

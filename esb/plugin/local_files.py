@@ -9,7 +9,8 @@ import importlib.util
 import os
 import stat
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 from types import ModuleType
@@ -89,14 +90,15 @@ class _Importer(importlib.abc.MetaPathFinder, importlib.abc.Loader):
 _IMPORTER: Final = _Importer()
 
 
-def load_file(path: Path) -> ModuleType:
+def load_file(path: Path, config_file: Path | None = None) -> ModuleType:
     """Imports one plugin, a file or a folder. An unchanged one is not imported again, so that its components stay
-    equal. Raises ConfigError when another user owns a part of it or may write it."""
+    equal. Raises ConfigError when others may write a part of it, or when that belongs to neither root, the bus's user
+    nor the owner of `config_file`."""
     path = path.parent if path.name == PACKAGE_FILE else path
     if not (path / PACKAGE_FILE).is_file() and (path.is_dir() or path.suffix != ".py"):
         fault = f"has no {PACKAGE_FILE}" if path.is_dir() else "is not a Python file"
         raise ConfigError(Problem("E132", f"{path} {fault}"))
-    _check_ownership(path)
+    _check_ownership(path, _trusted_owners(config_file))
     sources = _read_sources(path)
     version = _hash_sources(path, sources)
     loaded = _IMPORTER.loaded.get(path.absolute())
@@ -136,15 +138,23 @@ def _import(name: str) -> ModuleType:
     return module
 
 
-def _check_ownership(plugin: Path) -> None:
-    """Raises ConfigError if anybody but root and the bus's user could change the plugin's files or folders."""
+def _trusted_owners(config_file: Path | None) -> set[int]:
+    """Returns the users who may own a plugin. The owner of the configuration can already run any program through it."""
+    owners = {0, os.geteuid()}
+    if config_file is not None:
+        with suppress(OSError):
+            owners.add(config_file.stat().st_uid)
+    return owners
+
+
+def _check_ownership(plugin: Path, owners: Collection[int]) -> None:
+    """Raises ConfigError if anybody but these owners could change the plugin's files or folders."""
     files = source_files(plugin)
     folders = {folder for file in files for folder in file.parents if folder.is_relative_to(plugin)}
     for path in (*files, *sorted(folders), plugin.parent):
         status = path.stat()
-        if status.st_uid not in (0, os.geteuid()):
-            raise ConfigError(
-                Problem("E133", f"{path} belongs to another user", "chown it to root or to the bus's user")
-            )
+        if status.st_uid not in owners:
+            hint = "chown it to the owner of routes.toml, to root or to the bus's user"
+            raise ConfigError(Problem("E133", f"{path} belongs to another user", hint))
         if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
             raise ConfigError(Problem("E133", f"{path} may be written by others", f"run chmod go-w {path}"))

@@ -238,20 +238,23 @@ class _PluginManager(pluggy.PluginManager):
         return super().parse_hookimpl_opts(plugin, name)
 
 
-def load_plugins(folder: Path | None = None, *, extra: Iterable[object] = ()) -> Registry:
+def load_plugins(
+    folder: Path | None = None, *, extra: Iterable[object] = (), config_file: Path | None = None
+) -> Registry:
     """Finds, checks and loads every plugin once; most shipped ones only when they are used (`on_demand.py`).
 
     A plugin of the folder or of an entry point that breaks a rule is left out with its reason. A route that needs it
     gets an error with its name, and the others run. Two plugins that define the same name are both left out, since the
     winner would depend on the order of loading. A fault in a shipped plugin, or in one of `extra`, raises ConfigError.
     A shipped component or function whose name is not reserved is replaced by any other plugin that uses the name.
+    The plugins of the folder may belong to the owner of `config_file`.
     """
-    return _load_candidates(list(_with_unique_names(_find_candidates(folder, extra))))
+    return _load_candidates(list(_with_unique_names(_find_candidates(folder, extra, config_file))))
 
 
 def load_shipped_plugins() -> Registry:
     """Loads only the plugins of esb itself, so that no code of others runs."""
-    return _load_candidates([candidate for candidate in _find_candidates(None, ()) if candidate.is_shipped])
+    return _load_candidates([candidate for candidate in _find_candidates(None, (), None) if candidate.is_shipped])
 
 
 def _load_candidates(candidates: list[Candidate]) -> Registry:
@@ -368,7 +371,7 @@ def _find_name_clashes(
     return list(clashes.values())
 
 
-def _find_candidates(folder: Path | None, extra: Iterable[object]) -> Iterator[Candidate]:
+def _find_candidates(folder: Path | None, extra: Iterable[object], config_file: Path | None) -> Iterator[Candidate]:
     """Yields all plugins in the order of registration, the shipped ones first."""
     for module in _shipped_modules():
         yield Candidate(name=module, file=module, load=partial(importlib.import_module, module), trusted=True)
@@ -379,7 +382,7 @@ def _find_candidates(folder: Path | None, extra: Iterable[object]) -> Iterator[C
         )
     if folder is not None:
         for path in find_plugins(folder):
-            yield Candidate(name=path.stem, file=str(path), load=partial(load_file, path), path=path)
+            yield Candidate(name=path.stem, file=str(path), load=partial(load_file, path, config_file), path=path)
     for plugin in extra:
         name = getattr(plugin, "__name__", type(plugin).__name__)
         yield Candidate(name=name, file="", load=partial(_already_loaded, plugin), trusted=True)

@@ -24,6 +24,7 @@ from esb.config.loader import load_with_problems
 from esb.config.locations import hash_files
 from esb.config.sections.files.shared_library import SharedLibrary
 from esb.config.tools.diff import compare_configs
+from esb.config.with_plugins import load_config_plugins
 from esb.plugin.registry import is_unchanged, load_plugins
 from esb.testing.harness import open_config_harness
 
@@ -148,6 +149,16 @@ def test_no_part_of_a_folder_may_be_written_by_others(tmp_path, part):
     project(tmp_path, route(), PACKAGE)
     (tmp_path / "adapters" / part).chmod(0o777)
     assert errors(tmp_path) == [f"E133 {tmp_path / 'adapters' / part} may be written by others"]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to another user")
+@pytest.mark.parametrize(("config_owner", "is_loaded"), [(1000, True), (1001, False), (0, False)])
+def test_a_plugin_may_belong_to_the_owner_of_the_configuration(tmp_path, config_owner, is_loaded):
+    project(tmp_path, route(), PACKAGE)
+    for path in tmp_path.rglob("*"):
+        os.chown(path, 1000, 1000)
+    os.chown(tmp_path / "routes.toml", config_owner, 1000)
+    assert ("fax" in load_config_plugins(tmp_path / "routes.toml").modules) == is_loaded
 
 
 def test_a_shared_library_offers_all_files_of_a_folder(tmp_path):

@@ -51,7 +51,7 @@ from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 from esb.config.sections.tables.table_uses import find_table_uses
 from esb.config.tools.affected_routes import affected_routes
 from esb.config.tools.hot_reload_rules import find_restart_problems
-from esb.config.with_plugins import load_definition
+from esb.config.with_plugins import load_config_plugins, load_definition
 from esb.dry_run.impact import impact_on
 from esb.engine.bus import Bus
 from esb.engine.process_memory import building_config
@@ -60,7 +60,7 @@ from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, Plan, R
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError, Problem
-from esb.plugin.registry import Registry, is_unchanged, load_plugins
+from esb.plugin.registry import Registry, is_unchanged
 
 TESTED_MESSAGES: Final = 500
 _DATED_LINE: Final = re.compile(rb"^[^#\n\d]*\d", re.MULTILINE)
@@ -140,7 +140,7 @@ def _load(running: Config, registry: Registry, snapshot: ConfigSnapshot | None) 
     text = None if snapshot is None else snapshot.texts[running.file.name]
     folder = plugins_folder(running.file, text)
     if not is_unchanged(registry, folder):
-        registry = load_plugins(folder if folder is not None and folder.is_dir() else None)
+        registry = load_config_plugins(running.file, text)
     if snapshot is None:
         return load(running.file, registry), registry
     return load(running.file, registry, text_overrides=snapshot.texts, snapshot_folder=snapshot.folder), registry

@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from esb.config.file_paths import find_config
 from esb.errors import ConfigError, Problem, describe, failing_line
 from esb.expressions.checks.suggestions import did_you_mean
 from esb.plugin.registry import Registry, load_file, load_plugins
@@ -25,10 +26,18 @@ from esb.testing.plugin_checks.waiting import SkippingLoop
 HEARTBEAT_S: Final = 0.6
 
 
+def _find_config_file() -> Path | None:
+    """Returns the configuration that other commands would use here, whose owner may own the plugin."""
+    try:
+        return find_config(None, os.environ)
+    except ConfigError:
+        return None
+
+
 def _load_module(path: Path) -> ModuleType:
     """Loads the file as a module. Raises ConfigError with the failing line when its code raises."""
     try:
-        return load_file(path.resolve())
+        return load_file(path.resolve(), _find_config_file())
     except ConfigError:
         raise
     except (Exception, SystemExit) as error:
