@@ -59,7 +59,7 @@ Line = tuple[str, str]
 
 
 class First(NamedTuple):
-    """The message whose turn it is."""
+    """The first message of an order key on a route, which the later messages of that key wait for."""
 
     row: int
     mode: str
@@ -72,7 +72,7 @@ class First(NamedTuple):
 
 
 def has_any(db: sqlite3.Connection) -> bool:
-    """Whether any message is in a line."""
+    """Whether any message has a place in the order of a route with `order_by`."""
     return db.execute("SELECT 1 FROM turn LIMIT 1").fetchone() is not None
 
 
@@ -102,7 +102,7 @@ def advance_behind(transaction: Transaction, rows: Sequence[int]) -> None:
 
 
 class Sweep:
-    """Checks the next lines in each transaction. It finds turns that have ended unnoticed, as by pruning."""
+    """A periodic transaction that checks the next few order keys for turns that have ended unnoticed, as by pruning."""
 
     def __init__(self) -> None:
         self._after = 0
@@ -177,7 +177,9 @@ def read_first(db: sqlite3.Connection, line: Line) -> First | None:
 
 
 def is_unfinished(db: sqlite3.Connection, row: int, *, blocks: bool) -> bool:
-    """Whether this message, or one that was made of it, keeps the turn: see `find_busy`."""
+    """Whether this message, or one that was made of it, still has planning or deliveries left, and so keeps its turn.
+    With `blocks` a held message or delivery counts too.
+    """
     return any(db.execute(query, {"top": row, "blocks": blocks}).fetchone() for query in (_LAST_BUSY, _ANY_BUSY))
 
 

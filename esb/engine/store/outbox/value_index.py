@@ -76,7 +76,7 @@ _UNKNOWN_KEYS: Final = "later rows were sent, whose keys are not known"
 
 
 class Verdict(NamedTuple):
-    """Says whether a write is newer than all others of its record."""
+    """The result of checking one write: it is the newest of its record, it is outdated, or that is unknown."""
 
     kind: Literal["newer", "outdated", "unknown"]
     newer: str = ""
@@ -95,7 +95,10 @@ NEWER: Final = Verdict("newer")
 
 
 class Entry(NamedTuple):
-    """A write as the index has it. All but `has_ended` are the ENTRY_CELLS."""
+    """One write to a record, as the index of newest values stores it.
+
+    All fields but `has_ended` are the ENTRY_CELLS.
+    """
 
     age: bytes
     delivery: int
@@ -110,12 +113,16 @@ class Entry(NamedTuple):
 
     @property
     def form(self) -> tuple[str, ...]:
-        """Of the ended entries with one key and one form, only the newest is needed."""
+        """The fields that say what the write has changed. Of the ended entries with one key and one form, only the
+        newest is needed.
+        """
         return self.detail, self.line, self.fields, self.route
 
 
 class Watermark(NamedTuple):
-    """A target's deliveries up to the row `last`, of the messages from the row `since`, are indexed or pending."""
+    """Says how far the index of newest values covers a target. Its deliveries up to the row `last`, of the messages
+    from the row `since`, are indexed or pending.
+    """
 
     stamp: int = 0
     since: int = sys.maxsize
@@ -130,7 +137,7 @@ class Watermark(NamedTuple):
 
 
 def digest(text: str) -> str:
-    """Returns the form of a key in the index, which outlives the body with that key.
+    """Hashes a record's key for the index of newest values, which outlives the body with that key.
 
     The digests of its words follow, by which an erasure finds a value in a key of several parts.
     """
@@ -152,7 +159,7 @@ def pack_age(age: Age) -> bytes:
 
 
 def describe_target(db: sqlite3.Connection, records: RecordKeys, target: str) -> dict[str, Any]:
-    """Returns the parameters of AT_TARGET, NAMES_RECORD and IS_INDEXED."""
+    """Returns the SQL parameters for one target that the conditions AT_TARGET, NAMES_RECORD and IS_INDEXED need."""
     own = records.targets[target]
     targets = with_moved(db, records.config, [target])
     stamp = crc32(" ".join(targets[1:]).encode(), own.stamp)  # a watermark from before a move lacks the moved rows
@@ -195,10 +202,11 @@ def _join_columns(columns: frozenset[str]) -> str:
 
 
 class ValueIndex:
-    """Judges writes. It remembers the deliveries that the index lacks, so ask the first question outside a transaction.
+    """Decides whether later deliveries have made writes outdated, from the index of newest values and the deliveries
+    that it lacks.
 
-    With `depth` it looks for those only in that many of the last messages, and may miss a newer value. With 0 it
-    reads only the index.
+    It caches those deliveries, so make the first check outside a transaction. With `depth` it looks for them only in
+    that many of the last messages, and may miss a newer value. With 0 it reads only the index.
     """
 
     def __init__(self, records: RecordKeys, depth: int = sys.maxsize) -> None:
@@ -229,7 +237,9 @@ class ValueIndex:
         return verdict
 
     def _equals_newest(self, db: sqlite3.Connection, write: Write, ignored: Container[int]) -> bool:
-        """Whether the record has this content, or will have it. Behind an unsure value the next one counts too."""
+        """Whether the newest later write to the record has the same content as this write. If that one may not have
+        arrived, the one before it must be equal too.
+        """
         if not write.content:
             return False
         later = list(self._targets[write.target].list_later(write))
@@ -267,7 +277,7 @@ class ValueIndex:
 
 
 class _TargetValues:
-    """The later values at one target."""
+    """Loads and caches the writes to one target that came later than the writes to be judged."""
 
     def __init__(self, records: RecordKeys, target: str, depth: int) -> None:
         self._records = records
@@ -292,7 +302,9 @@ class _TargetValues:
         """The state of the store at the last search for deliveries that the index lacks."""
 
     def judge(self, db: sqlite3.Connection, write: Write, ignored: Container[int]) -> Verdict:
-        """Returns "outdated" if later writes leave nothing of this one, and "newer" if none can have met it."""
+        """Returns the verdict on one write: "outdated" if later writes leave nothing of it, "newer" if none can have
+        touched its record, else "unknown".
+        """
         verdict = NEWER
         left = write.columns
         has_arrived = True
@@ -350,7 +362,9 @@ class _TargetValues:
         return Verdict("unknown", name, _UNKNOWN_KEYS)
 
     def load(self, db: sqlite3.Connection, writes: Sequence[Write]) -> None:
-        """Reads the index last, because deliveries may move into it meanwhile."""
+        """Loads the later values for the keys of these writes. It reads the index last, because deliveries may move
+        into it meanwhile.
+        """
         self._parameters = describe_target(db, self._records, self._target)
         oldest = min(write.age for write in writes)
         keys = {key for write in writes for key in keys_of(write)}
@@ -380,6 +394,9 @@ class _TargetValues:
                 self._note(key, entry._replace(detail="", fields="", content="", has_ended=True))
 
     def _read_unindexed(self, db: sqlite3.Connection, since: int, keys: set[str]) -> None:
+        """Finds the deliveries since the message `since` that the index lacks. It reads their writes, or notes them by
+        order key for later.
+        """
         version = (db, select_value(db, "PRAGMA data_version"), db.total_changes)
         last_message = select_value(db, "SELECT coalesce(max(id), 0) FROM message")
         last = last_row(db)
@@ -435,6 +452,7 @@ class _TargetValues:
 
 
 def _read_fate(db: sqlite3.Connection, entry: Entry) -> str:
+    """Returns whether the write of an entry has reached its target: "arrived", "waiting", "unsent" or "unsure"."""
     return "arrived" if entry.has_ended else select_value(db, _FATE, (entry.delivery,)) or "unsent"
 
 

@@ -86,7 +86,9 @@ _SURPLUS: Final = "SELECT id FROM newest_value ORDER BY id DESC LIMIT -1 OFFSET 
 
 
 class _Page(NamedTuple):
-    """The next pending deliveries that have arrived, up to the row `last`."""
+    """One page of delivered deliveries that wait to be indexed, up to the row `last`, with the index entries read from
+    them.
+    """
 
     last: int
     with_key: list[int]
@@ -97,7 +99,9 @@ class _Page(NamedTuple):
 
 
 class IndexFilling:
-    """Adds the deliveries to one target that may be newer than the writes of held items."""
+    """Adds to the index of newest values those deliveries to one target that may be newer than the writes of held
+    items.
+    """
 
     def __init__(self, query: Query, write: RunTransaction, records: RecordKeys, target: str) -> None:
         self._query = query
@@ -113,7 +117,10 @@ class IndexFilling:
         self._searched = {row: message for row, message in self._searched.items() if message < since}
 
     async def fill(self, writes: Sequence[Write]) -> int:
-        """Returns roughly how many rows it has read."""
+        """Indexes the target's deliveries since the oldest of these writes.
+
+        Returns roughly how many rows it has read.
+        """
         target = self._target
         since = min(write.age[0] for write in writes)
         self._wanted = {key for write in writes for key in keys_of(write)}
@@ -154,7 +161,9 @@ class IndexFilling:
         return page._replace(last=last, entries=entries + [(key, it) for key, it in of_large if key in self._wanted])
 
     def _add(self, transaction: Transaction, page: _Page) -> bool:
-        """Returns False, and saves no entries, if one of their deliveries was erased or pruned meanwhile."""
+        """Saves one page in the index. Returns False, and saves no entries, if one of their deliveries was erased or
+        pruned meanwhile.
+        """
         db = transaction.db
         parameters = describe_target(db, self._records, self._target)
         db.execute(_ENLIST.format(f"d.id IN {_ROWS}"), {**parameters, **_listed(page.with_key)})
@@ -183,7 +192,9 @@ def _enlist(transaction: Transaction, parameters: Mapping[str, object], target: 
 def _read_newest(
     db: sqlite3.Connection, records: RecordKeys, states: dict[int, str], wanted: Collection[str] = ()
 ) -> list[tuple[str, Entry]]:
-    """Returns the newest entries of these deliveries. One that only may have arrived proves nothing."""
+    """Returns the newest index entry for each key and form in these deliveries. A delivery that only may have arrived
+    proves nothing, so its entry has no detail or content.
+    """
     newest: dict[tuple[str, ...], tuple[str, Entry]] = {}
     for key, read in read_entries(db, records, states, wanted):
         entry = read if read.has_ended else read._replace(detail="", content="")
@@ -200,7 +211,9 @@ def _save(db: sqlite3.Connection, target: str, entries: Sequence[tuple[str, Entr
 
 
 class IndexPruning:
-    """Keeps the index right in one run of pruning. `expired` has, by route, the time before which bodies go."""
+    """Keeps the index of newest values right during one run of pruning: saves the values of pruned messages, and trims
+    the index. `expired` has, by route, the time before which bodies are deleted.
+    """
 
     def __init__(self, records: RecordKeys, expired: Mapping[str, float]) -> None:
         self._records = records
@@ -208,10 +221,10 @@ class IndexPruning:
         self._oldest_held: dict[str, Age] = {}
 
     def save_values(self, db: sqlite3.Connection, messages: Sequence[int], *, has_room: bool) -> set[int]:
-        """Adds the writes of these messages, which are about to be pruned, if an older item stays.
+        """Adds the writes of messages that are about to be pruned to the index, if an older item stays.
 
-        Returns the messages whose bodies must stay, because they are too many for one transaction. Without room on
-        the disk, one entry without a key stands for all writes to a target.
+        Returns the messages whose bodies must stay, because they are too many for one transaction. Without room on the
+        disk, one entry without a key stands for all writes to a target.
         """
         unsaved: set[int] = set()
         if not self._records.targets:
@@ -285,7 +298,8 @@ def _find_surplus(db: sqlite3.Connection, space: int) -> list[int]:
 
 
 def erase_values(transaction: Transaction, messages: Collection[int], own: Collection[int], value: str) -> None:
-    """Deletes the keys of erased messages, and the key with a person's value, whose messages may be pruned.
+    """Removes from the index of newest values the keys of erased messages, and the key that is a person's `value`,
+    whose messages may be pruned.
 
     A message that is not the person's `own` has rows of others too, so it leaves a doubt.
     """

@@ -26,8 +26,10 @@ PIECE_BYTES: Final = 262_144
 
 
 class BodyFile(Struct, frozen=True):
-    """A body by its folder and its name. The methods block, and raise OSError. Given a SHA-256, they raise BodyDamaged
-    for a body that has another one."""
+    """Reads the file of one large body, plain or encrypted, by its folder and its name.
+
+    The methods block, and raise OSError. Given a SHA-256, they raise BodyDamaged for a body that has another one.
+    """
 
     folder: Path
     name: str
@@ -41,8 +43,10 @@ class BodyFile(Struct, frozen=True):
         return self.folder / f"{self.name}{ENCRYPTED_SUFFIX}"
 
     def _open_stored(self) -> tuple[BufferedReader, bool]:
-        """The file, and whether it is encrypted. A conversion makes the encrypted file before it removes the plain one,
-        so this order finds one of them at any moment."""
+        """Opens the file as it is stored, and returns it with a flag that says whether it is encrypted. A conversion
+        makes the encrypted file before it removes the plain one, so trying the plain one first finds one of them at any
+        moment.
+        """
         with suppress(FileNotFoundError):
             return self.plain_path.open("rb"), False
         return self.encrypted_path.open("rb"), True
@@ -103,7 +107,9 @@ class BodyFile(Struct, frozen=True):
             return file.read(most)
 
     def check(self, sha256: bytes | None) -> None:
-        """Raises the errors of `read`, in constant memory."""
+        """Reads the whole file in constant memory to verify it. Raises OSError, or BodyDamaged if it has another
+        SHA-256.
+        """
         digest = hashlib.sha256()
         for piece in self.pieces():
             digest.update(piece)
@@ -137,7 +143,9 @@ class BodyFile(Struct, frozen=True):
 
 
 class StoredBody(AsyncIterator[bytes]):
-    """A stored body as the body of a new message. A store copies `file`, so the message can be offered again."""
+    """Streams a stored body file as the body of a new message. A store copies `file` instead of reading the stream, so
+    the message can be offered again.
+    """
 
     def __init__(self, file: BodyFile) -> None:
         self.file = file
@@ -148,5 +156,5 @@ class StoredBody(AsyncIterator[bytes]):
 
 
 def body_file_of(store: Path, name: str) -> BodyFile:
-    """A body of the store in this folder."""
+    """Returns the file of the large body with this name, in the store with the folder `store`."""
     return BodyFile(store / BODIES_FOLDER, name)

@@ -61,7 +61,9 @@ def _refuse_write() -> int:
 
 
 class BodyFiles:
-    """The folder of large bodies. `number` gives the row number of the next one; without it bodies can only be read."""
+    """Writes, reads, encrypts and removes the files of large bodies in one folder. `number` gives the row number of the
+    next one. Without it bodies can only be read.
+    """
 
     def __init__(
         self, folder: Path, number: Callable[[], int] = _refuse_write, *, durable: bool, cipher: Cipher = NO_CIPHER
@@ -171,7 +173,9 @@ class BodyFiles:
             return self.file(name).read(sha256)
 
     def check(self, name: str, sha256: bytes | None) -> None:
-        """Raises the errors of `read`, in constant memory."""
+        """Verifies a body file in constant memory. Raises StoreError when it is gone, and BodyDamaged when it has
+        another SHA-256.
+        """
         with _reading(name):
             self.file(name).check(sha256)
 
@@ -223,7 +227,7 @@ class BodyFiles:
 
     @contextmanager
     def locked(self) -> Iterator[None]:
-        """Blocks every removal meanwhile."""
+        """Postpones the removal of body files until the block ends."""
         with lock_bodies(self.folder):
             yield
         self.remove(())
@@ -243,7 +247,7 @@ class BodyFiles:
         return [name for name in sorted(names) if name.isdigit() and not self._is_converted(name)]
 
     def largest_unconverted_bytes(self) -> int:
-        """The size of the largest of these bodies. Blocks. Raises StoreError."""
+        """Returns the size of the largest body that the current key has not encrypted. Blocks. Raises StoreError."""
         sizes = [0]
         for file in map(self.file, self.unconverted()):
             for path in (file.plain_path, file.encrypted_path):
@@ -302,7 +306,7 @@ class BodyWriter:
         self.size += len(piece)
 
     def flush(self) -> None:
-        """Ends the file, which still has its temporary name."""
+        """Writes the end of the file, fsyncs it and closes it. It still has its temporary name."""
         if self._encryptor is not None:
             self._file.write(self._encryptor.finish())
         self._file.flush()

@@ -18,18 +18,20 @@ insert: Final = BulkInsert(f"body ({CELLS})").insert
 
 
 def content(alias: str = "b") -> str:
-    """Two columns for a query that joins the table: the bytes, and the name of the file that has them instead."""
+    """Returns the SQL for the two columns that locate a body: its bytes, and the name of the file that has them
+    instead.
+    """
     return f"{alias}.data, {alias}.file"
 
 
 def locate(db: sqlite3.Connection, number: int) -> tuple[bytes | None, str | None] | None:
-    """A body's bytes or its file; None when it was pruned."""
+    """Returns the bytes and the file name of a body, of which one is set. Returns None if the body was pruned."""
     found: tuple[bytes | None, str | None] | None = db.execute(_LOCATE, (number,)).fetchone()
     return None if found is None or found == (None, None) else found
 
 
 def file_of(db: sqlite3.Connection, name: str) -> BodyFile:
-    """A large body of this connection's store."""
+    """Returns the file of the large body with this name, in the store of this connection."""
     return body_file_of(folder_of(db), name)
 
 

@@ -27,7 +27,9 @@ sqlite3.register_adapter(type(None), {None: None}.get)
 
 
 class BulkInsert:
-    """Inserts into `table (column, column)`. `on_conflict` is an SQL clause such as `ON CONFLICT DO NOTHING`."""
+    """Inserts many rows into one table with few statements. `table` is written as `table (column, column)`, and
+    `on_conflict` is an SQL clause such as `ON CONFLICT DO NOTHING`.
+    """
 
     def __init__(self, table: str, on_conflict: str = "") -> None:
         self._table = table
@@ -61,7 +63,9 @@ class BulkInsert:
         run_sealed(db, _statement(self._table, varies, size, self._on_conflict), [*shared, *values, count])
 
     def _shape(self, varies: tuple[bool, ...]) -> tuple[bool, ...]:
-        """The columns that are bound for each row: the varying ones, or all that have ever varied."""
+        """Chooses the columns whose values are bound for each row: the varying ones, or all that have ever varied if
+        there are too many such sets.
+        """
         if varies in self._shapes:
             return varies
         self._widest = widest = tuple(map(or_, self._widest, varies))  # the thread of another store may set it too
@@ -72,7 +76,9 @@ class BulkInsert:
 
 
 def padded_values(columns: Sequence[Sequence[Any]]) -> tuple[int, list[Any]]:
-    """The number of rows, filled up to a power of two so that statements are reused, and the values row by row."""
+    """Flattens columns into SQL parameters, row by row, and returns the number of rows and these parameters. The rows
+    are padded to a power of two, so that statements are reused.
+    """
     count = len(columns[0])
     width = len(columns)
     size = 1 << (count - 1).bit_length()
@@ -83,7 +89,9 @@ def padded_values(columns: Sequence[Sequence[Any]]) -> tuple[int, list[Any]]:
 
 
 def values_clause(columns: int, rows: int) -> str:
-    """A table of parameters. Its columns are named `column1`, `column2` and so on."""
+    """Returns an SQL `VALUES` table of `?` parameters with so many columns and rows. Its columns are named `column1`,
+    `column2` and so on.
+    """
     row = f"({','.join('?' * columns)})"
     return f"(VALUES {','.join([row] * rows)})"
 

@@ -25,7 +25,7 @@ WHERE source GLOB 'route.*' AND source NOT GLOB 'route.*[. ]*'"""
 
 
 def read(db: sqlite3.Connection, owner: str, name: str = "") -> bytes | None:
-    """One value; None when there is none."""
+    """Returns the value that an owner has saved under this name in the table `cursor`, or None."""
     found: bytes | None = select_value(db, _READ, (owner, name))
     return found
 
@@ -54,10 +54,10 @@ def delete(db: sqlite3.Connection, owner: str, *names: str) -> None:
 
 
 def delete_all(db: sqlite3.Connection, owner: str) -> bool:
-    """Returns whether the owner had a value."""
+    """Deletes all values of an owner, and returns whether it had any."""
     return db.execute("DELETE FROM cursor WHERE source = ?", (owner,)).rowcount > 0
 
 
 def read_values(db: sqlite3.Connection) -> list[tuple[str, bytes]]:
-    """Each value with its owner."""
+    """Returns all values of the table `cursor`, each with its owner."""
     return db.execute("SELECT source, value FROM cursor").fetchall()

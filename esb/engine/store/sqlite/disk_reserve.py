@@ -19,7 +19,8 @@ CHECK_INTERVAL_S = 1.0
 
 
 class DiskReserve:
-    """The reserved file, and whether there is room on the disk.
+    """Reserves disk space in a file that is deleted when the disk is full, and tracks whether there is room for new
+    messages.
 
     `min_free_bytes` must be free (beside the reserve) or nothing new is accepted: a transaction and its copy into the
     file must still fit.

@@ -46,7 +46,7 @@ def _file_key(key: Key, header: bytes, name: str) -> bytes:
 
 
 class Encryptor:
-    """Turns the pieces of one body into the bytes of its file."""
+    """Encrypts one body, piece by piece, into the bytes of its file."""
 
     def __init__(self, key: Key, name: str) -> None:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -58,7 +58,7 @@ class Encryptor:
         self._rest = b""
 
     def add(self, piece: bytes) -> Iterator[bytes]:
-        """Yields the chunks that are full."""
+        """Takes the next piece of the body, and yields the encrypted chunks that are full now."""
         data = memoryview(self._rest + piece)
         end = len(data) - len(data) % CHUNK_BYTES
         self._rest = bytes(data[end:])
@@ -66,7 +66,7 @@ class Encryptor:
             yield self._chunk(bytes(data[at : at + CHUNK_BYTES]), is_last=False)
 
     def finish(self) -> bytes:
-        """The end of the file."""
+        """Returns the end of the file: the last encrypted chunk and the CRC."""
         chunk = self._chunk(self._rest, is_last=True)
         return chunk + self._crc.to_bytes(CRC_BYTES)
 
@@ -78,8 +78,9 @@ class Encryptor:
 
 
 class Decryptor(RawIOBase):
-    """Reads the body from a file whose header has been read. It passes on only chunks that are verified, and raises the
-    error of `damaged` at any other."""
+    """Reads and decrypts the body from an encrypted file whose header has been read. It passes on only chunks that are
+    verified, and raises the error of `damaged` at any other.
+    """
 
     def __init__(
         self, file: BufferedReader, key: Key, header: bytes, name: str, damaged: Callable[[], Exception]

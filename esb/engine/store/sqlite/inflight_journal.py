@@ -54,13 +54,17 @@ def encode_key(key: int | str | bytes) -> bytes:
 
 
 def encode_entry(kind: str, key: int | str | bytes) -> bytes:
-    """The content of the slot of something in progress."""
+    """Returns the bytes of the journal's slot for an item in progress: its kind and its key."""
     return _SLOT.pack(_KIND_NUMBERS[kind], encode_key(key))
 
 
 class InflightJournal:
-    """The journal. `left_over` are the slots that were in use when it was opened, as (kind, key). Raises OSError on a
-    full disk. `make_room` frees space when the file cannot grow, and returns whether it did."""
+    """Records the work in progress in a memory-mapped file, so that the next start can tell what may have caused a
+    crash.
+
+    `left_over` are the slots that were in use when it was opened, as (kind, key). `make_room` frees space when the file
+    cannot grow, and returns whether it did. Raises OSError on a full disk.
+    """
 
     def __init__(self, path: Path, make_room: Callable[[], bool] = lambda: False) -> None:
         self._path = path
@@ -125,7 +129,9 @@ class InflightJournal:
         return self.enter_encoded(encode_entry(kind, key))
 
     def enter_encoded(self, entry: bytes) -> int:
-        """`enter` for the result of `encode_entry`: for work that pauses, and begins again."""
+        """Records an entry of `encode_entry` as in progress, and returns its slot. It serves work that pauses, and
+        begins again.
+        """
         if not self._free:
             self.reserve(1)
         slot = self._free.pop()
@@ -133,13 +139,13 @@ class InflightJournal:
         return slot
 
     def leave(self, slot: int) -> None:
-        """Records that it has ended, well or not."""
+        """Frees the slot of work that has ended, well or not."""
         if slot:
             self._map[slot : slot + _SLOT_BYTES] = _EMPTY
             self._free.append(slot)
 
     def enter_deliveries(self, rows: Sequence[int]) -> list[int]:
-        """`enter` for the deliveries with these row numbers."""
+        """Records the deliveries with these row numbers as in progress, and returns their slots."""
         free = self._free
         mapped = self._map
         kind = _KIND_NUMBERS["delivery"]
@@ -154,7 +160,7 @@ class InflightJournal:
         return slots
 
     def leave_all(self, slots: Iterable[int]) -> None:
-        """`leave` for each of the slots."""
+        """Frees the slots of work that has ended."""
         free = self._free
         mapped = self._map
         size = _SLOT.size
@@ -188,7 +194,7 @@ class InflightJournal:
             self.leave_all(slots)
 
     def save_row_numbers(self, message: int, delivery: int) -> None:
-        """Saves the highest committed rows."""
+        """Records the highest committed row numbers, by which the next start notices a store that has lost commits."""
         known = self.committed
         if message > known[0] or delivery > known[1]:
             self.committed = (max(message, known[0]), max(delivery, known[1]))
@@ -203,7 +209,7 @@ class InflightJournal:
 
 
 class InflightBlock:
-    """The block of `InflightJournal.track`."""
+    """A context manager that records one item as in progress while its block runs."""
 
     __slots__ = ("_journal", "_key", "_kind", "_slot")
 
@@ -221,7 +227,9 @@ class InflightBlock:
 
 
 def is_deadly(crashes: int, was_active: bool) -> bool:
-    """Whether a delivery is parked that was under way in so many crashes."""
+    """Whether a delivery must be parked as a cause of crashes, after so many happened while it was in flight. The limit
+    is lower if its code was running at the crash (`was_active`).
+    """
     return crashes >= (MAX_CRASHES if was_active else MAX_UNEXPLAINED_CRASHES)
 
 

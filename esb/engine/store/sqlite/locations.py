@@ -32,6 +32,6 @@ def lock_bodies(bodies: Path) -> Iterator[None]:
 
 
 def are_bodies_locked(bodies: Path) -> bool:
-    """Whether a process is copying this folder."""
+    """Whether a process, such as a backup, has locked this folder against the removal of body files."""
     with open_descriptor(bodies, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
         return not try_lock(descriptor)

@@ -1,5 +1,8 @@
-"""Up to 0.6 a message did not record that `resequence` had counted its number, so after a release it was a duplicate of
-itself. The migration saves the little that is known in its decision log."""
+"""Migrates the messages that may have passed a `resequence` step up to release 0.6.
+
+Such a message did not record that the step had counted its number, so after a release it was a duplicate of itself. The
+migration saves the little that is known in its decision log.
+"""
 
 from __future__ import annotations
 

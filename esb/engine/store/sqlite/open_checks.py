@@ -195,8 +195,9 @@ def check_integrity(db: sqlite3.Connection) -> str:
 
 
 def find_lost_rows(db: sqlite3.Connection, committed: tuple[int, int]) -> str:
-    """Names the newest committed rows when they are missing; "" when all are there. They are missing when the -wal file
-    is gone or the file is an older copy."""
+    """Compares the store with the last row numbers that were `committed`, and describes the missing rows, or returns
+    "". Rows are missing when the -wal file is gone or the file is an older copy.
+    """
     _, message, delivery = migrations.last_row_numbers(db)
     lost = [
         f"{name} {here} of {last}"

@@ -16,7 +16,9 @@ _SEALED_TEXT = msgspec.json.encode(TEXT_MARK).decode().strip('"')
 
 
 class Columns:
-    """The columns of a statement, such as `d.id, max(n) AS last`. The last word of each is the name of its cell."""
+    """A list of SQL columns, such as `d.id, max(n) AS last`, that lets code read the cells of a row by name. The last
+    word of each column is the name of its cell.
+    """
 
     def __init__(self, sql: str) -> None:
         self._sql = sql
@@ -44,8 +46,9 @@ class Columns:
 
 
 def among(rows: Sequence[int]) -> tuple[str, int | bytes]:
-    """The comparison of a column with these row numbers, and its one parameter. For a list SQLite builds two temporary
-    tables, which takes longer than changing one row."""
+    """Returns the right side of an SQL condition that matches these row numbers, and its one parameter. One row gets `=
+    ?`, because for a list SQLite builds two temporary tables, which takes longer than changing that row.
+    """
     return ("= ?", rows[0]) if len(rows) == 1 else ("IN (SELECT value FROM json_each(?))", msgspec.json.encode(rows))
 
 

@@ -1,4 +1,7 @@
-"""Knows most hashed uids that a large store does not have, so that a new message reads no page of the large index."""
+"""An in-memory filter, like a Bloom filter, that rules out most hashed uids which a large store does not have.
+
+So a new message reads no page of the large index.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +32,11 @@ def is_large(db: sqlite3.Connection) -> bool:
 
 
 class UidFilter:
-    """One bit for each range of prefixes. It is set when the index may have an entry there, or has not been read yet.
-    Only the thread of the writing connection changes it."""
+    """A bit set that tells quickly that a hashed uid is not in the store.
+
+    It has one bit for each range of prefixes, which is set when the index may have an entry there, or has not been read
+    yet. Only the thread of the writing connection changes it.
+    """
 
     def __init__(self) -> None:
         self._bits = bytearray()
@@ -38,17 +44,17 @@ class UidFilter:
 
     @property
     def is_due(self) -> bool:
-        """Whether so many uids have come that the filter should be read."""
+        """Whether so many uids were added that the filter should be loaded from the index (again)."""
         return self._added >= (RELOAD_ENTRIES if self._bits else MIN_ENTRIES)
 
     def maybe_known(self, uids: Sequence[str]) -> Sequence[str]:
-        """The uids that may have an entry. The others have none."""
+        """Returns those of the uids that may be in the index. The others are certainly new."""
         if not (bits := self._bits):
             return uids
         return [uid for uid in uids if bits[(at := int(uid[:8], 16) >> _SHIFT) >> 3] >> (at & 7) & 1]
 
     def add(self, uids: Sequence[str]) -> None:
-        """Notes uids, before their rows are inserted."""
+        """Adds uids to the filter. Call it before their rows are inserted."""
         self._added += len(uids)
         if self._bits:
             self._set([int(uid[:8], 16) for uid in uids])

@@ -1,4 +1,4 @@
-"""Recognises repeated messages by their idempotency keys and source message ids.
+"""Deduplication: recognises repeated messages by their idempotency keys and source message ids.
 
 The keys are read and written in the transaction of the message that they protect, so that a repeat is never accepted
 twice. Read in this order:

@@ -55,7 +55,9 @@ def sender_key_scope(route: str, caller: str) -> str:
 
 
 def find_key_nodes(db: sqlite3.Connection) -> Sequence[str]:
-    """Returns the nodes for `adopt_key`; none once the keys of the group have expired."""
+    """Returns the other nodes whose idempotency keys from the time before homes `adopt_key` must copy. There are none
+    once the keys of the group have expired.
+    """
     return read_key_nodes(db) if select_value(db, "SELECT 1 FROM keyring LIMIT 1") else ()
 
 
@@ -105,7 +107,7 @@ def find_known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[
 
 
 def save_key(transaction: Transaction, name: ScopedKey, payload: bytes, uid: str, lifetime_s: float) -> None:
-    """Gives a key to the message with this uid."""
+    """Saves an idempotency key in the ledger for the message `uid`, with the hash of its payload."""
     name = stored_name(transaction.db, name)
     SAVE_ENTRIES.insert(transaction.db, [(*name, payload, uid, None, transaction.now + lifetime_s, "open")])
 
@@ -126,7 +128,7 @@ def release_keys(transaction: Transaction, uid: str) -> None:
 
 
 def save_end_states(transaction: Transaction, rows: bytes) -> None:
-    """Saves the end of messages, before their rows (a JSON array) are pruned."""
+    """Copies the final states of messages into their ledger entries, before their rows (a JSON array) are pruned."""
     transaction.db.execute(_END_OF_KEYS, (rows,))
     transaction.db.execute(_END_OF_SOURCE_IDS, (rows,))
 

@@ -161,7 +161,9 @@ def _register_each(
 
 
 def _outcome_elsewhere(acceptance: Acceptance) -> Stored | Conflict | Busy | None:
-    """Returns the outcome of a message according to the other stores. Their message has no row here."""
+    """Returns the result for a message whose keys another worker's store has: a duplicate or a conflict. It is Busy if
+    a store could not be asked, and None if none has the keys. The first message has no row here.
+    """
     first = acceptance.elsewhere
     if not isinstance(first, FirstElsewhere):
         return first
@@ -171,7 +173,9 @@ def _outcome_elsewhere(acceptance: Acceptance) -> Stored | Conflict | Busy | Non
 
 
 def find_for_other_store(transaction: Transaction, acceptance: Acceptance, worker: int) -> FirstElsewhere | None:
-    """Returns the message of this store, which is that of `worker`, with the keys of one that another store gets."""
+    """Looks in this store for an earlier message with the keys of one that another worker accepts. `worker` is the
+    number of this store's worker.
+    """
     acceptance = with_stored_spelling(transaction, acceptance)
     _adopt_group_keys(transaction, [acceptance])
     names = _names_on_disk(transaction, acceptance)
@@ -243,7 +247,7 @@ def _adopt_group_keys(transaction: Transaction, acceptances: Iterable[Acceptance
 
 
 def _use_stored_spellings(transaction: Transaction, drafts: Sequence[Draft]) -> None:
-    """Applies `with_stored_spelling` to each draft whose key has two spellings."""
+    """Gives each message whose idempotency key has two spellings the one that the store already has."""
     for draft in drafts:
         if draft.acceptance is not None and draft.acceptance.other_key is not None:
             draft.acceptance = with_stored_spelling(transaction, draft.acceptance)
@@ -274,7 +278,9 @@ def save_checkpoints(transaction: Transaction, drafts: Sequence[Draft]) -> None:
 
 
 def _binds_body(acceptance: Acceptance, scope: str) -> bool:
-    """Whether another body under a key of this scope is a conflict. It is none under the id of an event."""
+    """Whether a repeat of a key in this scope must have the same body, so that another body is a conflict. That is not
+    so for a source message id, or for the id of an event.
+    """
     is_senders = acceptance.sender_key is None or scope.startswith(SENDER_SCOPE)
     is_event = acceptance.may_differ and (acceptance.source_id or HOP_ID_PREFIX).startswith(HOP_ID_PREFIX)
     return scope != SOURCE_ID_SCOPE and not (is_event and is_senders)
@@ -342,7 +348,9 @@ def quarantine_if_reused(transaction: Transaction, draft: Draft) -> bool:
 
 
 def _with_digest_in_id(acceptance: Acceptance) -> Acceptance:
-    """Returns a message that has reused a source message id as it is quarantined."""
+    """Returns the acceptance of a message that has reused a source message id, as it is quarantined: with its digest
+    added to that id, a new uid, and no other keys.
+    """
     source_id = f"{acceptance.source_id}/{acceptance.payload.hex()}"
     uid = uid_of_source_id(acceptance.message.route, source_id)
     return replace(
