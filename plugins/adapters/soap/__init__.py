@@ -1,7 +1,13 @@
-"""The source and the target `soap`: SOAP 1.1 and 1.2 over HTTP, described by a WSDL 1.1.
+"""The source and the target `soap`: SOAP 1.1 and 1.2 over HTTP, described by a WSDL 1.1. Read in this order:
 
-Begin with target.py or source.py. service.py reads the WSDL, and checks and converts the content of a Body, with
-schemas.py and encoding.py. wire.py packs envelopes, with mtom.py, security.py and signature.py.
+- `options` has the settings, and `envelope` reads and writes envelopes and faults.
+- The target: `target` sends what `request` writes, and `response` judges the answer.
+- The source: `source` adds a route to an `endpoint`. `route` makes the message, and `responder` the response.
+- `service` reads the WSDL, with `documents` and `operations`. It checks and converts the content of a Body, with
+  `schemas` and `encoding`.
+- `wire` packs envelopes, with `mtom`, `security` and `signature`.
+
+A *shape* describes the request or the response of an operation. A *block* is an element of the SOAP Header.
 """
 
 from __future__ import annotations
@@ -20,12 +26,13 @@ from esb import Component, Context, Reach, Remote, Sample, Trait, hook
 
 
 async def probe(options: SoapTarget, context: Context) -> str:
-    """Reads the WSDL and connects. Sends no request."""
+    """Tests a target: reads its WSDL and connects, but sends no request."""
     async with TARGET.open(options, context) as target:
         return str(await target.http.check_connection())
 
 
 def exclusive_names(options: SoapSource) -> list[str]:
+    """Returns the operation, path and listener that a source serves, for the check that no other source claims them."""
     operation = "every other operation" if options.operation is None else f"operation {options.operation}"
     return [f"{operation} of {options.served_path} on listener {options.listener}"]
 
@@ -42,15 +49,18 @@ SAMPLE: Final = Sample(
 
 
 def _calls(options: SoapTarget, context: Context) -> list[Remote]:
+    """Returns the servers to which a target connects: the service from `url` or the WSDL, and the proxy."""
     server = Remote.of_url(options.url, "url") if options.url else Remote.of_url(prepare(options, context)[1].url)
     return [server, *Remote.of_proxy(options.proxy)]
 
 
 def _guards(options: SoapSource) -> list[Trait]:
+    """Returns the trait "guarded" if the source checks its callers by UsernameTokens or signatures."""
     return ["guarded"] if options.users or options.trust else []
 
 
 def _reach(options: SoapSource | SoapTarget) -> Reach:
+    """Returns the files that the options read: the WSDL, certificates and keys, and fixed responses."""
     signing = () if options.sign is None else (options.sign.cert, options.sign.key)
     responses = options.responses if isinstance(options, SoapSource) else ()
     return Reach(reads=[options.soap, *options.trust, *signing, *responses])

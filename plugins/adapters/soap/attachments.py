@@ -19,6 +19,7 @@ EMPTY_BODY: Final = f"{{{NAMESPACE}}}Attachments"
 
 
 def with_attachments(payload: Payload, parts: Sequence[MimePart]) -> Payload:
+    """Returns the payload with an element `Attachment` appended for each MIME part."""
     if not parts:
         return payload
     root = reparse(payload.xml or f'<Attachments xmlns="{NAMESPACE}"/>'.encode())
@@ -33,7 +34,10 @@ def with_attachments(payload: Payload, parts: Sequence[MimePart]) -> Payload:
 
 
 def without_attachments(payload: Payload) -> tuple[Payload, list[MimePart]]:
-    """Raises Invalid for an attachment that is not Base64."""
+    """Takes the `Attachment` elements out of a payload, and returns the rest and the MIME parts.
+
+    Raises Invalid for an attachment that is not Base64.
+    """
     if NAMESPACE.encode() not in payload.xml:
         return payload, []
     root = reparse(payload.xml)

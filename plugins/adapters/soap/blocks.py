@@ -1,5 +1,7 @@
-"""Header blocks on their way through the bus. They travel beside the body, in a header of the message or the reply.
-Pure functions."""
+"""Carries SOAP header blocks through the bus: beside the body, in a header of the message or the reply.
+
+Pure functions.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ _PARSER: Final = Parser()
 
 
 class Carried(Struct, frozen=True):
-    """The blocks that came with a Body whose message has this `tag`. `left` names those that were not kept."""
+    """The SOAP header blocks that travel with a message whose root is `tag`. `left` names those that were not kept."""
 
     tag: str = ""
     blocks: Sequence[Element] = ()
@@ -28,12 +30,15 @@ class Carried(Struct, frozen=True):
 
 
 def application_blocks(envelope: Envelope) -> list[Element]:
-    """All header blocks but those of WS-Security and WS-Addressing, which are for one connection."""
+    """Returns all header blocks except those of WS-Security and WS-Addressing, which are for one connection."""
     return [block for block in envelope.all_blocks if not block.tag.startswith(_OF_ONE_HOP)]
 
 
 def write_carried(carried: Carried) -> dict[str, str]:
-    """The header for these blocks; none if there is nothing to tell. Blocks over MAX_HEADER_BYTES are left."""
+    """Encodes SOAP header blocks as the message header `soap:header`. Returns {} if there is nothing to carry.
+
+    Blocks beyond MAX_HEADER_BYTES are left out, and only named.
+    """
     included = []
     left = list(carried.left)
     room = MAX_HEADER_BYTES
@@ -51,7 +56,10 @@ def write_carried(carried: Carried) -> dict[str, str]:
 
 
 def read_carried(headers: Mapping[str, str]) -> Carried:
-    """Raises DecodeError when a step has made something else of the header."""
+    """Decodes the SOAP header blocks in the message header `soap:header`.
+
+    Raises DecodeError when a step has made something else of the header.
+    """
     if not (text := headers.get(HEADER)):
         return Carried()
     root = _PARSER.parse(text.encode("utf-8", "replace"))
@@ -59,7 +67,9 @@ def read_carried(headers: Mapping[str, str]) -> Carried:
 
 
 def write_block(block: Element, version: Version, *, may_be_mandatory: bool = True) -> bytes:
-    """A block for an envelope of this version, with `mustUnderstand` and its role as that version writes them."""
+    """Serialises a header block for this SOAP version, with `mustUnderstand` and its role as that version writes
+    them.
+    """
     other = next(item for item in VERSIONS.values() if item is not version)
     mandatory = version.tag("mustUnderstand")
     if not any(name.startswith(other.tag("")) or name == mandatory for name in block.attrib):

@@ -45,7 +45,7 @@ def wsdl_error(message: str, hint: str = "") -> OptionError:
 
 
 def imports_of(root: Element) -> Iterator[tuple[Element, str]]:
-    """Each element that names another document, with the name of the attribute that has the location."""
+    """Yields each import or include in a WSDL or schema, with the name of the attribute that has its location."""
     for element in root.iter(f"{WSDL}import", f"{XS}import", f"{XS}include", f"{XS}redefine"):
         attribute = "location" if element.tag.startswith(WSDL) else "schemaLocation"
         if element.get(attribute):
@@ -53,8 +53,10 @@ def imports_of(root: Element) -> Iterator[tuple[Element, str]]:
 
 
 def read_documents(name: str, find: Callable[[str], Path], *, needs_schemas: bool = True) -> list[Document]:
-    """The WSDL of this name, and then all documents that it needs. Without `needs_schemas` a schema may be missing.
-    Raises OptionError."""
+    """Reads a WSDL, and then all WSDLs and schemas that it imports, from local files. Raises OptionError.
+
+    Without `needs_schemas` a schema may be missing.
+    """
     names = [posixpath.normpath(name)]
     named_by = {names[0]: ""}
     documents: list[Document] = []
@@ -88,7 +90,10 @@ def _exists(name: str, find: Callable[[str], Path]) -> bool:
 
 
 def _file_name(importer: str, location: str) -> str:
-    """An address stands for the file of its last name beside the importing document."""
+    """Resolves an import's location to a local file name, relative to the importing document.
+
+    A URL or an absolute path stands for the file of its last segment, beside the importing document.
+    """
     location = location.replace("\\", "/")
     if _ADDRESS.match(location):
         parts = urlsplit(location)
@@ -109,7 +114,9 @@ def _parse(name: str, find: Callable[[str], Path], named_by: str) -> Element:
 
 
 def publish(document: Document, url: str, ports: frozenset[str]) -> bytes:
-    """The document as a source serves it at `url`: its imports and the addresses of these ports lead there."""
+    """Returns a WSDL or schema as a source serves it, with its imports and the addresses of these ports pointing to
+    `url`.
+    """
     root = deepcopy(document.root)
     for element, attribute in imports_of(root):
         if (number := document.links.get(element.get(attribute))) is not None:

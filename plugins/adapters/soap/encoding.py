@@ -48,8 +48,11 @@ class Member(Struct, frozen=True):
 
 
 class Type(Struct, frozen=True):
-    """`name` is its xsi:type, or "". `members` are those of a struct by their local names; one that `is_open` may have
-    others. `item` is the element of an array. `checked_as` is the type by which the schema checks a simple value."""
+    """A type of the SOAP encoding: a simple value, a struct, an array, or "any".
+
+    `name` is its xsi:type, or "". `members` are those of a struct by their local names; one that `is_open` may have
+    others. `item` is the element of an array. `checked_as` is the type by which the schema checks a simple value.
+    """
 
     form: Literal["simple", "struct", "array", "any"]
     name: str = ""
@@ -73,10 +76,12 @@ class Types:
         self._known: dict[Element, Type] = {}
 
     def of_part(self, part: Part) -> Member:
+        """Returns the tag and the type of a WSDL message part, from its element's declaration if it has one."""
         declaration = None if part.type else self._declared.get(("element", part.tag))
         return Member(part.tag, part.type or ANY) if declaration is None else self._member(declaration)
 
     def find(self, kind: str | Element) -> Type:
+        """Returns the type for a qualified name, or for the declaration of a type without a name."""
         if not isinstance(kind, str):
             return self._of_declaration(kind, "")
         if kind.endswith("]"):
@@ -143,7 +148,10 @@ class Types:
 
 
 class Encoding:
-    """Converts between the two forms by the types of a WSDL. Its methods raise Fault for invalid references."""
+    """Converts between the style rpc/encoded and plain XML, by the types of a WSDL.
+
+    Its methods raise Fault for invalid references.
+    """
 
     def __init__(self, documents: Sequence[Document]) -> None:
         self._types = Types(documents)
@@ -159,7 +167,7 @@ class Encoding:
         return Payload(shape.tag, write_value(plain))
 
     def encode(self, payload: Payload, shape: Shape, version: Version) -> bytes:
-        """The content of the Body, with the type of each value."""
+        """Converts a message in plain XML to the rpc/encoded content of a Body, with the type of each value."""
         value = self._encoded(_read(payload), self._wrapper(shape), shape.encoding)
         attributes = {**value.attributes, version.tag("encodingStyle"): shape.encoding}
         return write_value(replace(value, attributes=attributes), shape.encoding)
@@ -186,10 +194,13 @@ class Encoding:
             schemas.check_values(write_value(Value(f"{{{RPC}}}values", children=simple)))
 
     def _wrapper(self, shape: Shape) -> Type:
+        """Returns the struct type whose members are the parts of a request or response."""
         return Type("struct", members={local_name(part.tag): self._types.of_part(part) for part in shape.parts or ()})
 
     def _actual(self, value: Value, declared: Type) -> Type:
-        """The type of a value. Its own one counts where the declared type is open, or is the base of a struct."""
+        """Returns the effective type of a value. Its own xsi:type counts where the declared type is open, or is a
+        struct too.
+        """
         own = self._types.find(value.type) if value.type else declared
         if declared.form == "any" and (value.item_type or own.form == "array"):
             declared = own if own.form == "array" else Type("array")
@@ -206,14 +217,17 @@ class Encoding:
             )
 
     def _typed(self, value: Value, declared: Type) -> Iterator[tuple[Value, Type]]:
-        """Each value that is not nil, with its type."""
+        """Yields the value and all values within it that are not nil, each with its type."""
         if NIL not in value.attributes:
             yield value, (kind := self._actual(value, declared))
             for child, member in self._children(value, kind):
                 yield from self._typed(child, self._types.find(member.type))
 
     def _plain(self, value: Value, declared: Type, known: Type | None = None) -> Value:
-        """`known` is the type that the WSDL gives, where `declared` comes from the array of the message."""
+        """Converts an encoded value to its plain form: array items are named `item`, and only needed xsi:types stay.
+
+        `known` is the type that the WSDL gives, where `declared` comes from the array of the message.
+        """
         kind, known = self._actual(value, declared), known or declared
         is_array = kind.form == "array"
         item = self._types.find(known.item.type) if is_array else None
@@ -232,6 +246,7 @@ class Encoding:
         )
 
     def _encoded(self, value: Value, declared: Type, encoding: str) -> Value:
+        """Converts a plain value to its encoded form: with its xsi:type, its members in order, and an array's size."""
         kind = self._actual(value, declared)
         if NIL in value.attributes:
             return replace(value, type=kind.name, item_type="")

@@ -52,8 +52,11 @@ log = logging.getLogger("esb.soap")
 
 
 class Endpoint:
-    """`routes` are the open routes, each with its `accept` while it runs. `stopped` has the operation of each route
-    that is configured but not open: no other route gets its requests."""
+    """Serves one path for the SOAP routes that share it: gives out the WSDL, and dispatches each request by operation.
+
+    `routes` are the open routes, each with its `accept` while it runs. `stopped` has the operation of each route
+    that is configured but not open: no other route gets its requests.
+    """
 
     def __init__(self, listener: Listener) -> None:
         self.routes: dict[SoapRoute, Accept | None] = {}
@@ -84,7 +87,7 @@ class Endpoint:
         return response
 
     async def _document(self, request: web.BaseRequest, route: SoapRoute) -> web.Response:
-        """`?wsdl` is the WSDL, `?wsdl=N` a document that it imports."""
+        """Answers a GET with the WSDL for `?wsdl`, or with a document that it imports for `?wsdl=N`."""
         documents = {str(number or ""): item for number, item in enumerate(route.service.documents)}
         asked = next((value for name, value in request.query.items() if name.lower() == "wsdl"), "")
         if asked not in documents:
@@ -107,6 +110,10 @@ class Endpoint:
     async def _call(
         self, request: web.BaseRequest, headers: Mapping[str, str], envelope: Envelope, size: int, more: dict[str, str]
     ) -> web.Response:
+        """Finds the route of a request, checks its caller, gives it to the bus, and returns the response.
+
+        `more` collects the headers for the response, also for a fault.
+        """
         action = headers.get("soapaction", "").strip('" ') or parameter(headers.get("content-type", ""), "action")
         route, operation = find_route(list(self.routes), envelope, action or envelope.addressing("Action"))
         if route.options.operation is None and operation.name in self.stopped:
@@ -145,8 +152,10 @@ def headers_of_step(accepted: Accepted) -> dict[str, str]:
 
 
 async def _first_admitting(routes: Sequence[SoapRoute], credentials: Credentials) -> SoapRoute:
-    """A route whose `auth` takes the credentials, so that nothing is read or shown for an unauthorized caller. Raises
-    RequestRefused, and Busy when a route cannot check them now."""
+    """Returns the first route whose `auth` accepts the credentials, before anything is read or shown to the caller.
+
+    Raises RequestRefused if none does, and Busy when a route cannot check them now.
+    """
     if not routes:
         raise Closing("the route is stopped")
     if len(routes) == 1:
@@ -173,15 +182,20 @@ async def _first_admitting(routes: Sequence[SoapRoute], credentials: Credentials
 
 
 def _distance(error: BaseException | None) -> int:
-    """How far a route was from admitting a caller. The nearest one answers: 503 comes before 403 and 401."""
+    """Ranks the reason why a route has refused a caller. The route with the lowest rank answers: 503 before 403 and
+    401.
+    """
     if error is None or isinstance(error, NoCredentials):
         return 3
     return 0 if isinstance(error, Busy) else 1 if isinstance(error, ScopeMissing) else 2
 
 
 def find_route(routes: Sequence[SoapRoute], envelope: Envelope, action: str) -> tuple[SoapRoute, Operation]:
-    """The Body decides on the operation. The action only chooses among operations with the same element, and must not
-    contradict. Raises Fault, and Closing when the operation has no open route."""
+    """Returns the route and the operation for a request, by the element in its Body.
+
+    The action only chooses among operations with the same element, and must not contradict. Raises Fault, and Closing
+    when the operation has no open route.
+    """
     offered = [item for route in routes for item in route.service.offered if item.version is envelope.version]
     if not offered:
         raise Fault("VersionMismatch", f"this service does not speak SOAP {envelope.version.name}")
@@ -208,7 +222,10 @@ def find_route(routes: Sequence[SoapRoute], envelope: Envelope, action: str) -> 
 
 
 def _error_response(error: Exception, version: Version) -> web.Response:
-    """The fault for an error. One with the status 429 or 503 asks the sender to send the request again."""
+    """Returns the HTTP response with the SOAP fault for an error.
+
+    The status 429 or 503 asks the sender to try again.
+    """
     status = 0
     headers = {}
     match error:

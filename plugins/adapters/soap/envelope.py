@@ -28,7 +28,10 @@ _CODES: Final = ("Sender", "Receiver", "VersionMismatch", "MustUnderstand", "Dat
 
 
 class Version(Struct, frozen=True):
-    """`role` is the attribute that addresses a header block; `own_roles` are its values that mean us."""
+    """A version of SOAP, 1.1 or 1.2, with its namespace and media type.
+
+    `role` is the attribute that addresses a header block; `own_roles` are its values that mean us.
+    """
 
     name: str
     namespace: str
@@ -61,7 +64,10 @@ _PROTOCOL_NAMESPACES: Final = (SOAP_1_1.namespace, SOAP_1_2.namespace, WSA, WSSE
 
 
 class Payload(Struct, frozen=True):
-    """An element as a document of its own, in UTF-8. The default stands for an empty Body."""
+    """An XML element serialised as a document of its own, in UTF-8, with its tag.
+
+    The default stands for an empty Body.
+    """
 
     tag: str = ""
     xml: bytes = b""
@@ -135,7 +141,9 @@ def qualified(namespace: str, name: str) -> str:
 
 
 def reparse(xml: bytes) -> Element:
-    """The root of a document that was checked when it was first parsed."""
+    """Parses XML without limits, and returns its root. It is only for a document that was checked when it was first
+    parsed.
+    """
     return etree.fromstring(xml, etree.XMLParser(huge_tree=True, strip_cdata=False))
 
 
@@ -146,12 +154,14 @@ def resolve_name(element: Element, text: str) -> str:
 
 
 def xml_text(text: str) -> str:
-    """A text as the content of an element. Characters that XML does not have are replaced."""
+    """Escapes a text for the content of an element. Characters that XML does not have are replaced."""
     return escape(NOT_XML.sub("\ufffd", text), {"\r": "&#13;"})
 
 
 def detach(element: Element | None) -> Payload:
-    """An element with the prefixes of its ancestors, which values such as xsi:type may use."""
+    """Serialises an element as a document of its own, with the prefixes of its ancestors, which xsi:type values may
+    use.
+    """
     if element is None:
         return Payload()
     xml = etree.tostring(element, encoding="utf-8", with_tail=False)
@@ -166,7 +176,10 @@ def is_envelope(root: Element) -> bool:
 
 
 def read_envelope(root: Element) -> Envelope:
-    """Raises Fault unless the document is an envelope with one Body, which has only elements."""
+    """Splits a parsed document into its SOAP version, header blocks and Body.
+
+    Raises Fault unless it is an envelope with one Body, which has only elements.
+    """
     version = _BY_TAG.get(root.tag)
     if version is None:
         code = "VersionMismatch" if local_name(root.tag) == "Envelope" else "Sender"
@@ -186,13 +199,17 @@ def read_envelope(root: Element) -> Envelope:
 
 
 def write_envelope(version: Version, blocks: Sequence[bytes], content: bytes) -> bytes:
-    """Header blocks may use the prefix `soap`. The parts are joined as bytes: moved elements would lose prefixes."""
+    """Builds a SOAP envelope from serialised header blocks and the content of its Body.
+
+    Header blocks may use the prefix `soap`. The parts are joined as bytes: moved elements would lose prefixes.
+    """
     header = b"<soap:Header>%b</soap:Header>" % b"".join(blocks) if blocks else b""
     begin = f'<?xml version="1.0" encoding="utf-8"?><soap:Envelope xmlns:soap="{version.namespace}">'.encode()
     return b"%b%b<soap:Body>%b</soap:Body></soap:Envelope>" % (begin, header, content)
 
 
 def addressing_blocks(**values: str) -> list[bytes]:
+    """Builds a header block of WS-Addressing for each keyword, such as `Action` or `MessageID`."""
     return [f'<wsa:{name} xmlns:wsa="{WSA}">{xml_text(text)}</wsa:{name}>'.encode() for name, text in values.items()]
 
 
@@ -215,8 +232,11 @@ def read_fault(envelope: Envelope) -> Fault | None:
 
 
 def write_fault(version: Version, fault: Fault) -> bytes:
-    """The element Fault. SOAP 1.1 has one code only: a code of WS-Security or of the application takes its place,
-    other subcodes are added with dots."""
+    """Serialises a fault as the element Fault of this SOAP version.
+
+    SOAP 1.1 has one code only: a code of WS-Security or of the application takes its place, and other subcodes are
+    added with dots.
+    """
     detail = b"".join(item.xml for item in fault.details).decode()
     reason = xml_text(fault.reason)
     code = fault.code or "Receiver"
@@ -236,7 +256,7 @@ def write_fault(version: Version, fault: Fault) -> bytes:
 
 
 def _name_element(name: str, tag: str) -> str:
-    """An element whose text is a qualified name."""
+    """Writes an element `name` whose text is the qualified name `tag`, with the declaration of its prefix."""
     namespace, _, local = tag.rpartition("}")
     if not namespace:
         return f"<{name}>{xml_text(local)}</{name}>"

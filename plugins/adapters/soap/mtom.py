@@ -37,7 +37,7 @@ def parameter(content_type: str, name: str) -> str:
 
 
 def split_parts(content_type: str, body: bytes) -> tuple[MimePart, list[MimePart]]:
-    """The part with the envelope, and the other parts. Raises Fault."""
+    """Splits a multipart/related body, and returns the part with the envelope and the other parts. Raises Fault."""
     parts = list(islice(_read_parts(parameter(content_type, "boundary"), body), MAX_PARTS + 2))
     if len(parts) > MAX_PARTS + 1:
         raise Fault("Sender", f"the message has over {MAX_PARTS} attachments")
@@ -112,8 +112,11 @@ def inline_attachments(root: Element, parts: Sequence[MimePart], limit: int) -> 
 
 
 def find_attachments(body: Element, names: Sequence[str]) -> list[tuple[Element, bytes]]:
-    """The elements of these names with their decoded content. Their text is written anew as a receiver will restore it,
-    so that a signature holds. Raises Invalid."""
+    """Finds the elements with these names that are to be sent by MTOM, and returns each with its decoded content.
+
+    Their text is written anew as a receiver will restore it, so that a signature holds. Raises Invalid if it is not
+    Base64.
+    """
     if not names:
         return []
     found = []
@@ -141,8 +144,11 @@ def extract_attachments(attachments: Sequence[tuple[Element, bytes]]) -> list[Mi
 
 
 def join_parts(xml: bytes, parts: Sequence[MimePart], media_type: str, *, is_mtom: bool) -> tuple[bytes, str]:
-    """The multipart body and its Content-Type. `media_type` is the type of the envelope, with its action. Raises
-    Invalid for a part whose id or type cannot be a header."""
+    """Builds a multipart/related body from an envelope and its attachments, and returns it with its Content-Type.
+
+    `media_type` is the type of the envelope, with its action. Raises Invalid for a part whose id or type cannot be a
+    header.
+    """
     boundary = uuid4().hex
     quoted = media_type.replace("\\", "\\\\").replace('"', '\\"')
     outer = f'type="{media_type.partition(";")[0]}"'

@@ -30,9 +30,12 @@ class Part(Struct, frozen=True):
 
 
 class Shape(Struct, frozen=True):
-    """A request or a response. `tag` is the root of the message in the bus, or "" for an empty Body. With `parts` it is
-    a wrapper around them, which is left out in the Body if it `is_bare`. `headers` are the tags of its header blocks,
-    `action` is its wsa:Action, and `encoding` its encodingStyle, or "" for a literal one."""
+    """Describes the request or the response of a WSDL operation: its root element, parts, header blocks and style.
+
+    `tag` is the root of the message in the bus, or "" for an empty Body. With `parts` it is a wrapper around them,
+    which is left out in the Body if it `is_bare`. `headers` are the tags of its header blocks, `action` is its
+    wsa:Action, and `encoding` its encodingStyle, or "" for a literal one.
+    """
 
     tag: str
     parts: tuple[Part, ...] | None = None
@@ -48,8 +51,11 @@ class Shape(Struct, frozen=True):
 
 
 class Operation(Struct, frozen=True, kw_only=True):
-    """`response` is None for a one-way operation, and where the WSDL lacks its message. `faults` are the tags of the
-    details of its faults. `refusal` says why the operation cannot be used."""
+    """An operation of a WSDL as one port binds it, with its address, action, request and response.
+
+    `response` is None for a one-way operation, and where the WSDL lacks its message. `faults` are the tags of the
+    details of its faults. `refusal` says why the operation cannot be used.
+    """
 
     name: str
     port: str
@@ -69,7 +75,7 @@ class _Unusable(Exception):
 
 
 class Definitions:
-    """The named parts of all WSDL documents."""
+    """An index of the messages, port types and bindings in all documents of a WSDL, which lists their operations."""
 
     def __init__(self, documents: Sequence[Document]) -> None:
         self._roots = [document.root for document in documents if document.root.tag == f"{WSDL}definitions"]
@@ -92,7 +98,10 @@ class Definitions:
                     yield from self._port_operations(port, binding, VERSIONS[name])
 
     def _port_operations(self, port: Element, binding: Element, version: Version) -> Iterator[Operation]:
-        """An operation with the name of an earlier one gets the name of its input."""
+        """Yields the operations of one port, an unusable one with its `refusal`.
+
+        An operation with the name of an earlier one gets the name of its input.
+        """
         assertions = self._assertions(binding) | self._assertions(port)
         common = Operation(
             name="",
@@ -117,7 +126,10 @@ class Definitions:
                 yield replace(named, refusal=f'operation "{name}" {error}')
 
     def _find(self, kind: str, element: Element, attribute: str) -> Element:
-        """Many WSDLs have a wrong prefix in a reference. The name alone counts where only one item has it."""
+        """Returns the message, portType or binding that an attribute of the element refers to. Raises _Unusable.
+
+        Many WSDLs have a wrong prefix in a reference. So the name alone counts where only one item has it.
+        """
         name = element.get(attribute, "")
         tag = resolve_name(element, name)
         named = self._named.get((kind, local_name(tag)), [])
@@ -141,7 +153,9 @@ class Definitions:
         )
 
     def _parts(self, element: Element) -> list[Element]:
-        """An input or output without a message has no parts."""
+        """Returns the parts of the message that an input, output, fault or header refers to; none if it names no
+        message.
+        """
         return list(self._find("message", element, "message").iterfind(f"{WSDL}part")) if element.get("message") else []
 
     def _has_message(self, element: Element) -> bool:
@@ -153,6 +167,7 @@ class Definitions:
         return self._parts(element) if self._has_message(element) else []
 
     def _shape(self, message: Element, operation: Element, soap_action: str) -> Shape:
+        """Builds the `Shape` of an operation's input or output from its message parts and its binding."""
         bound = next(operation.iterfind(f"{{*}}{local_name(message.tag)}"), operation.makeelement("none"))
         body = next(bound.iter(*_soap_tags("body")), bound)
         headers = {
@@ -190,7 +205,7 @@ class Definitions:
 
 
 def _soap_tags(name: str) -> list[str]:
-    """Some tools write the elements of SOAP 1.1 into a binding of SOAP 1.2."""
+    """Returns the tags of a binding element in both SOAP versions, because some tools mix those of 1.1 into 1.2."""
     return [soap + name for soap in BINDINGS.values()]
 
 
@@ -212,7 +227,10 @@ def _input_name(operation: Element) -> str:
 
 
 def _declaration(candidates: Sequence[Element], bound: Element) -> Element:
-    """The operation of the portType. The name of the input chooses among several of one name."""
+    """Returns the portType's declaration of a bound operation.
+
+    The name of the input chooses among several of one name.
+    """
     if not candidates:
         raise _Unusable("is not declared in its portType")
     return next((item for item in candidates if _input_name(item) == _input_name(bound)), candidates[0])

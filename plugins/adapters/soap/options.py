@@ -157,7 +157,7 @@ class SoapSource(SoapOptions, frozen=True, forbid_unknown_fields=True, kw_only=T
 
 
 def check_url(url: str) -> None:
-    """Raises OptionError for an address that cannot be called."""
+    """Raises OptionError for a service address that cannot be called, or that has values of the message."""
     check_secret_place(url, "url")
     try:
         split_url(url)
@@ -206,7 +206,9 @@ def target_warnings(options: SoapTarget) -> Iterator[OptionError]:
 
 
 def _sample_blocks(options: SoapTarget) -> list[Element]:
-    """The option `blocks` without the values of a message. Raises OptionError for a block that is not XML."""
+    """Parses the header blocks of the option `blocks`, with their placeholders removed. Raises OptionError unless each
+    is XML.
+    """
     blocks = []
     for number, template in enumerate(options.blocks, 1):
         text = str(template)
@@ -221,7 +223,10 @@ def _sample_blocks(options: SoapTarget) -> list[Element]:
 
 
 def secret_places(block: Element, name: str) -> list[tuple[Element, str]]:
-    """The elements that a key of `secrets` names, each with the attribute for a key with `@`, else with ""."""
+    """Finds the places in a header block that a key of `secrets` names, as pairs of an element and an attribute.
+
+    The attribute is "" unless the key begins with `@`.
+    """
     if name.startswith("@"):
         return [(item, key) for item in block.iter() for key in item.attrib if local_name(key) == name[1:]]
     return [(item, "") for item in block.iter() if local_name(item.tag) == name]

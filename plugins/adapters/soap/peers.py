@@ -52,6 +52,7 @@ _VERDICTS: Final[Mapping[int, Verdict]] = {200: "yes", 429: "later", 503: "later
 
 
 async def _play(script: Script, request: web.BaseRequest) -> web.Response:
+    """Answers one SOAP request as the next move of the script says."""
     envelope = unpack(await request.read(), request.content_type, 0)
     move = script.receive(detach(envelope.content).xml)
     if move == "close" and request.transport is not None:
@@ -69,6 +70,7 @@ async def _play(script: Script, request: web.BaseRequest) -> web.Response:
 
 @asynccontextmanager
 async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
+    """Runs a mock SOAP service that follows the script, and yields the options of a target that calls it."""
     runner = web.ServerRunner(web.Server(partial(_play, script), access_log=None), shutdown_timeout=0.01)
     await runner.setup()
     try:
@@ -81,6 +83,7 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
 
 @asynccontextmanager
 async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
+    """Yields a test client that posts each message to the source in an envelope with a UsernameToken."""
     with socket.create_server((LOOPBACK, 0)) as probe:
         address = f"{LOOPBACK}:{probe.getsockname()[1]}"
     answers: list[bytes] = []

@@ -52,7 +52,10 @@ _OWN_ADDRESSING: Final = frozenset(f"{{{WSA}}}{name}" for name in ("Action", "Me
 
 
 class Request(Struct, frozen=True):
-    """`left` names the header blocks of the message that the request does not have."""
+    """The HTTP body and the Content-Type of a SOAP request.
+
+    `left` names the header blocks of the message that the request does not have.
+    """
 
     body: bytes
     media_type: str
@@ -60,6 +63,7 @@ class Request(Struct, frozen=True):
 
 
 def message_id(delivery_id: str) -> str:
+    """Returns the MessageID of WS-Addressing for a delivery."""
     return f"urn:esb:{quote(delivery_id)}"
 
 
@@ -84,8 +88,11 @@ class RequestWriter:
         return {"SOAPAction": HeaderTemplate(f'"{self._action}"')} if self._operation.version is SOAP_1_1 else {}
 
     def write(self, body: bytes, delivery: Delivery, url: str = "") -> Request:
-        """`url` is the address with its secrets. Raises Rejected for a body that does not fit the WSDL, and
-        Unauthorized when a secret cannot be read."""
+        """Builds the SOAP request for a delivery: checks the body, and adds header blocks, security and attachments.
+
+        `url` is the address with its secrets. Raises Rejected for a body that does not fit the WSDL, and Unauthorized
+        when a secret cannot be read.
+        """
         operation = self._operation
         fields = self._options.body_secrets
         secrets = read_secrets(fields, self._context, delivery.exchange.sent_secrets()) if fields else {}
@@ -105,8 +112,11 @@ class RequestWriter:
         return Request(*packed, [*left, *replaced])
 
     def show(self, delivery: Delivery) -> BuiltRequest:
-        """The envelope with `***` for secrets and for the content of Security, before MTOM packs it. Another login or
-        address is no change of its content. Raises Rejected."""
+        """Builds a preview of the request: the envelope before MTOM, with `***` for secrets and for the content of
+        Security.
+
+        Another login or address is no change of its content. Raises Rejected.
+        """
         if delivery.content is None:
             return self._show_without_body(delivery)
         options = self._options
@@ -141,6 +151,7 @@ class RequestWriter:
 
     @contextmanager
     def _rejecting(self) -> Iterator[None]:
+        """Turns the errors of an invalid body within the block into Rejected."""
         try:
             yield
         except (DecodeError, Invalid, Fault) as error:
@@ -162,8 +173,10 @@ class RequestWriter:
         return write_secrets(body, f"text/xml; charset={charset}" if charset else "text/xml", secrets)
 
     def _element_of(self, json: bytes) -> bytes:
-        """The element of the request with these fields, as `with` of a step gives them. The schema decides whether they
-        are in its namespace. Raises Rejected."""
+        """Converts JSON fields, as `with` of a step gives them, to the XML element of the request.
+
+        The schema decides whether they are in its namespace. Raises Rejected.
+        """
         shape = self._operation.request
         name = local_name(self._operation.request.tag)
         try:
@@ -180,7 +193,10 @@ class RequestWriter:
             raise Rejected(f"{self._operation.name} was not called: {error}", code="D447") from error
 
     def _read_body(self, body: bytes, media_type: str) -> tuple[Payload, Sequence[Element]]:
-        """The body is the element of the request, or an envelope that adds header blocks to it."""
+        """Parses a delivery's body, and returns the payload of the request and the header blocks that the body brings.
+
+        The body is the element of the request, or an envelope that adds header blocks to it.
+        """
         if not body.strip():
             return Payload(), ()
         root = parse_outgoing(body, media_type)
@@ -196,8 +212,11 @@ class RequestWriter:
     def _blocks(
         self, given: Sequence[Element], delivery: Delivery, secret: Callable[[str], str]
     ) -> tuple[list[Element], list[str]]:
-        """The blocks of the request, and the names of those that are left. A block of the option `blocks` replaces one
-        of the body with the same tag, and both replace one that has come with the message."""
+        """Chooses the header blocks of the request, and returns them with the names of those that are left out.
+
+        A block of the option `blocks` replaces one of the body with the same tag, and both replace one that has come
+        with the message.
+        """
         carried = read_carried(delivery.headers)
         shape = self._operation.request
         names = self._options.pass_blocks
@@ -213,7 +232,10 @@ class RequestWriter:
         return blocks, [*(local_name(block.tag) for block in left), *(carried.left if names is None else ())]
 
     def _configured_blocks(self, delivery: Delivery, secret: Callable[[str], str]) -> Iterator[Element]:
-        """Secrets are put in here only, so that no message decides where they stand."""
+        """Yields the header blocks of the option `blocks`, with their values and secrets filled in.
+
+        Secrets are put in here only, so that no message decides where they stand.
+        """
         for number, template in enumerate(self._options.blocks):
             block = parse_xml(delivery.values.get(f"blocks.{number}", template).encode("utf-8", "replace"), "")
             for name, reference in self._options.secrets.items():

@@ -47,8 +47,10 @@ _FAULT_ACTION: Final = f"{WSA}/soap/fault"
 
 
 class Responder:
-    """The responses of one route. Its methods do not wait, and may run in a thread. Raises OptionError when the options
-    do not fit the WSDL."""
+    """Builds the SOAP responses of one route, from its replies or from fixed responses.
+
+    Its methods do not wait, and may run in a thread. Raises OptionError when the options do not fit the WSDL.
+    """
 
     def __init__(self, options: SoapSource, context: Context, service: Service, wire: Wire) -> None:
         self._options = options
@@ -167,7 +169,10 @@ class Responder:
         return with_attachments(payload, envelope.attachments), application_blocks(envelope)
 
     def _response(self, payload: Payload | Fault | None, accepted: Accepted, operation: Operation) -> Payload | None:
-        """The message of the response; None for a one-way operation. Raises Fault."""
+        """Returns the payload of the response, from the reply or a fixed response, or None for a one-way operation.
+
+        Raises Fault if the reply is a fault or a refusal, or is missing or invalid.
+        """
         reply = accepted.reply
         shape = operation.response
         if isinstance(payload, Fault):
@@ -194,7 +199,9 @@ class Responder:
 
 
 def _with_references(fault: Fault, envelope: Envelope) -> Fault:
-    """In rpc/encoded the details of a fault may refer to other elements of the Body."""
+    """Returns the fault with the references in its details resolved. In rpc/encoded they may lead elsewhere in the
+    Body.
+    """
     if envelope.content is None or len(envelope.body) == 1:
         return fault
     reader = ValueReader(envelope.root)
@@ -205,11 +212,12 @@ def _with_references(fault: Fault, envelope: Envelope) -> Fault:
 
 
 def fault_status(fault: Fault, version: Version) -> int:
+    """Returns the HTTP status for a fault: 400 for a sender's fault in SOAP 1.2, and else 500."""
     return 400 if version is SOAP_1_2 and fault.code == "Sender" else 500
 
 
 def _fields(reply: Reply) -> Mapping[str, Any]:
-    """The fields of a reply that the bus has made itself."""
+    """Returns the JSON fields of a reply that the bus has made itself, or {} if the reply is no JSON object."""
     try:
         return msgspec.json.decode(reply.body, type=dict[str, Any])
     except ValueError:
@@ -223,7 +231,7 @@ def _refusal(reply: Reply, uid: str) -> Fault:
 
 
 def stored_fault(tag: str, uid: str, reason: str, code: str = "Receiver") -> Fault:
-    """The fault for a request that is on disk. Its detail states that the request is stored."""
+    """Builds the fault for a request that was stored, but has no proper response. Its detail has the message id."""
     name = local_name(tag)
     detail = Payload(tag, f'<{name} xmlns="urn:esb"><id>{xml_text(uid)}</id></{name}>'.encode())
     return Fault(code, f"the request is stored as {uid}, but {reason}", (), [detail])

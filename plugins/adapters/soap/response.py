@@ -92,7 +92,7 @@ MEDIA_TYPE: Final = "application/xml"
 
 
 def _tags(fault: Fault) -> list[str]:
-    """The details and subcodes, the most specific first."""
+    """Returns the tags of a fault's details and subcodes, the most specific first."""
     return [*(detail.tag for detail in fault.details), *reversed(fault.subcodes)]
 
 
@@ -104,7 +104,7 @@ def _exceptions(fault: Fault) -> list[tuple[str, str]]:
 
 
 def _protocol_names(fault: Fault) -> list[str]:
-    """The subcodes that WCF or a standard defines, the most specific first."""
+    """Returns the names of those subcodes of a fault that WCF or a standard defines, the most specific first."""
     return [local_name(tag) for tag in reversed(fault.subcodes) if _PROTOCOL_NAMESPACE.match(namespace_of(tag))]
 
 
@@ -142,7 +142,9 @@ def describe_fault(fault: Fault) -> str:
 
 
 def fault_error(fault: Fault, outcome: OutcomeClass, response: Response, now: float) -> DeliveryError:
-    """The error for a fault. A final one has the whole answer, for a sender that waits."""
+    """Returns the delivery error for a fault with this outcome. A rejection has the whole answer, for a sender that
+    waits.
+    """
     reason = describe_fault(fault)
     evidence = response.body[:MAX_EVIDENCE_BYTES]
     match outcome:
@@ -173,7 +175,7 @@ class ResponseReader:
         self._secret_blocks = secret_blocks(options)
 
     def receipt(self, response: Response, delivery_id: str) -> Receipt:
-        """Returns when the response means "delivered". Raises the DeliveryError of any other outcome."""
+        """Judges a service's response: returns a receipt if it means "delivered", and else raises its DeliveryError."""
         is_success = 200 <= response.status < 300
         try:
             envelope = self._envelope(response, delivery_id)
@@ -204,7 +206,10 @@ class ResponseReader:
         return envelope
 
     def _judge(self, response: Response, shown: Response) -> None:
-        """Raises the DeliveryError of a response that the status or an expression refuses. They read `shown`."""
+        """Raises the DeliveryError of a response that its status or an expression such as `ok` refuses.
+
+        The expressions read `shown` in place of the response.
+        """
         try:
             outcome = self._classifier.outcome_of(shown)
             if outcome != "delivered":
@@ -227,6 +232,9 @@ class ResponseReader:
             raise _unreadable(response, str(error)) from error
 
     def _of_fault(self, fault: Fault, envelope: Envelope, response: Response) -> Receipt:
+        """Raises the delivery error for a fault, or returns a receipt if the fault counts as "delivered" or "not
+        found".
+        """
         outcome = classify_fault(fault, response, self._operation.faults, self._options)
         if outcome != "delivered" and outcome != "not found":
             raise fault_error(fault, outcome, response, self._context.clock.now()).without_words()
@@ -234,7 +242,10 @@ class ResponseReader:
         return Receipt(note=describe_fault(fault), reply=Reply(status=404) if outcome == "not found" else None)
 
     def _of_success(self, envelope: Envelope, response: Response) -> Receipt:
-        """A response that only breaks its schema counts: the service has done the work."""
+        """Verifies and judges a successful response, and returns its receipt with the reply.
+
+        A response that only breaks its schema still counts as delivered: the service has done the work.
+        """
         trusted = self._verify(envelope, response)
         payload, finding = self._payload(envelope, response)
         note = finding or payload.xml[:MAX_EVIDENCE_BYTES].decode("utf-8", "replace")
@@ -246,7 +257,7 @@ class ResponseReader:
         return Receipt(note=f"{response.status} {note}".rstrip()[:1000], reply=reply)
 
     def _payload(self, envelope: Envelope, response: Response) -> tuple[Payload, str]:
-        """The message in the response, and what is wrong with it."""
+        """Returns the payload of a response, and a note if it breaks its schema or cannot be checked."""
         if (shape := self._operation.response) is None:
             return detach(envelope.content), ""
         try:
@@ -263,7 +274,10 @@ class ResponseReader:
         return payload, obstacle and f"the response is not checked: {obstacle}"
 
     def _reply(self, envelope: Envelope, payload: Payload, trusted: Sequence[Element]) -> Reply:
-        """A block that repeats one of ours with a secret is never passed on."""
+        """Builds the reply from the payload of a response and those of its header blocks that are passed on.
+
+        A block that repeats one of ours with a secret is never passed on.
+        """
         names = self._options.pass_blocks
         blocks = [
             block

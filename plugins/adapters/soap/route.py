@@ -41,8 +41,10 @@ Sender = tuple[str, Sequence[Element]]
 
 
 class SoapRoute:
-    """One route of the source `soap`. Its methods that do not wait may run in a thread. Raises OptionError when the
-    options do not fit the WSDL."""
+    """One route of the source `soap`: authenticates and checks its requests, and makes messages of them.
+
+    Its methods that do not wait may run in a thread. Raises OptionError when the options do not fit the WSDL.
+    """
 
     def __init__(self, options: SoapSource, context: Context) -> None:
         check_source(options)
@@ -111,7 +113,10 @@ class SoapRoute:
         )
 
     def _carried(self, envelope: Envelope, payload: Payload, trusted: Sequence[Element]) -> Mapping[str, str]:
-        """The header with the blocks for a target. A block Security is left, because it may have a password."""
+        """Returns the message header that carries the request's trusted SOAP header blocks to a target.
+
+        A block Security is left out, because it may have a password.
+        """
         if not envelope.all_blocks:
             return {}
         blocks = application_blocks(envelope)
@@ -121,6 +126,7 @@ class SoapRoute:
         return write_carried(Carried(payload.tag, [block for block in blocks if block in trusted], left))
 
     def _check_understood(self, envelope: Envelope, shape: Shape) -> None:
+        """Raises Fault for a mandatory header block that the route does not know, or for a reply address elsewhere."""
         known = {*shape.headers, *([SECURITY] if self.options.users or self.options.trust else [])}
         for tag in envelope.mandatory_tags():
             if tag not in known and not tag.startswith(f"{{{WSA}}}"):
@@ -143,7 +149,10 @@ class SoapRoute:
         return caller, trusted
 
     def _trees(self, blocks: Sequence[Element]) -> dict[str, Any]:
-        """Header blocks as `read = "xml"` gives them. The block Security has a password, and is never stored."""
+        """Converts header blocks to the tree that `read = "xml"` gives. Raises Invalid if they are too large.
+
+        The block Security has a password, and is never stored.
+        """
         documents = [detach(block).xml for block in blocks if block.tag != SECURITY]
         if sum(map(len, documents)) > MAX_HEADER_BYTES:
             raise Invalid(f"the header blocks are over {MAX_HEADER_BYTES} bytes")

@@ -1,4 +1,4 @@
-"""Rewrites the habits of tools that libxml2 refuses in a schema, although their meaning is clear."""
+"""Repairs common faults of generated XML schemas that libxml2 refuses, although their meaning is clear."""
 
 from __future__ import annotations
 
@@ -66,8 +66,11 @@ _ALLOWED: Final = {
 
 
 def repaired(original: Element) -> Element:
-    """A repaired copy of a schema. It has no text, and so no line break. No declaration is moved, because lxml would
-    drop the prefixes that only its values use."""
+    """Returns a copy of a schema with the common faults of tools repaired, so that libxml2 compiles it.
+
+    The copy has no text, and so no line break. No declaration is moved, because lxml would drop the prefixes that only
+    its values use.
+    """
     xml = etree.tostring(original, with_tail=False)
     namespace = original.get("targetNamespace", "")
     prefix = f" xmlns:{_OWN_PREFIX}={quoteattr(namespace)} " if namespace else " "
@@ -93,7 +96,9 @@ def repaired(original: Element) -> Element:
 
 
 def _qualify_references(schema: Element) -> None:
-    """A name without a prefix that only the schema itself declares means that declaration."""
+    """Adds the prefix of the target namespace to each reference without a prefix that only the schema itself
+    declares.
+    """
     names = {item.get("name") for item in schema} - BUILT_IN_TYPES - _OTHER_BUILT_IN_NAMES
     has_plain_import = any(not item.get("namespace") for item in schema.iterchildren(f"{XS}import"))
     wrong = (XS[1:-1], WSDL[1:-1], *([] if has_plain_import else [""]))
@@ -105,7 +110,7 @@ def _qualify_references(schema: Element) -> None:
 
 
 def _open_data_set(reference: Element) -> None:
-    """A DataSet of .NET is a schema, followed by rows of that schema."""
+    """Replaces a reference to `xs:schema` by a wildcard, because a DataSet of .NET is a schema followed by its rows."""
     group = reference.getparent()
     for item in group.findall(f"{XS}any"):
         group.remove(item)
@@ -115,5 +120,5 @@ def _open_data_set(reference: Element) -> None:
 
 
 def _open_array(declaration: Element) -> None:
-    """The items of an array of the SOAP encoding have any name."""
+    """Lets an array type of the SOAP encoding have any content, because its items may have any name."""
     declaration[:] = list(etree.fromstring(f'<xs:a xmlns:xs="{XS[1:-1]}">{_ANY_CONTENT}</xs:a>'))

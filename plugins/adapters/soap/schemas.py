@@ -62,7 +62,9 @@ class Declarations:
                     self._users[needed].add(name)
 
     def remove(self, item: Element, reason: str) -> None:
-        """Takes out a declaration with all that need it. Of several with one name the others stay."""
+        """Takes a declaration out of its schema, with all declarations that need it. Of several with one name the
+        others stay.
+        """
         name = self._names.get(item)
         if name is None or len(self._elements[name]) > 1:
             if name is not None and item in self._elements[name]:
@@ -73,7 +75,7 @@ class Declarations:
             self._discard(user, reason)
 
     def keep_only(self, names: Iterable[Name], reason: str) -> bool:
-        """Takes out all that these declarations do not need. Returns whether there were any."""
+        """Takes out every declaration that the named ones do not need. Returns whether there were any."""
         others = self._elements.keys() - self.broken.keys() - _closure(names, self._needs)
         for name in others:
             self._discard(name, reason)
@@ -112,7 +114,10 @@ def _closure(names: Iterable[Name], edges: Mapping[Name, set[Name]]) -> set[Name
 
 
 class Schemas:
-    """The compiled schemas, without the declarations that do not compile. It may be used by several threads."""
+    """Checks and orders SOAP bodies by the compiled schemas of a WSDL, without the declarations that do not compile.
+
+    It may be used by several threads.
+    """
 
     def __init__(self, documents: Sequence[Document], shapes: Iterable[Shape]) -> None:
         literal = [shape for shape in shapes if shape.tag and not shape.encoding]
@@ -125,7 +130,10 @@ class Schemas:
         self.compiled = self._compile(documents, wrappers, [("element", self._declared(shape)) for shape in literal])
 
     def _compile(self, documents: Sequence[Document], wrappers: str, needed: Sequence[Name]) -> Any:
-        """Compiles again and again, each time without the declarations that the errors name."""
+        """Compiles the schemas, and after each failure again without the declarations that the errors name.
+
+        Returns the validator, or None if nothing helps.
+        """
         schemas, namespaces = _schema_files(documents, wrappers)
         files = {name: document.name for name, (document, _) in _schemas(documents)}
         declarations = None
@@ -168,7 +176,9 @@ class Schemas:
         raise_findings([item.replace(declared, shape.tag) for item in findings])
 
     def in_order(self, payload: Payload, shape: Shape) -> Payload:
-        """The element of this literal request or response, with the order and the namespaces of the schemas."""
+        """Returns the payload of a literal request or response with the element order and the namespaces of the
+        schemas.
+        """
         try:
             return Payload(payload.tag, self._order.apply(payload.xml, self._declared(shape), "inner"))
         except (DecodeError, EncodeError):  # the findings of a check say more
@@ -179,8 +189,11 @@ class Schemas:
         raise_findings([item.replace(f"{{{RPC}:value}}", "") for item in self._findings(values)])
 
     def _findings(self, xml: bytes, chunk_bytes: int = CHUNK_BYTES) -> list[str]:
-        """The first findings. The check runs within a parser, so that it can stop there: the check of a tree does not
-        stop, needs quadratic time for many findings, and shares its log among threads."""
+        """Validates XML by the schema, and returns the texts of the first errors.
+
+        The check runs within a parser, so that it can stop there: the check of a tree does not stop, needs quadratic
+        time for many findings, and shares its log among threads.
+        """
         parser: Any = etree.XMLParser(schema=self.compiled, huge_tree=True, no_network=True)
         fault = ""
         try:
@@ -196,7 +209,10 @@ class Schemas:
 
 
 def compile_element(documents: Sequence[Document], tag: str) -> Any:
-    """The validator of lxml for a contract. Raises ValueError when this element cannot be checked."""
+    """Compiles the schemas of a WSDL to an lxml validator for one element, for a contract.
+
+    Raises ValueError when this element cannot be checked.
+    """
     shape = Shape(tag)
     schemas = Schemas(documents, [shape])
     if obstacle := schemas.obstacle(shape):
@@ -205,14 +221,17 @@ def compile_element(documents: Sequence[Document], tag: str) -> Any:
 
 
 def raise_findings(findings: Sequence[str]) -> None:
-    """Raises Invalid if there are any."""
+    """Raises Invalid with the first schema errors, without secret values, if there are any."""
     if findings:
         text = " ".join(map(_without_secret, findings[:MAX_FINDINGS]))
         raise Invalid(f"the body does not fit the schema: {text}", code="M232")
 
 
 def _compiled(schemas: Mapping[str, Element]) -> Any:
-    """The declaration with the index N is on the line N + 2 of its file."""
+    """Compiles the prepared schemas in memory to an lxml validator.
+
+    It puts the declaration with the index N on the line N + 2 of its file, so that an error shows its declaration.
+    """
     for schema in schemas.values():
         schema.text = "\n"
         for item in schema:
@@ -226,7 +245,10 @@ def _compiled(schemas: Mapping[str, Element]) -> Any:
 def _errors(
     error: Any, schemas: Mapping[str, Element], files: Mapping[str, str], wsdl: str
 ) -> Iterator[tuple[Element | None, str]]:
-    """Each error with its declaration, if it names one. Its line refers to the prepared schema, and would mislead."""
+    """Yields each error of a schema compilation as the declaration that it names, or None, and a text.
+
+    The text has no line number, which would refer to the prepared schema and mislead.
+    """
     entries = [(entry.filename, entry.line, entry.message) for entry in error.error_log.filter_from_errors()]
     for file, line, message in entries or [("", 0, str(error))]:
         item = schemas[file][line - 2] if file in schemas and 2 <= line < len(schemas[file]) + 2 else None
@@ -261,10 +283,11 @@ class _MemoryResolver(etree.Resolver):
 
 
 def _schema_files(documents: Sequence[Document], wrappers: str) -> tuple[dict[str, Element], dict[str, str]]:
-    """All schemas by a name of their own, and the namespace of each. _ALL imports the others.
+    """Prepares all schemas of a WSDL for libxml2, and returns them and their namespaces by internal file names.
 
-    libxml2 imports only one file of a namespace. So each namespace gets a schema that includes all its files, and
-    every import leads to that one."""
+    _ALL imports the others. libxml2 imports only one file of a namespace. So each namespace gets a schema that includes
+    all its files, and every import leads to that one.
+    """
     schemas = dict(_schemas(documents))
     included = {
         f"esb:file-{document.links.get(item.get('schemaLocation'))}-0": item.getparent().get("targetNamespace", "")
@@ -288,7 +311,10 @@ def _schema_files(documents: Sequence[Document], wrappers: str) -> tuple[dict[st
 
 
 def describe_bodies(documents: Sequence[Document], shapes: Sequence[Shape]) -> ElementOrder:
-    """The declarations of these requests or responses, as the bus has them. Nothing is compiled."""
+    """Returns the schema's description of these requests or responses, in the form that they have in the bus.
+
+    Nothing is compiled.
+    """
     wrapped = {local_name(shape.tag): shape.parts for shape in shapes if shape.parts is not None}
     wrappers = _schema(RPC, "".join(_declare_wrapper(name, parts) for name, parts in wrapped.items()))
     roots = [shape.tag if shape.parts is None else f"{{{RPC}}}{local_name(shape.tag)}" for shape in shapes]
@@ -302,7 +328,10 @@ def _schemas(documents: Sequence[Document]) -> Iterator[tuple[str, tuple[Documen
 
 
 def _linked(schema: Any, document: Document, names: Mapping[str, str]) -> Element:
-    """A schema with the new names as its locations."""
+    """Returns a repaired copy of a schema whose includes and imports lead to the internal file names.
+
+    Imports that it has left out are added.
+    """
     copy = repaired(schema)
     for item in copy.iterchildren(f"{XS}include", f"{XS}redefine"):
         item.set("schemaLocation", f"esb:file-{document.links.get(item.get('schemaLocation'))}-0")

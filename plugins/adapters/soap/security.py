@@ -29,7 +29,7 @@ _DIGEST: Final = f"{OASIS}-username-token-profile-1.0#PasswordDigest"
 
 
 class Security(Struct, frozen=True):
-    """The content of the block Security that we send. `tokens` is XML."""
+    """The content of the WS-Security header block that esb sends. `tokens` is XML."""
 
     tokens: str = ""
     has_timestamp: bool = False
@@ -60,7 +60,10 @@ def write_timestamp(now: float, lifetime: float) -> str:
 
 
 def write_token(user: str, password: str, now: float, *, digest: bool, nonce: bool = False) -> str:
-    """A UsernameToken. A digest always has a Nonce and a time."""
+    """Writes a UsernameToken as XML, with the password as text or as a digest.
+
+    A digest always has a Nonce and a time.
+    """
     random = os.urandom(16)
     created = _moment(now)
     kind, text = (_DIGEST, _digest(random, created, password)) if digest else (_TEXT, xml_text(password))
@@ -74,9 +77,11 @@ def write_token(user: str, password: str, now: float, *, digest: bool, nonce: bo
 
 
 def merge_security(own: Security, blocks: Sequence[Element], *, signs: bool) -> tuple[Security, list[str]]:
-    """Adds the content of a message's blocks Security to ours. Returns also the names of what ours replaces. A stored
-    Timestamp would be too old, so it asks for a new one. Raises Invalid for a signature that nothing replaces: it does
-    not hold for another envelope."""
+    """Merges the Security header blocks of a message into ours, and returns the result and the names of replaced items.
+
+    A stored Timestamp would be too old, so it asks for a new one. Raises Invalid for a signature that nothing replaces:
+    it does not hold for another envelope.
+    """
     given = [item for block in blocks for item in block]
     is_signed = any(item.tag == _SIGNATURE for item in given)
     has_own = bool(own.tokens) or signs
@@ -136,7 +141,10 @@ class TokenChecker:
         self._lock = Lock()
 
     def check(self, security: Element, now: float) -> str:
-        """Returns the name of the user. Raises Fault."""
+        """Checks the UsernameToken in a Security block, and returns the name of its user.
+
+        Raises Fault if it is wrong.
+        """
         tokens = security.findall(USERNAME_TOKEN)
         given = tokens[0].find(f"{{{WSSE}}}Password") if len(tokens) == 1 else None
         if given is None:
@@ -168,6 +176,7 @@ class TokenChecker:
         return _digest(nonce, created, password)
 
     def _use(self, digest: str, now: float) -> None:
+        """Remembers a password digest for a while, and raises Fault if it was used before (a replay)."""
         with self._lock:
             while self._used and next(iter(self._used.values())) < now:
                 self._used.popitem(last=False)

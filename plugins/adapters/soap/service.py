@@ -1,4 +1,4 @@
-"""A WSDL as the options of a source or target select from it."""
+"""Reads the WSDL of a source or target, selects its operations, and converts and checks their bodies."""
 
 from __future__ import annotations
 
@@ -52,7 +52,9 @@ class Bodies:
             raise Invalid(f"the body cannot be read: {error}", code="M232") from error
 
     def checked_in_order(self, payload: Payload, shape: Shape) -> Payload:
-        """Like `check`, for a body that goes out. Returns it in the order of its schema."""
+        """Checks an outgoing payload as `check` does, and returns it, put into the order of its schema if it needs
+        that.
+        """
         try:
             self.check(payload, shape, is_brief=True)
         except Invalid:
@@ -66,7 +68,7 @@ class Bodies:
         return self._schemas.in_order(payload, shape) if self._schemas is not None and is_known else payload
 
     def read(self, envelope: Envelope, shape: Shape) -> Payload:
-        """The message in a Body. Raises Fault."""
+        """Returns the content of an envelope's Body as a message of the bus, in plain XML. Raises Fault."""
         if shape.is_bare and envelope.tag != shape.tag:
             begin, _, end = write_value(Value(shape.tag)).rpartition(b"</")
             return Payload(shape.tag, b"".join([begin, *(detach(item).xml for item in envelope.body), b"</", end]))
@@ -79,7 +81,7 @@ class Bodies:
         return detach(envelope.content)
 
     def write(self, payload: Payload, shape: Shape, version: Version) -> bytes:
-        """The content of the Body. Raises Fault."""
+        """Converts a message of the bus to the content of a Body, in the style of its operation. Raises Fault."""
         if shape.encoding:
             return self._encoding.encode(payload, shape, version)
         return b"".join(detach(item).xml for item in reparse(payload.xml)) if shape.is_bare else payload.xml
@@ -110,7 +112,10 @@ class ReceivedBodies(Struct, frozen=True):
 
 
 def received_bodies(service: Service, options: SoapSource | SoapTarget) -> ReceivedBodies | None:
-    """None if each received Body is empty."""
+    """Describes the requests that a source receives, or the response of a target, for `esb check`.
+
+    Returns None if each received Body is empty.
+    """
     is_source = isinstance(options, SoapSource)
     received = (operation.request if is_source else operation.response for operation in service.operations)
     shapes = [shape for shape in received if shape is not None and shape.tag]

@@ -101,8 +101,11 @@ def sign(envelope: Envelope, options: Sign, folder: Path, password: str) -> None
 def verify(
     envelope: Envelope, security: Element, trusted: Sequence[Path], *, allow_sha1: bool
 ) -> tuple[Path, list[Element]]:
-    """Returns the certificate that has signed the Body of this envelope, and all elements that it has signed. Raises
-    Fault, and Unavailable when a certificate cannot be read."""
+    """Verifies an envelope's signature, and returns the trusted certificate that made it and all elements that it
+    covers.
+
+    Raises Fault, also if the Body is not covered, and Unavailable when a certificate cannot be read.
+    """
     signatures = security.findall(f"{DS}Signature")
     if len(signatures) != 1:
         raise security_fault("InvalidSecurity", f"one signature is needed, and there are {len(signatures)}")
@@ -129,8 +132,10 @@ def _in_copy(element: Element, copy: Element) -> Element:
 
 
 def _check_form(signature: Element, hashes: Sequence[str]) -> None:
-    """Raises Fault for anything but digests of whole elements. A transform could leave out content or run a program,
-    and a Manifest could make xmlsec open an address."""
+    """Raises Fault unless an XML signature has only digests of whole elements, by the allowed algorithms.
+
+    A transform could leave out content or run a program, and a Manifest could make xmlsec open an address.
+    """
     if [child.tag for child in signature] not in (_PARTS, _PARTS[:2]):
         raise security_fault("InvalidSecurity", "a signature has SignedInfo, SignatureValue, KeyInfo and nothing else")
     canonical = {_TRANSFORMS.TransformExclC14N.href}

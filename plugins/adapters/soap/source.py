@@ -19,6 +19,8 @@ from esb import Accept, Context, OptionError
 
 @dataclass(eq=False, repr=False)
 class SoapReceiver:
+    """The running source `soap`: gives its route's requests to the bus, and keeps the listener open."""
+
     _route: SoapRoute
     _endpoint: Endpoint
     _listener: Listener

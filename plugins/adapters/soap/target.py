@@ -25,6 +25,8 @@ MAX_WARNINGS: Final = 100
 
 
 class SoapCaller:
+    """The target `soap`: wraps each delivery in an envelope, sends it by HTTP, and judges the response."""
+
     def __init__(
         self, options: SoapTarget, writer: RequestWriter, reader: ResponseReader, http: HttpCaller, context: Context
     ) -> None:
@@ -62,7 +64,9 @@ class SoapCaller:
         return replace(receipt, note=f"({remark}) {receipt.note}"[:1000]) if remark else receipt
 
     def _report_left(self, names: Sequence[str]) -> str:
-        """The text for the note of the delivery. It is logged the first time."""
+        """Returns the remark that these header blocks were not sent, for the note of the delivery. Logs it the first
+        time.
+        """
         remark = f"header blocks of the message that are not sent: {one_line(', '.join(names), 200)}"
         if remark not in self._warned and len(self._warned) < MAX_WARNINGS:
             self._warned.add(remark)
@@ -71,21 +75,27 @@ class SoapCaller:
 
 
 def prepare(options: SoapTarget, context: Context) -> tuple[Service, RequestWriter]:
-    """Reads the WSDL. Raises OptionError."""
+    """Checks the options, reads the WSDL, and returns the service and the writer of its requests.
+
+    Raises OptionError.
+    """
     check_target(options)
     service = read_service(options, context)
     return service, RequestWriter(options, context, service)
 
 
 def envelope_builder(options: SoapTarget, context: Context) -> Callable[[Delivery], BuiltRequest]:
-    """Raises OptionError."""
+    """Returns the function that shows the envelope for a delivery without sending it. Raises OptionError."""
     _, writer = prepare(options, context)
     return writer.show
 
 
 def response_reader(options: SoapTarget, context: Context) -> Callable[[Reply, Delivery], Receipt]:
-    """Reads the answers of a test: an envelope, the content of its Body, or the fields of that in JSON. They need no
-    signature and no RelatesTo. Raises OptionError."""
+    """Returns the function that judges the answers in a test of a route, as responses of the service.
+
+    An answer is an envelope, the content of its Body, or the fields of that in JSON. It needs no signature and no
+    RelatesTo. Raises OptionError.
+    """
     unsigned = replace(options, trust=(), addressing=False)
     service = read_service(options, context)
     writer = RequestWriter(unsigned, replace(context, id_header=None), service)

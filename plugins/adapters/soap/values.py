@@ -32,8 +32,11 @@ _PREFIXES: Final = {XSI: "xsi", XS[1:-1]: "xsd", SOAP_ENCODING: "soapenc", ENCOD
 
 
 class Value(Struct, frozen=True):
-    """An element. `type` is its xsi:type. An array has the type of its items in `item_type`, and in `size` the lengths
-    of its dimensions, such as "3" or "2,3"."""
+    """An XML element as a value of the SOAP encoding, with its references resolved.
+
+    `type` is its xsi:type. An array has the type of its items in `item_type`, and in `size` the lengths of its
+    dimensions, such as "3" or "2,3".
+    """
 
     tag: str
     type: str = ""
@@ -45,14 +48,19 @@ class Value(Struct, frozen=True):
 
 
 class ValueReader:
-    """Reads the elements below `root`, which has all values that they may refer to."""
+    """Converts elements of the SOAP encoding to `Value` trees, and resolves their references among the elements below
+    `root`.
+    """
 
     def __init__(self, root: Element) -> None:
         self._ids = {item.get(name): item for item in root.iter() for name in _IDS if item.get(name)}
         self._room = MAX_GROWTH_CHARS + sum(map(_weight, root.iter()))
 
     def read(self, accessor: Element, depth: int = 0) -> Value:
-        """Raises Fault for a reference without a value, and for references without an end."""
+        """Converts an element to a `Value`, with each reference replaced by its value.
+
+        Raises Fault for a reference without a value, and for references without an end.
+        """
         element = self._referred(accessor)
         self._room -= _weight(element)
         if depth > MAX_DEPTH or self._room < 0:
@@ -92,6 +100,7 @@ class ValueReader:
 
 
 def _weight(element: Element) -> int:
+    """Estimates the characters that an element takes without its children, for the limit of growth by references."""
     return ELEMENT_CHARS + len(element.text or "") + len(element.tail or "") + sum(map(len, element.values()))
 
 

@@ -69,25 +69,30 @@ def repair_xml(body: bytes, content_type: str) -> tuple[bytes, str]:
 
 
 async def compute(context: Context, size: int, call: Callable[..., T], *arguments: Any) -> T:
-    """Runs the work on a large body in a thread, so that it does not block the event loop."""
+    """Calls a function directly, or in a thread if `size` is large, so that a large body does not block the event
+    loop.
+    """
     return call(*arguments) if size <= MAX_INLINE_BYTES else cast("T", await context.thread(call, *arguments))
 
 
 def parse_xml(body: bytes, content_type: str) -> Element:
-    """Raises DecodeError."""
+    """Parses a body as XML, in the charset of its Content-Type, and returns the root. Raises DecodeError."""
     return _PARSER.parse(ContentType.parse(content_type).to_utf_8(body))
 
 
 def parse_outgoing(body: bytes, content_type: str) -> Element:
-    """Like `parse_xml`, but keeps CDATA sections, on which some receivers insist."""
+    """Parses a body that is to be sent as XML, and keeps its CDATA sections, on which some receivers insist."""
     root = _PARSER.parse_whole(ContentType.parse(content_type).to_utf_8(body))
     etree.strip_tags(root, cast(Any, etree.Comment), cast(Any, etree.PI))
     return root
 
 
 def unpack(body: bytes, content_type: str, limit: int, *, is_response: bool = False) -> Envelope:
-    """The envelope in a body, with its attachments. A response cannot be refused, so it is repaired where that is
-    possible, and may have MTOM parts that nothing refers to. Raises Fault."""
+    """Parses an HTTP body, plain or multipart, to an envelope with its attachments. Raises Fault.
+
+    A response cannot be refused, so it is repaired where that is possible, and may have MTOM parts that nothing refers
+    to.
+    """
     parts: Sequence[MimePart] = ()
     is_mtom = False
     if ContentType.parse(content_type).name == MULTIPART:
@@ -154,8 +159,11 @@ class Wire:
         action: str = "",
         attachments: Sequence[MimePart] = (),
     ) -> tuple[bytes, str]:
-        """The body and the Content-Type for an envelope. Raises Invalid for an attachment that cannot be sent, and
-        Unavailable when it cannot be signed."""
+        """Builds the envelope with its security header, signature and attachments. Returns the HTTP body and its
+        Content-Type.
+
+        Raises Invalid for an attachment that cannot be sent, and Unavailable when it cannot be signed.
+        """
         options = self._options
         context = self._context
         tokens = security.tokens
@@ -181,8 +189,12 @@ class Wire:
         return xml, f"{version.media_type}; charset=utf-8{named}"
 
     def verify(self, envelope: Envelope) -> tuple[str, Sequence[Element]]:
-        """The name of the certificate that has signed the Body, and the signed elements. Without `trust` there is no
-        name, and all header blocks count. Raises Fault, and Unavailable when a certificate cannot be read."""
+        """Verifies an envelope's signature, and returns the name of the certificate that made it, and the signed
+        elements.
+
+        Without `trust` there is no name, and all header blocks count. Raises Fault, and Unavailable when a certificate
+        cannot be read.
+        """
         if not self._trusted:
             return "", envelope.all_blocks
         if envelope.attachments:
