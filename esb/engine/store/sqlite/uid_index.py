@@ -64,7 +64,9 @@ def find_row(db: sqlite3.Connection, uid: str) -> int | None:
 
 
 def find_entries(db: sqlite3.Connection, uids: Sequence[str]) -> list[tuple[str, int]]:
-    """The rows that may have, or have had, one of these hashed uids, each with that uid. New uids have hardly any."""
+    """Looks up hashed uids in the index, and returns each with the rows that may have it, or have had it. An entry is
+    only a hint, and new uids have hardly any.
+    """
     return select_rows(db, "value, message", _ENTRIES, (msgspec.json.encode(uids),)) if uids else []
 
 
@@ -79,8 +81,9 @@ def remove_entries(db: sqlite3.Connection, rows: bytes) -> None:
 
 
 def add_stand_ins(db: sqlite3.Connection) -> bool:
-    """Lets a reading connection find messages in a store of an earlier format, which has one index of all uids. False
-    when the store needs none."""
+    """Adds temporary tables with which a reading connection finds messages in a store of an earlier format, which has
+    one index of all uids. Returns False if the store needs none.
+    """
     if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'sorted_uid'").fetchone() is not None:
         return False
     db.execute("PRAGMA query_only = 0")

@@ -59,9 +59,12 @@ class GroupKey(NamedTuple):
 
 
 class AggregationGroup(Struct, frozen=True, kw_only=True):
-    """One aggregation group as it is stored. `number` is the row of the message that began it. `state` is the step's
-    packed state (None: nothing, and the row is deleted). `held` is the amount that it holds, `since` the start of that.
-    `about` has the values that the aggregated message inherits."""
+    """One aggregation group as it is stored.
+
+    `number` is the row of the message that began it. `state` is the step's packed state. With None the row is deleted.
+    `held` is the number of items that it holds, and `since` the time of the first. `about` has the values that the
+    aggregated message inherits.
+    """
 
     name: GroupKey
     number: int
@@ -84,9 +87,12 @@ class GroupItem(Struct, frozen=True, kw_only=True):
 
 
 class AggregationCommit(Struct, frozen=True, kw_only=True):
-    """The changes of one transaction. `progress` has the progress of each message, in order. `made` are the messages
-    made of groups, each with the row of the last message that it was made of. `groups` are saved; `emptied` ones lose
-    all items, `items` are added and `removed_items` deleted."""
+    """The changes that aggregating steps write in one transaction, to messages, groups and items.
+
+    `progress` has the progress of each message, in order. `made` are the messages made of groups, each with the row of
+    the last message that it was made of. `groups` are saved, `emptied` ones lose all items, `items` are added and
+    `removed_items` deleted.
+    """
 
     progress: Sequence[Progress] = ()
     made: Sequence[tuple[int, NewMessage]] = ()
@@ -99,8 +105,11 @@ class AggregationCommit(Struct, frozen=True, kw_only=True):
 
 
 class OpenGroups(Struct, frozen=True, kw_only=True):
-    """How many groups of a step hold something: how much, since when, and when the next one ends by itself (None: only
-    by a message)."""
+    """The totals of one step's open aggregation groups, for the admin API.
+
+    `rounds` is the number of groups that hold something, `held` the number of their items, and `since` the time of the
+    oldest. `due` is when the next group ends by itself, or None if only a message can end one.
+    """
 
     route: str
     step: str
@@ -121,7 +130,7 @@ class LostPart(Struct, frozen=True):
 
 
 def commit(transaction: Transaction, change: AggregationCommit) -> list[StoredDelivery]:
-    """Writes the whole change or nothing; returns the deliveries that are due."""
+    """Writes the changes of an aggregation batch in the transaction, and returns the deliveries that are due."""
     due = commit_progress(transaction, change.progress) if change.progress else []
     for uid, members in change.with_corrected.items():
         inherit_newest_age(transaction, uid, members)
@@ -228,7 +237,9 @@ def read_last_item(db: sqlite3.Connection, group: AggregationGroup) -> list[Grou
 def read_values(
     db: sqlite3.Connection, group: AggregationGroup, after: tuple[int, int], size: int
 ) -> list[tuple[int, int, bytes]]:
-    """Place, message and value of the next items of a group: `size` bytes and one item at most."""
+    """Reads the next page of a group's items behind `after`, each as its place, message and value. The page ends with
+    the item that reaches `size` bytes.
+    """
     query = f"{_VALUES} AND (place, message) > (?, ?) ORDER BY place, message"
     found = []
     with closing(db.execute(query, (group.number, group.name.step, *after))) as rows:
@@ -284,8 +295,11 @@ def end_step_groups(transaction: Transaction, route: str, step: str, version: in
 def read_split_messages(
     db: sqlite3.Connection, limit: int, after: int, file: Callable[[str], BodyFile]
 ) -> tuple[int | None, list[OpenMessage]]:
-    """Split messages that wait for their parts and have none left to plan; and the row after which to go on reading
-    (None: that were all)."""
+    """Reads one page of the split messages that wait for the aggregation of their parts, and keeps those with no part
+    left to plan.
+
+    Returns the row after which to go on reading, or None after the last page, and these messages.
+    """
     found = read_staged(db, "parts", limit, after, file)
     ready = [row for row in found if db.execute(_UNPLANNED_PART, (row.row,)).fetchone() is None]
     return (found[-1].row if len(found) == limit else None), ready
@@ -303,7 +317,9 @@ def has_passed_parts(db: sqlite3.Connection, whole: int) -> bool:
 
 
 def read_lost_parts(db: sqlite3.Connection, whole: int) -> tuple[str, Cause, list[LostPart]]:
-    """Why a split message ended early ("" when it did not), and its parts that ended on their way."""
+    """Returns the reason and the cause with which a split message ended early, or "" for both, and its parts that ended
+    before they reached their group.
+    """
     error_cause: Cause
     error, error_cause = db.execute("SELECT reason, cause FROM message WHERE id = ?", (whole,)).fetchone() or ("", "")
     found = [

@@ -1,4 +1,4 @@
-"""Groups that outlast their split, because they wait for its failed parts."""
+"""Counts and wakes the aggregation groups that stay open after their split, because they wait for its failed parts."""
 
 from __future__ import annotations
 
@@ -19,8 +19,11 @@ WHERE m.id = ? AND m.made = 'part' AND w.state = 'split'"""
 
 
 class PartCounts(NamedTuple):
-    """The parts of a split message. `awaited` ones are held or on their way, `dropped` ones were filtered out, and
-    `passed` ones have skipped the group. All are 0 after the message was pruned."""
+    """The number of a split message's parts, in all and by outcome.
+
+    `awaited` ones are held or on their way, `dropped` ones were filtered out, and `passed` ones have skipped the group.
+    All are 0 after the message was pruned.
+    """
 
     parts: int
     awaited: int

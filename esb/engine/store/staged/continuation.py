@@ -1,4 +1,6 @@
-"""Planning after the commit: chunks of parts with their parent's position, and messages that are planned again."""
+"""Commits the progress of stored messages: chunks of parts with their parent's position, and the plans of messages that
+continue.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +61,7 @@ _ids = msgspec.json.Encoder().encode
 
 
 class Parent(NamedTuple):
-    """A stored message that goes on."""
+    """The stored state and body of a message whose progress is being committed."""
 
     parts: int
     stage: str
@@ -74,7 +76,9 @@ class Parent(NamedTuple):
 
 
 class Chunk(NamedTuple):
-    """The new rows of a message, how many of its deliveries are `left`, and the end of the `worst`."""
+    """The new rows that one message's progress adds. `left` counts its unfinished work, and `worst` is the highest
+    END_SEVERITY of its ended deliveries.
+    """
 
     progress: Progress
     parent: Parent
@@ -84,15 +88,18 @@ class Chunk(NamedTuple):
 
 
 def draft_parts(made: Sequence[NewMessage], parent: int, root: int | None, numbers: RowNumbers, now: float) -> Draft:
-    """The rows of one chunk of parts."""
+    """Builds the rows of new messages, such as a chunk of parts, as children of the message in the row `parent`."""
     chunk = Draft(None, None)
     add_messages(chunk, made, numbers, now, parent=parent, root=root or parent)
     return chunk
 
 
 def draft_ahead(progress: Progress, numbers: RowNumbers, now: float) -> dict[int, Draft]:
-    """The rows of a chunk by the row of its message, if the store can change nothing of its parts. They are built
-    before the transaction, because a split waits for the store's thread."""
+    """Builds the rows of a chunk of parts before its transaction, and returns them by the row of the split message.
+
+    That saves time in the store's thread, for which a split waits. The result is empty if the store may still change
+    the parts.
+    """
     message = progress.message
     if message.made != "source" or Stage.parse(message.stage).kind != "split" or progress.has_part_keys:
         return {}
@@ -102,10 +109,11 @@ def draft_ahead(progress: Progress, numbers: RowNumbers, now: float) -> dict[int
 def commit_progress(
     transaction: Transaction, changes: Sequence[Progress], drafted: dict[int, Draft] | None = None
 ) -> list[StoredDelivery]:
-    """Writes a chunk for each message: its new rows and its position, or neither. Returns the deliveries that are due.
-    Drafts are removed from `drafted`: a transaction that is repeated needs new ones.
+    """Writes the progress of each message: its new parts and deliveries together with its position and state. Returns
+    the deliveries that are due.
 
-    Raises StoreError when a message is at another position, so that no part is made twice.
+    Rows that were built ahead are removed from `drafted`, because a transaction that is repeated needs new ones. Raises
+    StoreError when a message is at another position, so that no part is made twice.
     """
     found = transaction.db.execute(_PARENTS, (_ids([progress.message.row for progress in changes]),))
     parents = {row: Parent(*cells) for row, *cells in marking_damage(found)}
@@ -160,7 +168,9 @@ def _chunk(
     draft: Draft | None,
     has_recipients: bool,
 ) -> Chunk:
-    """The rows that a message has made, and its state together with the deliveries that it had `before`."""
+    """Checks one message's progress against its stored state, applies idempotency keys, and builds its new rows.
+    `before` has the states of its requests that have not ended.
+    """
     message = progress.message
     if parent is None:
         raise StoreError(f"message {message.uid} does not exist any more")
@@ -218,8 +228,9 @@ def _message_cells(transaction: Transaction, chunk: Chunk, notes: Mapping[int, s
 
 
 def _next_trace(progress: Progress, parent: Parent) -> bytes | None:
-    """The decision log of a message. It counts the rows that are not stored, also across a release: later nothing
-    else tells them from pruned ones."""
+    """Returns the decision log to store with a message's progress. It counts the rows that are not stored, also across
+    a release, because later nothing else tells them from pruned ones.
+    """
     trace = parent.trace if progress.trace is None else progress.trace or None
     if progress.trace and not progress.stage and progress.config_hash not in ("", progress.message.config_hash):
         trace = pack({**unpack_values(progress.trace), DECIDED_BY_KEY: progress.config_hash})
@@ -248,8 +259,12 @@ def _save_new_plan(db: sqlite3.Connection, progress: Progress) -> None:
 
 
 def _skip_planned(db: sqlite3.Connection, progress: Progress) -> tuple[Progress, list[str]]:
-    """The deliveries of a replanned message that are new, and the states of its earlier ones. A target that has the
-    message, or will get it, gets no second one. After a refusal in a called route it gets one with a new number."""
+    """Removes from a new plan the deliveries and messages that the message has made before. Returns the remaining
+    progress, and the states of its earlier deliveries.
+
+    A target that has the message, or will get it, gets no second delivery. After a refusal in a called route it gets
+    one with a new number.
+    """
     rows = db.execute("SELECT target, nr, state FROM delivery WHERE message = ?", (progress.message.row,)).fetchall()
     known = {(target, nr) for target, nr, _ in rows}
     if progress.message.made == "call":
@@ -263,8 +278,9 @@ def _skip_planned(db: sqlite3.Connection, progress: Progress) -> tuple[Progress,
 
 
 def _unless_made(db: sqlite3.Connection, new: NewMessage, maker: OpenMessage) -> NewMessage | None:
-    """None if `maker` has made this message before. Its id comes from an idempotency key, so another message with that
-    key may have used it. Then it gets another one."""
+    """Returns the new message, or None if `maker` has made it before. Its id comes from an idempotency key, so another
+    message with that key may have used it. It then gets another id.
+    """
     found = db.execute(f"SELECT parent FROM message WHERE id = {ROW_OF_UID}", (new.uid,)).fetchone()
     if found is None:
         return new
@@ -291,7 +307,9 @@ def _check_position(progress: Progress, parent: Parent) -> None:
 
 
 def _mark_only_delivery(chunk: Draft, row: int, *, alone: bool) -> None:
-    """Marks a delivery as its message's only one, by the plan and not by the message as it was."""
+    """Sets `is_only` on the new deliveries of a message. `alone` comes from the new plan, because the message as it was
+    read is outdated.
+    """
     for delivery in chunk.rows:
         if delivery.message == row:
             delivery.is_only = alone and delivery.order_key is None

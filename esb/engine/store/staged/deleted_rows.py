@@ -29,8 +29,11 @@ _PLACE: Final = "UPDATE delivery SET due = ?, seq = ?, line = ? WHERE id = ?"
 def save(
     transaction: Transaction, whole: StoredDelivery, count: int, undeleted: Sequence[bytes]
 ) -> list[StoredDelivery]:
-    """Returns the new deliveries. They have the age of the list and its place in the line, so that none deletes a row
-    of a later list."""
+    """Saves how many rows a delivered whole list has deleted, and adds and returns a delivery for each entry of
+    `undeleted`.
+
+    The new deliveries have the age of the list and its place in the line, so that none deletes a row of a later list.
+    """
     db = transaction.db
     now = transaction.now
     draft = Draft(None, None)
@@ -54,8 +57,11 @@ def save(
 
 
 def _follow_up(whole: StoredDelivery, nr: int, body: bytes, indexes: Sequence[int]) -> NewDelivery:
-    """`indexes` are the numbers that the rows of the list have in their file. A group names its own in that file's
-    account."""
+    """Builds the delivery for one row that a list could not delete, or for one group that it has left out.
+
+    `indexes` are the numbers that the rows of the list have in their file. A group names its own in that file's
+    account.
+    """
     is_group = body.startswith(_GROUP_BEGIN)
     positions = msgspec.json.decode(body.partition(b"\n")[0])["positions"] if is_group else ()
     rows = DeliveryRows(whole.uid, to_steps([indexes[at] for at in positions if at < len(indexes)]))

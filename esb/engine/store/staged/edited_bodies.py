@@ -1,4 +1,4 @@
-"""Corrected bodies. The original is kept beside the last correction."""
+"""Stores the edited bodies of messages and deliveries. The original is kept beside the last edit."""
 
 from __future__ import annotations
 
@@ -14,13 +14,14 @@ UNION ALL SELECT 1 FROM delivery WHERE message = :message AND :body IN (body, ed
 
 
 def correct_message(transaction: Transaction, row: int, body: NewBody) -> None:
+    """Gives a message an edited body in place of an earlier edit. Its original body is kept."""
     earlier = select_value(transaction.db, "SELECT edited FROM message WHERE id = ?", (row,))
     transaction.db.execute("UPDATE message SET edited = ? WHERE id = ?", (add_edit(transaction, body), row))
     delete_edit(transaction, earlier, row)
 
 
 def add_edit(transaction: Transaction, body: NewBody) -> int:
-    """Returns the row of the new body."""
+    """Inserts an edited body, and returns its row."""
     draft = Draft(None, None)
     place = add_body(draft, body, transaction.numbers)
     transaction.insert([draft])

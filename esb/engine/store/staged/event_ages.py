@@ -1,4 +1,4 @@
-"""Gives accepted messages that are older than their rows their ages, and passes them through the guard.
+"""Gives subscribers' messages and late messages their true age, and holds back their deliveries if they are outdated.
 
 A subscriber's message is as old as the message that has published its event, and shares that message's release. A
 message that its source has read late is as old as its `as_of`.
@@ -68,7 +68,7 @@ def _may_be_older(acceptance: Acceptance) -> bool:
 
 
 def _save_late_age(transaction: Transaction, uid: str, as_of: float) -> None:
-    """Places a message before all that have come in since that time."""
+    """Saves an age for a late message that makes it older than all messages which have come in since `as_of`."""
     row = find_row(transaction.db, uid)
     by_time = find_age(transaction.db, as_of)
     if row is not None:
@@ -121,7 +121,9 @@ def _read_event_age(db: sqlite3.Connection, source: Mapping[str, object]) -> Age
 
 
 def _replace_due(drafts: Sequence[Draft], due: dict[int, StoredDelivery]) -> None:
-    """Leaves the drafts only the deliveries that are due. The last one gets those that a held one had blocked."""
+    """Replaces the deliveries that the drafts pass to their lanes by those that are still `due`. The last draft gets
+    those that a held one had blocked.
+    """
     for draft in drafts:
         draft.rows[:] = [due.pop(delivery.row) for delivery in draft.rows if delivery.row in due]
     drafts[-1].rows.extend(due.values())

@@ -1,4 +1,6 @@
-"""One failure makes one item: a caller that is held for the failure of a called route stands for it."""
+"""Ends a failed message in a called route when its caller is held for that failure, so that one failure makes one held
+item.
+"""
 
 from __future__ import annotations
 
@@ -23,11 +25,12 @@ WHERE message = ? AND {IS_TO_RECIPIENT} AND state = 'dead' AND NOT maybe_sent AN
 
 
 def supersede_failures(transaction: Transaction, progress: Progress) -> list[StoredDelivery]:
-    """Ends the called messages and their dead letters whose reason the caller has got as its own. Returns the
+    """Ends the called messages and dead letters whose failure has become the reason of their held caller. Returns the
     deliveries that these had blocked.
 
     The texts are compared as a whole, and no word is read. A called message can fail in several places, and the caller
-    shows only one of them: another failure must stay in the lists, or nobody would see it."""
+    shows only one of them: another failure must stay in the lists, or nobody would see it.
+    """
     promoted: list[StoredDelivery] = []
     if not progress.has_failed or progress.state not in HELD_STATES:
         return promoted

@@ -106,7 +106,9 @@ _UNREAD_FILES = f"SELECT message FROM ledger WHERE scope IN (SELECT value FROM j
 
 
 class FaultyFile(Struct, frozen=True):
-    """A file with bad rows, or one whose split ended early (`is_cut_off`)."""
+    """What the store remembers of a file with bad rows, or of one whose split ended early (`is_cut_off`), to recognise
+    its corrected copy.
+    """
 
     uid: str
     row: int
@@ -140,12 +142,14 @@ class FaultyFile(Struct, frozen=True):
 
 
 def split_digests(digests: bytes) -> Iterator[bytes]:
-    """The digest of each row. A list of them would need seven times the memory."""
+    """Yields the digest of each row from the joined digests. A list of them would need seven times the memory."""
     return (digests[at : at + DIGEST_BYTES] for at in range(0, len(digests), DIGEST_BYTES))
 
 
 def origin_of(route: str, source: Mapping[str, Any]) -> str:
-    """The route and the folder of a file. A file in another folder is of another sender, and corrects nothing."""
+    """Returns the key under which faulty files are compared: their route and their folder. A file in another folder is
+    of another sender, and corrects nothing.
+    """
     return f"{route}:{Path(str(source.get('path', '/'))).absolute().parent}"
 
 
@@ -155,13 +159,17 @@ def _letters(text: bytes) -> bytes:
 
 
 def _returned_text(reason: str, trace: bytes) -> bytes:
-    """The line and the reason that stand behind a row when it is returned to its sender."""
+    """Returns the letters and digits of a bad row's line number and reason, by which that row is recognised when its
+    sender returns it.
+    """
     line = part_line(trace) or ""
     return _letters(f"{line}{reason[:100]}".encode("ascii", "replace").partition(b"?")[0])
 
 
 def _entry_name(name: str) -> str:
-    """The ledger's name for an origin or a message. It differs from the uid, whose entries get the sender's reply."""
+    """Returns the name under which the ledger has the faulty files of an origin, or the entries of one file. It differs
+    from the uid, whose entries get the sender's reply.
+    """
     return f"faulty:{name}"
 
 
@@ -218,7 +226,9 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
 
 
 def _end_corrected(transaction: Transaction, row: int, file: SplitFile) -> None:
-    """Ends a bad row whose returned copy has come back. Returned rows name their originals."""
+    """Marks a bad row as corrected, and ends its dead letters, because its returned copy has come back. That is
+    certain, since returned rows name their originals.
+    """
     if was_overwritten(transaction.db, row):
         return  # its mark may be the only trace of the newer value
     reason = f"corrected by the file {file.name!r}"
@@ -282,9 +292,11 @@ def add_refusal(transaction: Transaction, delivery: StoredDelivery) -> None:
 
 
 def add_late_fault(transaction: Transaction, row: int, *, is_shared: bool = False, returns: bool = False) -> None:
-    """Adds a part that a step or a target has refused after the split to its file. The part is a piece of its own,
-    because rewriting a large file for each refused row would take quadratic time. With `returns` the source
-    returns it at its first refusal, unless it has other recipients."""
+    """Records a part that a step or a target has refused after the split as a bad row of its file.
+
+    The part gets a ledger entry of its own, because rewriting a large file for each refused row would take quadratic
+    time. With `returns` the source returns it at its first refusal, unless it has other recipients.
+    """
     db = transaction.db
     if (whole := db.execute(_FILE_OF_PART, (row,)).fetchone()) is None:
         return
@@ -315,7 +327,9 @@ def find_unread(db: sqlite3.Connection, origin: str) -> list[str]:
 
 
 def save_digests(transaction: Transaction, origin: str, uid: str, rows: SplitFile) -> None:
-    """Gives such a file its digests. Without any it is forgotten."""
+    """Saves the row digests of a faulty file that had none, because its first fault came after its split. If `rows` has
+    none either, the file is forgotten.
+    """
     db = transaction.db
     file = read_file(db, uid)
     if file is None or file.digests:
@@ -331,7 +345,9 @@ def _key_ending(name: str) -> str:
 
 
 def _update(db: sqlite3.Connection, file: FaultyFile) -> None:
-    """Further pieces expire after the first, so that a file is found whole or not at all."""
+    """Rewrites the stored record of a faulty file, in pieces of PIECE_BYTES. The further pieces expire after the first,
+    so that a file is found whole or not at all.
+    """
     entry = _entry_name(file.uid)
     long_fields = {}
     if len(file.digests) > PIECE_BYTES:  # packing would copy them
@@ -348,7 +364,9 @@ def _update(db: sqlite3.Connection, file: FaultyFile) -> None:
 
 
 def _join_pieces(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
-    """The file as it was saved. Each further piece names its place, because sealed keys have no order."""
+    """Assembles the record of a faulty file from its pieces in the ledger, or returns None. Each further piece names
+    its place, because sealed keys have no order.
+    """
     fields = defaultdict[str, BytesIO](BytesIO)
     has_first = False
     late: dict[str, dict[int, int]] = {_LATE: {}, _SHARED: {}}

@@ -44,7 +44,9 @@ _KEEP: Final = "INSERT INTO answer (message, step, target, about, data, kept) VA
 
 
 class Choice(Struct, frozen=True):
-    """The choice of an operator for the `writes` with these ids. None stands for all."""
+    """An operator's choice whether a release repeats the writes of a message. `writes` are the ids of those that it is
+    for, and None stands for all.
+    """
 
     name: RepeatChoice
     writes: frozenset[str] | None = None
@@ -70,7 +72,9 @@ class EarlierRequest(Answer, frozen=True, kw_only=True):
     """The reply has come from a group, which cannot be made again. So even a "not found" is final."""
 
     def with_choice(self, choice: Choice | None) -> EarlierRequest:
-        """Only a call keeps the ids of other writes, for its message in the called route."""
+        """Returns a copy with the operator's choice if that covers this request. A call of a route keeps the whole
+        choice, with the ids of other writes, for its message in the called route.
+        """
         if choice is not None and self.called is None:
             choice = Choice(choice.name) if choice.covers(self.id) else None
         return replace(self, choice=choice)
@@ -133,7 +137,9 @@ def find_conflicting(db: sqlite3.Connection, message: int) -> str:
 
 
 def read_inherited(db: sqlite3.Connection, original: int) -> list[EarlierRequest]:
-    """The requests that a correction inherits from this message. A choice was made for other content, and is not."""
+    """Returns the requests that a correction inherits from the failed message `original`. An operator's choice is not
+    inherited, because it was made for other content.
+    """
     if select_value(db, f"SELECT 1 FROM message m WHERE id = ? AND {HAS_FAILED}", (original,)) is None:
         return []
     return [
@@ -144,7 +150,9 @@ def read_inherited(db: sqlite3.Connection, original: int) -> list[EarlierRequest
 def _made(
     db: sqlite3.Connection, row: AnswerRow, sent: Mapping[tuple[int, str], RequestRow | None]
 ) -> EarlierRequest | None:
-    """The request of the last run; None when it only reads, undoes another one, or was never sent."""
+    """Builds the `EarlierRequest` for an answer row of the last run. Returns None if the request only reads, undoes
+    another one, or was never sent.
+    """
     found = replace(_stored(row), about=row.about)
     delivery = sent.get((row.step, row.target))
     if row.label == READ_LABEL or row.target.startswith(UNDO_PREFIX):
@@ -165,7 +173,9 @@ def _made(
 
 
 def _with_called(db: sqlite3.Connection, message: int, item: EarlierRequest) -> EarlierRequest:
-    """A call of a route, with the present state of its message there and a reply that came late."""
+    """Completes an earlier call of a route with the present state of its message there, and with a reply that came
+    late. Any other request is returned unchanged.
+    """
     if (route := requested_route(item.target)) is None:
         return item
     row, state, late = db.execute(_CALLED, (message, route, item.nr)).fetchone() or (None, "", None)
@@ -177,7 +187,9 @@ def _with_called(db: sqlite3.Connection, message: int, item: EarlierRequest) -> 
 
 
 def keep_earlier_requests(db: sqlite3.Connection, message: int, choice: Choice | None) -> None:
-    """Replaces the answers of a released message by its earlier requests."""
+    """Converts the answers of a released message into records of its earlier requests, with the operator's choice, so
+    that its writes are not repeated.
+    """
     found = [item.with_choice(choice) for item in read_earlier_requests(db, message)]
     db.execute("DELETE FROM answer WHERE message = ?", (message,))
     add_earlier_requests(db, message, found)

@@ -33,7 +33,9 @@ _MADE, _HEADERS, _HASH, _SOURCE = MESSAGE_CELLS.positions("made", "headers", "ta
 
 
 def mark_inherited(db: sqlite3.Connection, parent: int, chunk: Draft) -> None:
-    """Puts the marks into the new parts of a message. Parts of a part get none, so that marks form no chain."""
+    """Replaces the headers, source fields and configuration hash in new parts by marks, where they equal those of the
+    parent. Parts of a part get none, so that marks form no chain.
+    """
     headers, config_hash, source = db.execute(_STORED, (parent,)).fetchone() or (None, None, None)
     shorten = cache(partial(_shorten_source, source))
     for at, row in enumerate(chunk.messages):
@@ -48,8 +50,11 @@ def mark_inherited(db: sqlite3.Connection, parent: int, chunk: Draft) -> None:
 
 
 def _shorten_source(whole: bytes | None, own: bytes | None) -> bytes | None:
-    """A format adds fields behind those of the parent, such as `head`. The result is the mark, the byte that counts the
-    fields, and the added fields. A source with variables stays whole: pruning removes them from each row."""
+    """Shortens the packed source fields of a part to those that it adds to its parent's, such as `head`.
+
+    The result is the mark, the byte that counts the fields, and the added fields. A source with variables stays whole,
+    because pruning removes them from each row.
+    """
     if not whole or not own or not own.startswith(whole[1:], 1) or VARIABLES_KEY.encode() in own:
         return own
     return b"\x01" + own[:1] + own[len(whole) :]

@@ -37,8 +37,11 @@ _PLACE = "UPDATE delivery SET due = ?, seq = ?, line = ?, note = ? WHERE id = ?"
 
 
 def take_out(transaction: Transaction, item: Settlement) -> tuple[Settlement, list[StoredDelivery]]:
-    """Returns the outcome of the part, and the deliveries that are due. In a line the rows get the place of their part,
-    so that no newer value overtakes them."""
+    """Takes the rows that failed out of a delivered part, and makes a message with a delivery of each.
+
+    Returns the outcome of the part, and the deliveries that are due. In a line the rows get the place of their part,
+    so that no newer value overtakes them.
+    """
     db = transaction.db
     left = item.delivery.left_rows or {}
     part = _PART.read(db.execute(_READ_PART, (item.delivery.row,)).fetchone())

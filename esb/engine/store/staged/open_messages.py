@@ -88,7 +88,9 @@ def messages_with_answers(
 
 
 def message_with_answers(db: sqlite3.Connection, uid: str, file: Callable[[str], BodyFile]) -> OpenMessage | None:
-    """One such message by its uid; None when it is not known (any more)."""
+    """Returns a stored message with all answers that it and its first parts have had, or None if it is not stored (any
+    more).
+    """
     found = find_row(db, uid)
     return None if found is None else messages_with_answers(db, [found], file)[0]
 

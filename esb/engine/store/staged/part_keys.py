@@ -67,8 +67,11 @@ FROM ledger l LEFT JOIN message m ON m.id = {row_of("l.message")} WHERE l.scope 
 
 
 class Holder(NamedTuple):
-    """The part that has a key. `row` is None when it is not in the store. `is_free`: it was pruned unsent, or waits
-    to be gathered from a message that broke off."""
+    """The earlier part that has an idempotency key.
+
+    `row` is None when it is not in the store. With `is_free` it was pruned unsent, or waits to be gathered from a
+    message that broke off.
+    """
 
     uid: str
     payload: bytes
@@ -102,9 +105,12 @@ def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
 
 
 def find_repeated(db: sqlite3.Connection, progress: Progress, now: float) -> dict[str, int]:
-    """`Progress.corrected` for parts with keys: the failed parts, but not the filtered, whose keys come again.
+    """Finds the new parts whose idempotency keys belong to failed parts, and maps the id of each to the row of the
+    failed one.
 
-    Outside a file only a part that passes now with the same values keeps its age."""
+    The result is for `Progress.corrected`. Filtered parts do not count. Outside a file, a part is included only if it
+    passes now with the same values.
+    """
     scope = _scope_of(progress)
     is_file = bool(file_name(progress.message.source))
     repeated = {}
@@ -130,7 +136,9 @@ def part_key_scope(route: str, caller: str) -> str:
 
 
 def follow_broken_split(transaction: Transaction, progress: Progress) -> None:
-    """Frees the keys of parts that are not gathered because their message broke off, until its split continues."""
+    """Frees the idempotency keys of parts that are not gathered because their split broke off, and takes them again
+    when the split continues.
+    """
     is_broken = Stage.parse(progress.stage).kind == "parts" and progress.reason
     if is_broken or (Stage.parse(progress.message.stage).kind == "release" and progress.stage):
         query = f"UPDATE ledger SET state = ? WHERE message IN ({_PARTS}) AND {IS_KEY}"
@@ -143,7 +151,9 @@ def save_unsent(transaction: Transaction, rows: bytes) -> None:
 
 
 class PartKeys:
-    """The keys of one chunk of parts, or of one released part."""
+    """Applies idempotency keys to one chunk of parts, or to one released part: saves new keys, and ends duplicates and
+    conflicts.
+    """
 
     def __init__(self, transaction: Transaction, progress: Progress) -> None:
         self._transaction = transaction
@@ -154,7 +164,9 @@ class PartKeys:
         self._key_nodes = find_key_nodes(transaction.db)
 
     def apply_to_new(self, new: NewMessage) -> NewMessage | None:
-        """The part as it is stored; None for a duplicate that is not stored."""
+        """Checks and saves the key of a new part. Returns the part as it is stored, perhaps ended as a duplicate or
+        conflict, or None for a duplicate that is not stored.
+        """
         key = new.part_key
         if key is None:
             return new
@@ -193,7 +205,9 @@ class PartKeys:
         return new.ended(*self._end_repeat(key, new.uid, holder))
 
     def apply_to_released(self, key: PartKey) -> Progress:
-        """The progress of a released part, whose key may have changed or may belong to another part by now."""
+        """Checks and saves the key of a released part, and returns its progress. The key may have changed, or may
+        belong to another part by now.
+        """
         progress, uid, key = self._progress, self._progress.message.uid, self._as_stored(key)
         query = f"SELECT {HAS_RECIPIENTS} FROM message m WHERE id = {ROW_OF_UID}"
         if self._find((HELD_SCOPE, uid)) or self._transaction.db.execute(query, (uid,)).fetchone()[0]:
@@ -251,6 +265,7 @@ class PartKeys:
         return first
 
     def _take(self, key: PartKey, uid: str, holder: Holder | None) -> None:
+        """Gives the key to the part `uid`, and supersedes the failed part of another message that had it."""
         save_key(self._transaction, (self._scope, key.key), key.payload, uid, key.lifetime_s)
         if holder is None or holder.row is None:
             return
@@ -279,13 +294,15 @@ class PartKeys:
 
 
 def mark_held(transaction: Transaction, uid: str, state: str) -> None:
-    """Notes that a message is held because of its key, if this state holds it."""
+    """Records that a message is held because of its idempotency key, so that its release sends it anyway. Does nothing
+    unless `state` is a held one.
+    """
     if state in HELD_STATES:
         save_key(transaction, (HELD_SCOPE, uid), b"", uid, SOURCE_ID_LIFETIME_S)
 
 
 def change_held(transaction: Transaction, row: int, state: MessageState, reason: str, cause: Cause = "") -> None:
-    """Gives a message that needs attention another end. Any other message stays as it is."""
+    """Gives a message that is held by its planning another state and reason. Any other message stays as it is."""
     if transaction.db.execute(f"SELECT 1 FROM message WHERE id = ? AND {ENDED_IN_PLANNING}", (row,)).fetchone():
         transitions.end_message(transaction, row, state, reason, cause)
 
@@ -302,7 +319,9 @@ def supersede_refused(transaction: Transaction, row: int, reason: str) -> None:
 
 
 def describe_unstored(transaction: Transaction, whole: int, parts: int, fate: str) -> str:
-    """The reason of a split message: how many of its rows were not stored."""
+    """Returns a reason such as "3 of 10 rows are duplicates" for a split message of which rows were not stored, else
+    "".
+    """
     query = "SELECT count(*) FROM message WHERE parent = ? AND part IS NOT NULL AND made = 'part'"
     missing = parts - transaction.db.execute(query, (whole,)).fetchone()[0]
     return f"{missing} of {parts} rows are {fate}" if missing > 0 else ""

@@ -48,8 +48,11 @@ def may_repeat(transaction: Transaction, message: OpenMessage) -> bool:
 
 
 def claim_key(transaction: Transaction, claim: KeyClaim) -> KeyHolder | None:
-    """Gives the key to the message, or returns the other message that keeps it. One that has ended without any effect
-    loses it. A claim can be repeated after a crash."""
+    """Gives an idempotency key to a released message, and returns None. If another message keeps the key, it returns
+    that one instead.
+
+    A message that has ended without any effect loses its key. A claim can be repeated after a crash.
+    """
     db = transaction.db
     key = with_stored_spelling(transaction, claim.as_acceptance()).key
     name = (key_scope(claim.route, claim.caller), str(key))
@@ -66,7 +69,9 @@ def claim_key(transaction: Transaction, claim: KeyClaim) -> KeyHolder | None:
 
 
 def apply_claim(transaction: Transaction, progress: Progress, claim: KeyClaim) -> Progress:
-    """The progress of a released message: its plan, its end as a repeat, or the wait for the other nodes."""
+    """Claims the idempotency key of a released message, and returns its progress: its plan, its end as a repeat, or the
+    wait for the other nodes.
+    """
     claim = replace(claim, may_repeat=may_repeat(transaction, progress.message))
     unplanned = Progress(message=progress.message, keys=progress.keys, trace=progress.trace)
     if holder := progress.key_holder or claim_key(transaction, claim):

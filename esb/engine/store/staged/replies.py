@@ -63,7 +63,7 @@ _OPEN = f"SELECT 1 FROM waiting WHERE target GLOB '{ROUTE_PREFIX}*' AND rows > 0
 
 
 class Senders(Protocol):
-    """The replies that the senders of routes wait for."""
+    """Tells the store which replies the senders of routes wait for, and how to encode them."""
 
     def has_waiting(self) -> bool:
         """Whether the sender of any route waits for a reply."""
@@ -93,8 +93,9 @@ NO_SENDERS = _NoSenders()
 
 
 class RootMessage(Struct, frozen=True):
-    """The message that others were made of, and for which a sender or a step waits; `staged` is the planning left on
-    the way to it."""
+    """The message that others were made of, and whose reply a sender or a calling step waits for. `staged` is not empty
+    while a message on the path up to it has planning left.
+    """
 
     row: int
     uid: str
@@ -116,7 +117,7 @@ class RouteCall(Struct, frozen=True):
 
 
 def without_cookies(reply: bytes) -> bytes:
-    """An encoded reply as it may be stored: a cookie is a login."""
+    """Removes the cookies from an encoded reply before it is stored, because a cookie is a login."""
     decoded = unpack_response(reply, Reply)
     return msgspec.msgpack.encode(msgspec.structs.replace(decoded, cookies=())) if decoded.cookies else reply
 
@@ -242,7 +243,9 @@ def _end_call(transaction: Transaction, call: RouteCall, answer: Answer, cause: 
 def _answer_sender(
     transaction: Transaction, senders: Senders, root: RootMessage, row: int, answer: Answer | None, target: str
 ) -> None:
-    """Gives the sender the answer that it waits for."""
+    """Saves an answer as the reply for the waiting sender of the root message, if it comes from the target or route
+    that this sender waits for.
+    """
     spec = senders.reply_spec(root.route)
     if spec is None or spec.target is None:
         return
@@ -274,15 +277,17 @@ def _report_no_reply(transaction: Transaction, senders: Senders, root: RootMessa
 
 
 def no_reply_reason(db: sqlite3.Connection, uid: str, spec: ReplySpec) -> str | None:
-    """Why the sender of an ended message gets no reply from the messages made of it ("": nothing failed); None while
-    one may come."""
+    """Returns why the sender of an ended message gets no reply from the messages made of it. The result is "" if
+    nothing failed, and None while a reply may still come.
+    """
     found = find_row(db, uid)
     return "" if found is None else _no_reply_reason(db, found, spec)
 
 
 def _no_reply_reason(db: sqlite3.Connection, top: int, spec: ReplySpec) -> str | None:
-    """The reason why a message gives no reply, by its row, whether it has ended or not; None also when there was an
-    answer."""
+    """Returns why the message in the row `top` gives no reply, whether it has ended or not. The result is "" if nothing
+    failed, and None if a reply has come or may still come.
+    """
     route = requested_route(spec.target or "")
     given = {"top": top, "target": spec.target, "route": route}
     if (
@@ -309,8 +314,9 @@ def _save_reply(transaction: Transaction, senders: Senders, root: RootMessage, a
 
 
 def _match_reply(transaction: Transaction, senders: Senders, row: int, answer: Answer) -> None:
-    """Gives an answer that came as a message of its own to the message that it names. An answer that is not awaited
-    needs attention, with the reason."""
+    """Passes a reply that came as a message of its own to the waiting message that it names. If none waits for it, the
+    reply is parked with the reason.
+    """
     key = answer.to or ""
     route = f"{ROUTE_PREFIX}{_read_route(transaction.db, row)}"
     why = f"no caller waits for a reply to {key!r:.80}"

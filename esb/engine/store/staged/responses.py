@@ -22,7 +22,9 @@ _REQUESTER = f"SELECT coalesce(root, id), caller, {inherited.CONFIG_HASH} FROM m
 
 
 def pass_on(transaction: Transaction, item: Settlement, state: str) -> None:
-    """Inserts the response of a delivery that has ended in this state. After a failure it tells a waiting sender."""
+    """Turns the response to a delivered delivery into a message for its `response` route. If the delivery is dead or
+    expired, a waiting sender is told instead.
+    """
     row = item.delivery
     if state in ("dead", "expired"):
         route = f"{ROUTE_PREFIX}{row.values[RESPONSE_ROUTE_KEY]}"
@@ -42,7 +44,9 @@ def add_successor(transaction: Transaction, row: StoredDelivery, new: NewMessage
 
 
 def _message_of(row: StoredDelivery, reply: Reply | None, now: float) -> NewMessage:
-    """The stage is that of a release: the running configuration plans the message, and saves its keys."""
+    """Builds the message for the `response` route from a target's reply. It has the stage of a release, so the running
+    configuration plans it and saves its keys. Without a reply it is quarantined.
+    """
     response = reply or Reply(status=0, media_type="")
     source: dict[str, Any] = {
         "target": row.target,

@@ -32,8 +32,11 @@ OR (state = 'delivered' AND target = ?))"""
 
 
 class ResumedCall(NamedTuple):
-    """The `row` of the message in the called route, and the number of the request that it had to answer. Its reply
-    was the "not found" of the target `not_found_at`."""
+    """An earlier call of a route that a released message resumes instead of calling again.
+
+    `row` is that of the message in the called route, and `nr` the number of the request that it had to answer.
+    `not_found_at` is set if its reply was the "not found" of that target.
+    """
 
     row: int
     nr: int
@@ -45,8 +48,11 @@ class ResumedCall(NamedTuple):
 def resume_call(
     transaction: Transaction, caller: int, call: ResumedCall, new: NewMessage
 ) -> list[StoredDelivery] | None:
-    """Lets the stored message answer in the place of the `new` one. Returns the deliveries that its refused ones had
-    blocked; None when it is gone, answers another request, or cannot start anew."""
+    """Resumes the stored message of an earlier call, so that it answers the caller instead of the `new` message.
+
+    Returns the deliveries that its refused ones had blocked. Returns None if it is gone, answers another request, or
+    cannot start anew.
+    """
     db = transaction.db
     if (found := db.execute(_CALLED, (call.row, call.nr)).fetchone()) is None:
         return None

@@ -37,9 +37,11 @@ ORDER BY m.part LIMIT {MAX_ORIGINALS}"""
 
 
 def find_originals(db: sqlite3.Connection, returned: OpenMessage, head: bytes) -> list[int]:
-    """The rows in the store that the rows of a returned file correct, in its order; none if the route has no files.
-    Their file is chosen by its folder, then by the lines of its bad rows, its name, and their cells. Of equal files
-    the last one counts, because each has returned these rows."""
+    """Finds the stored bad rows that a returned file corrects, and returns their row numbers in its order.
+
+    The list is empty if the route has no files. Their file is chosen by its folder, then by the lines of its bad rows,
+    its name, and their cells. Of equal files the last one counts, because each has returned these rows.
+    """
     head, name = head.replace(b"\0", b""), received_name(returned.source)  # UTF-16 has these bytes
     words = set(_WORD.findall(head))
     stem = _stem(name)
@@ -79,6 +81,8 @@ def _stem(name: str) -> str:
 
 
 def save_originals(transaction: Transaction, returned: OpenMessage) -> int:
-    """Saves the decision log that names the originals. Returns the number for RELEASED_KEY."""
+    """Saves the decision log of a returned file, which names the bad rows that it corrects. Returns a new number for
+    RELEASED_KEY.
+    """
     transaction.db.execute("UPDATE message SET trace = ? WHERE id = ?", (returned.trace, returned.row))
     return transaction.numbers.next_delivery()

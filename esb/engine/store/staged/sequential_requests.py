@@ -1,4 +1,4 @@
-"""Requests that a step makes one after the other: how far a message has come."""
+"""Reads the state of a message in a step that sends its requests one after the other."""
 
 from __future__ import annotations
 
@@ -55,8 +55,11 @@ class RequestRow(NamedTuple):
 
 
 class SequenceState(Struct, frozen=True):
-    """The progress of a message: the answers on disk, the `unsaved` answers, the requests it waits for, the targets and
-    numbers of its `requests`, and the `last` number."""
+    """How far a message has come in a step that sends its requests one after the other.
+
+    It has the `answers` on disk, the `unsaved` answers, the names of the requests that it is `waiting` for, the targets
+    and numbers of its `requests`, and the `last` number.
+    """
 
     answers: Mapping[str, Answer]
     unsaved: Mapping[str, Answer]
@@ -66,7 +69,9 @@ class SequenceState(Struct, frozen=True):
 
 
 class KnownSequence(Struct, frozen=True):
-    """The state of a message `before` its newest request, and the name and the number of that request."""
+    """The cached state of a message's sequential requests `before` the newest one, with the name and the number of that
+    request.
+    """
 
     before: SequenceState
     called: str
@@ -133,5 +138,7 @@ def may_have_acted(db: sqlite3.Connection, row: RequestRow) -> bool:
 
 
 def save_numbers(transaction: Transaction, numbers: Sequence[tuple[int, int, int]]) -> None:
-    """Gives the newest request of sequences the number of its delivery: number, message and step."""
+    """Saves the delivery number of the newest request of each message in its answer row. Each entry has the number, the
+    message and the step.
+    """
     transaction.db.executemany(_NUMBER, numbers)

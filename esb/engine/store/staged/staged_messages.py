@@ -46,7 +46,11 @@ Origin = tuple[int, Mapping[str, Any]]
 
 @dataclass(eq=False, repr=False)
 class StagedMessages:
-    """Each commit first writes the large bodies to files."""
+    """Reads the messages whose planning is not finished, and commits their progress.
+
+    Each commit first writes the large bodies to files. Deliveries of released messages are checked for newer values in
+    the same commit.
+    """
 
     _writer: Writer
     _readers: Readers
@@ -136,7 +140,9 @@ class StagedMessages:
         return await self._commit(lambda transaction: aggregates.commit(transaction, ready), origins)
 
     async def mark_returned(self, file: OpenMessage, head: bytes) -> OpenMessage:
-        """Gives the rows of a returned file the age of their originals, and lets them pass the guard of a release."""
+        """Marks a file of returned rows so that its rows get the age of the bad rows that they correct, and are checked
+        for newer values like a release. Returns the marked message.
+        """
         if self.new_guard is None or not self.new_guard().targets:
             return file
         trace = unpack_values(file.trace)
@@ -155,7 +161,9 @@ class StagedMessages:
         return self.new_guard().exact_targets if self.new_guard else ()
 
     async def find_repeated(self, chunk: Progress) -> dict[str, int]:
-        """`Progress.corrected` by the keys of the parts. Ages matter only where a target overwrites."""
+        """Maps each part of a chunk whose idempotency key belongs to a failed part to the row of that part, for
+        `Progress.corrected`. The result is empty unless a target overwrites, because only then do ages matter.
+        """
         if not chunk.has_part_keys or self.new_guard is None or not self.new_guard().targets:
             return {}
         return await self._readers.read(part_keys.find_repeated, chunk, self._clock.now())
@@ -169,13 +177,17 @@ class StagedMessages:
         return bool(guard.targets) and await self._readers.read(guard.has_later, message)
 
     def guard_accepted(self, transaction: Transaction, drafts: Sequence[Draft]) -> None:
-        """Passes the messages of subscribers and the late ones among these accepted ones through the guard."""
+        """Holds back the outdated deliveries of subscribers' messages and late messages, among those that were just
+        accepted.
+        """
         if self.new_guard is not None:
             event_ages.guard_accepted(transaction, drafts, self.new_guard)
 
     async def _mark_repeated(self, chunk: Progress) -> Progress:
-        """Lets a chunk pass the guard of a release if it repeats or corrects a failed part. That keeps its age, and
-        the later values of its key are not sent again, because they are duplicates."""
+        """Marks a chunk that repeats or corrects a failed part, so that it is checked for newer values like a release.
+
+        Such a part keeps its old age, and the later values of its key are not sent again, because they are duplicates.
+        """
         repeated = chunk.corrected
         if not repeated or not self.list_guarded():
             return chunk
@@ -206,8 +218,12 @@ class StagedMessages:
         )
 
     async def _open_guard(self, origins: Sequence[Origin]) -> tuple[NewerValues, bool] | None:
-        """The guard for the released ones among these messages, and whether it has found later values. The messages
-        of one release share it, because its first reading is long. A later release may have revived a newer value."""
+        """Returns the guard for newer values for the released ones among these messages, and whether later values
+        exist. Returns None if none is released.
+
+        The messages of one release share a guard, because its first reading is long. A later release gets a new one,
+        since it may have revived a newer value.
+        """
         released = [(source, row) for row, source in origins if RELEASED_KEY in source]
         if not released or self.new_guard is None:
             return None

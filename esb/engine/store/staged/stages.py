@@ -38,10 +38,13 @@ def stages_of(messages: Iterable[NewMessage]) -> set[str]:
 
 
 class SplitFile(Struct, frozen=True, kw_only=True):
-    """A file whose split has ended. `corrects` is the uid of an earlier file that it repeats as a whole; `replaced` are
-    the rows of the quarantined messages that it corrects. `resembles` is the uid of an earlier file because of which
-    all its rows are parked. Only a faulty file has `digests`, a short one for each part, and `likenesses` and `cells`,
-    by which its rows are recognised in another format. So has a file whose rows may still fail after a write."""
+    """What the end of a file's split saves about that file, so that corrected files are recognised.
+
+    `corrects` is the uid of an earlier file that it repeats as a whole. `replaced` are the rows of the quarantined
+    messages that it corrects. `resembles` is the uid of an earlier file because of which all its rows are parked. Only
+    a faulty file has `digests`, a short one for each part, and `likenesses` and `cells`, by which its rows are
+    recognised in another format. So has a file whose rows may still fail after a write.
+    """
 
     name: str
     lifetime_s: float
@@ -132,7 +135,7 @@ class KeyClaim(Struct, frozen=True, kw_only=True, tag="claim_key"):
     may_repeat: bool = False
 
     def as_acceptance(self) -> Acceptance:
-        """The form in which the stored spelling of a key is looked up."""
+        """Returns the claim as an `Acceptance`, with which the stored spelling of its key can be looked up."""
         return Acceptance(
             message=NewMessage(
                 uid=self.uid, made="source", route=self.route, caller=self.caller, accepted_at=0.0, body=self.body
@@ -153,7 +156,9 @@ class KeyHolder(Struct, frozen=True):
 
 
 class Progress(Struct, frozen=True, kw_only=True):
-    """One chunk of planning on an open message: the parts (or the finished plan), and the new state of the message."""
+    """The result of one piece of planning on a stored message, to be committed: its new parts or deliveries, and its
+    next stage or state.
+    """
 
     message: OpenMessage
     made: Sequence[NewMessage] = ()

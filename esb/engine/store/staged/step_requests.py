@@ -91,9 +91,12 @@ class StepPlace(NamedTuple):
 
 
 class RequestTurn(Struct, frozen=True):
-    """The next turn of a message: which requests it makes, or how it goes on. `answers` are those that are not on disk
-    yet, `requests` the marks of new requests, `labels` the labels of these. `number` is that of the new delivery where
-    they are made one after the other. `calls` go on in the place of new messages, by the uids of these."""
+    """One round of a message in a step with requests, to be committed: the requests that it sends, or how it continues.
+
+    `answers` are those that are not on disk yet, `requests` the fingerprints of new requests, and `labels` their
+    labels. `number` is that of the new delivery where requests are made one after the other. `calls` are earlier calls
+    of routes that are resumed in the place of new messages, by the uids of these.
+    """
 
     progress: Progress
     answers: Mapping[str, Answer] = {}
@@ -104,8 +107,12 @@ class RequestTurn(Struct, frozen=True):
 
 
 class RequestState(Struct, frozen=True):
-    """The requests of one step: the answers, the targets that have not answered and their deadlines (None: no limit),
-    and why others failed. `numbers` belong to the next deliveries, `marks` to unanswered requests."""
+    """The state of a message's requests in a step that sends all at once, by target.
+
+    `answers` have come, `waiting` has the deadlines of the unanswered ones (None for no limit), and `failed` the
+    reasons of failures. `numbers` are those for the next deliveries, and `marks` the fingerprints of unanswered
+    requests.
+    """
 
     answers: Mapping[str, Answer]
     waiting: Mapping[str, float | None]
@@ -117,7 +124,9 @@ class RequestState(Struct, frozen=True):
 
 
 class ReleaseState(Struct, frozen=True):
-    """The `unmatched` requests of a released message, and the `ids` of those whose answers its step has used."""
+    """What a released message has sent in its earlier runs. `unmatched` are the requests that this run has not made
+    again, and `ids` those of the requests whose answers its step has used.
+    """
 
     unmatched: Sequence[EarlierRequest] = ()
     ids: Mapping[str, str] = {}
@@ -130,14 +139,18 @@ NOT_RELEASED = ReleaseState()
 def read_request_states(
     db: sqlite3.Connection, places: Sequence[StepPlace], known: Sequence[KnownSequence | None], now: float
 ) -> list[StepState]:
-    """The state of the requests at these places. `known` has what each one need not read again."""
+    """Returns the state of the requests of each message at its step. `known` has cached states, of which only the
+    newest request is read.
+    """
     continued = [item and _continue(db, place, item, now) for place, item in zip(places, known, strict=True)]
     others = iter(_read_whole(db, [place for place, state in zip(places, continued, strict=True) if not state], now))
     return [(state, NOT_RELEASED) if state else next(others) for state in continued]
 
 
 def _continue(db: sqlite3.Connection, place: StepPlace, known: KnownSequence, now: float) -> SequenceState | None:
-    """None when the store does not have that request: its commit has failed, or the message was planned anew."""
+    """Returns a cached sequence of requests, updated with its newest request from the store. Returns None if the store
+    does not have that request: its commit has failed, or the message was planned anew.
+    """
     message, step, name = place
     answers = [*map(AnswerRow._make, db.execute(_NEWEST_ANSWER, (message, step, known.called, known.number)))]
     requests = [*map(RequestRow._make, db.execute(_NEWEST_SENT, (message, known.number)))]
@@ -260,8 +273,9 @@ def next_overdue(db: sqlite3.Connection, now: float) -> float | None:
 
 
 def commit_turns(transaction: Transaction, turns: Sequence[RequestTurn]) -> list[StoredDelivery]:
-    """Saves the turn of each message; returns the deliveries that are due. Requests that are still open are cancelled
-    when the message goes on, or when its finished requests are undone."""
+    """Saves the new requests, answers and progress of each message, and returns the deliveries that are due. Requests
+    that are still open are cancelled when the message goes on, or when its finished requests are undone.
+    """
     rows: list[tuple[int, int, str, bytes, bytes | None, str | None]] = []
     numbers: list[tuple[int, int, int]] = []
     over: dict[int, int] = {}
@@ -284,7 +298,9 @@ def commit_turns(transaction: Transaction, turns: Sequence[RequestTurn]) -> list
 
 
 def _resume_calls(transaction: Transaction, turn: RequestTurn, promoted: list[StoredDelivery]) -> Progress:
-    """The progress without the messages in whose place earlier ones go on. Adds the deliveries that become due."""
+    """Resumes the earlier calls of routes that this turn names, and returns its progress without the new messages that
+    they replace. Appends the deliveries that become due to `promoted`.
+    """
     caller = turn.progress.message.row
     made = []
     for new in turn.progress.made:

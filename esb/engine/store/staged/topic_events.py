@@ -77,10 +77,10 @@ class SubscriptionState(Struct, frozen=True, kw_only=True):
 
 
 def save_subscriptions(transaction: Transaction, wanted: Sequence[SubscriptionSpec], last: int | None = None) -> None:
-    """Sets the subscriptions. A known one continues at its position; a removed one keeps its position but holds no
-    events back.
+    """Saves the configured subscriptions.
 
-    A new one with the start "new" begins after the event `last`, or after all that are published now.
+    A known one continues at its position. A removed one keeps its position, but holds no events back. A new one with
+    the start "new" begins after the event `last`, or after all that are published now.
     """
     db = transaction.db
     db.execute("UPDATE subscription SET live = 0")
@@ -98,7 +98,7 @@ def newest_event(db: sqlite3.Connection) -> int:
 
 
 def find_position(db: sqlite3.Connection, start: str | float) -> int:
-    """The last event before a start."""
+    """Returns the number of the last event before `start`, which is "earliest", "new" or a time."""
     if start == "earliest":
         return 0
     query, given = (_LAST, ()) if start == "new" else (_BEFORE, (start,))
@@ -236,5 +236,5 @@ def find_consumed(db: sqlite3.Connection, route: str, before: float, limit: int)
 
 
 def has_subscriptions(db: sqlite3.Connection) -> bool:
-    """Whether any subscription holds events back."""
+    """Whether the store has a configured subscription, which keeps its unread events from being pruned."""
     return db.execute("SELECT 1 FROM subscription WHERE live = 1 LIMIT 1").fetchone() is not None

@@ -37,30 +37,35 @@ AND (state IN {_UNFINISHED_STATES} OR EXISTS (SELECT 1 FROM message WHERE parent
 
 
 def read_last_requests(db: sqlite3.Connection, route: str, seconds: float) -> list[int]:
-    """The rows of a route's requests that may have work left, among those of the last seconds with any message."""
+    """Returns the rows of a route's messages that may have work left, among those accepted within `seconds` before the
+    store's newest message.
+    """
     return [row for (row,) in db.execute(_LAST, (route, seconds))]
 
 
 def read_unfinished(db: sqlite3.Connection, uid: str, routes: Sequence[str]) -> list[Any]:
-    """The messages that are open, or that wait for an operator."""
+    """Returns the open or held messages among the request `uid` and the messages made of it in these routes."""
     return list(map(_MESSAGE.read, db.execute(_UNFINISHED, (uid, msgspec.json.encode(routes)))))
 
 
 def read_undelivered(db: sqlite3.Connection, uid: str, routes: Sequence[str]) -> list[Any]:
-    """The deliveries that have not succeeded, each with the `kind` and `code` of its last failure, or None."""
+    """Returns the deliveries of a request, and of the messages made of it, that have not succeeded. Each has the `kind`
+    and `code` of its last failure, or None.
+    """
     return list(map(_DELIVERY.read, db.execute(_UNDELIVERED, (uid, msgspec.json.encode(routes)))))
 
 
 def read_targets(db: sqlite3.Connection, uid: str, routes: Sequence[str]) -> dict[int, str]:
-    """The targets of all deliveries by row."""
+    """Returns the target of each delivery of a request and of the messages made of it, by the delivery's row."""
     return dict(db.execute(_TARGETS, (uid, msgspec.json.encode(routes))))
 
 
 def expire_unfinished(
     transaction: Transaction, uid: str, routes: Sequence[str], reason: str
 ) -> tuple[dict[int, str], list[StoredDelivery]]:
-    """Lets it all expire. Returns the targets of the ended deliveries by row, and the deliveries that they had
-    blocked."""
+    """Expires all unfinished messages and deliveries of a request. Returns the targets of the ended deliveries by row,
+    and the deliveries that they had blocked.
+    """
     db = transaction.db
     ended = {row.id: row.target for row in read_undelivered(db, uid, routes) if row.state in (*WAITING_STATES, "dead")}
     promoted = [due for row in ended for due in transitions.end_delivery(transaction, row, "expired", recounts=False)]
@@ -78,8 +83,12 @@ def is_unsent(row: Any) -> bool:
 def expire_unsent(
     transaction: Transaction, uid: str, target: str, routes: Sequence[str], stopped: Collection[int], reason: str
 ) -> tuple[dict[int, str], list[StoredDelivery]]:
-    """Like `expire_unfinished`, for a request that is passed on to `target`. Nothing ends if it may have arrived, or if
-    lanes may still send it: they do not send the rows `stopped`. Without `routes` its other work goes on."""
+    """Expires a request that has not been sent to its `target` yet, and frees its idempotency keys.
+
+    Returns the targets of the ended deliveries by row, and the deliveries that they had blocked. Nothing ends if it may
+    have arrived, or if lanes may still send it: they do not send the rows `stopped`. Without `routes` its other work
+    goes on.
+    """
     own = [row for row in read_undelivered(transaction.db, uid, routes) if row.target == target]
     if not all(row.id in stopped and is_unsent(row) for row in own):
         return {}, []

@@ -34,7 +34,7 @@ AND CAST(state AS INTEGER) IN (SELECT value FROM json_each(?))"""
 
 
 def add(transaction: Transaction, source: str, uid: str, row: int) -> None:
-    """Adds a part of the file `uid`, which this source has read."""
+    """Records that the source must still return the refused part in this `row` of the file `uid`."""
     name = stored_name(transaction.db, (_PREFIX + source, str(row)))
     transaction.db.execute(_ADD, (*name, _PREFIX + uid, str(row), transaction.now + SOURCE_ID_LIFETIME_S))
 
