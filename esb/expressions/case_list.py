@@ -139,7 +139,8 @@ class Cases:
         return self._choose(scope, every=False)
 
     def matching(self, scope: Mapping[str, Any]) -> Choice:
-        """Finds every true case, in order. Raises as `choose` does."""
+        """Finds every true case, in order. An `otherwise` is true only if no case before it is. Raises as `choose`
+        does."""
         return self._choose(scope, every=True)
 
     def _choose(self, scope: Mapping[str, Any], *, every: bool) -> Choice:
@@ -157,7 +158,7 @@ class Cases:
                     if not cases and self.is_strict and step.needed_field:
                         require_compared(value, step.needed_field)
                 else:
-                    value = True if step.program is None else step.program.evaluate(scope)
+                    value = not true if step.program is None else step.program.evaluate(scope)
                     if step.first_bit is not None:
                         value, bits = value
                         leaves |= bits

@@ -30,7 +30,8 @@ def test_the_first_true_case_wins() -> None:
 
 def test_all_true_cases_come_in_order() -> None:
     cases = ENVIRONMENT.compile_cases(["body.n > 1", "body.n > 5", "body.zip == 1", None])
-    assert cases.matching({"body": {"n": 3}}).cases == (0, 3)
+    assert cases.matching({"body": {"n": 7}}).cases == (0, 1)
+    assert cases.matching({"body": {"n": 0}}).cases == (3,)
 
 
 def test_a_missing_field_makes_its_case_false_and_is_reported() -> None:
@@ -114,7 +115,8 @@ def test_a_case_list_chooses_what_its_expressions_say_one_by_one(
     missing: list[int] = []
     for index, text in enumerate(texts):
         try:
-            if text is None or ENVIRONMENT.compile(text).evaluate(scope) is True:
+            is_true = not true if text is None else ENVIRONMENT.compile(text).evaluate(scope) is True
+            if is_true:
                 true.append(index)
         except ExpressionError:
             missing.append(index)

@@ -87,11 +87,17 @@ class CaseReachability(Struct, frozen=True):
         program = self.expressions.parse_expression(text)
         return program is not None and isinstance(program.tree, Constant) and program.tree.value is True
 
+    def _ends_with_copy(self, route: RouteSpec) -> bool:
+        """Whether the last case gets every message, besides the other cases that match."""
+        return route.match == "all" and not self._has_table(route) and self._is_true(str(route.cases[-1].when))
+
     def _check_unmatched(self, route: RouteSpec) -> None:
         """Warns when messages may match no case, and `unmatched` is not set."""
         places = [(*route.place, "unmatched"), ("defaults", "unmatched")]
         open_ended = bool(route.cases) and all(case.when is not None for case in route.cases)
-        if open_ended and not _has_row_for_all(route) and not any(map(self.diagnostics.source_map.has, places)):
+        if not open_ended or _has_row_for_all(route) or self._ends_with_copy(route):
+            return
+        if not any(map(self.diagnostics.source_map.has, places)):
             message = (
                 f'route "{route.name}": a message that matches no case is parked by default, and waits for a person'
             )

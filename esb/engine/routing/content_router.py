@@ -139,6 +139,8 @@ class Router:
             indexes = [self.indexes[name] for name in (*missing, *names) if name in self.indexes]
         elif self.cases.is_strict and missing and not names:  # the search has stopped, and no other result has counted
             indexes = [index for index in indexes if self._names[index] in missing]
+        elif names:  # `otherwise` was not tried, unless it is the true case
+            indexes = [index for index in indexes if self.programs[index] is not None or self._names[index] in names]
         return tuple(self._restore_case(index, names, missing, bits) for index in indexes)
 
     def _restore_case(self, index: int, names: Sequence[str], missing: Mapping[str, str], bits: int) -> CaseDecision:
