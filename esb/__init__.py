@@ -266,6 +266,7 @@ __all__ = [
     "spell_tree",
     "split_address",
     "split_doctype",
+    "temporary_folder",
     "time_of",
     "tree_for",
     "tree_from",

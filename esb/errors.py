@@ -400,6 +400,22 @@ class StoreError(EsbError):
             self.code = code
 
 
+class NoTemporaryFolder(EsbError, OSError):
+    """No temporary file can be created. It is an OSError, so that adapters treat it like any fault of a disk."""
+
+    code = "S587"
+
+    def __init__(self, reason: str) -> None:
+        self.strerror = (
+            f"esb has no folder for temporary files ({reason}). It cannot do this work without one. "
+            "Make that folder writable, or set TMPDIR to another"
+        )
+        self.args = (reason,)
+
+    def __str__(self) -> str:
+        return str(self.strerror)
+
+
 class BodyDamaged(StoreError):
     """The file of a stored body does not have the bytes that were accepted."""
 

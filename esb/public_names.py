@@ -70,6 +70,7 @@ from esb.message.passed_headers import HeaderFilter, HeaderType, PassedHeader, P
 from esb.message.proto_compiler import compile_proto
 from esb.message.schemas import Schema
 from esb.message.sent_secrets import SentSecrets
+from esb.message.temporary_files import temporary_folder
 from esb.message.trees.arrays import Arrays
 from esb.message.trees.path_choice import PathChoice
 from esb.message.trees.tree import levels_of, rows_of, spell_tree

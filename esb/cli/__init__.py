@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 import click
 
-from esb.errors import StoreKeyMissing
+from esb.errors import NoTemporaryFolder, StoreKeyMissing
 
 
 class CommandEntry(NamedTuple):
@@ -140,10 +140,10 @@ class LazyGroup(click.Group):
             )
 
     def invoke(self, context: click.Context) -> object:
-        """Many commands read a store, and all say the same when its key is missing."""
+        """Many commands read a store, and all say the same when its key or a temporary folder is missing."""
         try:
             return super().invoke(context)
-        except StoreKeyMissing as error:
+        except (StoreKeyMissing, NoTemporaryFolder) as error:
             from esb.cli.output import CommandError
 
             raise CommandError(f"{error.code} {error}", 3) from error

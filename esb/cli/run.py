@@ -47,6 +47,7 @@ from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError
 from esb.hooks import call_hook
+from esb.message.temporary_files import remove_abandoned_folders
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 from esb.plugin.stragglers import GIVE_UP_S
@@ -98,6 +99,7 @@ def run(
 ) -> None:
     """Run the bus until you press Ctrl-C or send SIGTERM. esb then finishes the deliveries in progress, unless a
     second signal stops it at once."""
+    remove_abandoned_folders()
     place = _absolute_file(file)
     select = _restore_and_select if worker is None else _select_config
     last_good = load_last_good(place) if again else None

@@ -17,4 +17,5 @@ The other modules have one topic each:
 - Schemas: `schemas.py`, `proto_compiler.py`.
 - The differences between `esb = 1` and `esb = 2`: `config_format.py`.
 - Encryption at rest: `cipher.py`.
+- The folder for temporary files: `temporary_files.py`.
 """

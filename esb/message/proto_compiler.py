@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from esb.message.caches import sized_cache
 from esb.message.schemas import Schema, reference_file
+from esb.message.temporary_files import temporary_folder
 
 _ROOT: Final = "esb-schema.proto"
 _SERIALIZED: Final = re.compile(r"[A-Za-z0-9+/]+=*")
@@ -79,7 +80,7 @@ def _run_compiler(texts: Mapping[str, str], serialized: bytes) -> bytes:
     """The serialized descriptors of the root and of its imports. `serialized` are files that are compiled already."""
     from grpc_tools import protoc
 
-    with tempfile.TemporaryDirectory(prefix="esb-proto-") as temporary:
+    with tempfile.TemporaryDirectory(prefix="esb-proto-", dir=temporary_folder()) as temporary:
         folder, output, errors, given = (Path(temporary, name) for name in ("in", "out", "errors", "given"))
         for name, text in texts.items():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)

@@ -2,24 +2,18 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import tempfile
-import time
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Final
 
 from esb_plugins.file_kit import archives
 from esb_plugins.file_kit.archives import Member, Unpack
 from esb_plugins.file_kit.file_names import display_name
 from msgspec.structs import replace
 
-from esb import Context, Incoming, OptionError
-
-SCRATCH_PREFIX: Final = "esb-unpacked-"
-STALE_SCRATCH_S: Final = 24 * 3600.0
+from esb import Context, Incoming, OptionError, temporary_folder
 
 
 def limits_of(option: bool | Unpack) -> Unpack | None:
@@ -91,7 +85,7 @@ async def unpacked(archive: Incoming, option: bool | Unpack, context: Context) -
     is bytes or a path, and its `about` has `name` and `sha256`.
 
     Raises MessageError M296 before any member is yielded, and OSError when the disk fails."""
-    scratch = Path(await context.thread(tempfile.mkdtemp, "", SCRATCH_PREFIX))
+    scratch = Path(await context.thread(lambda: tempfile.mkdtemp(prefix="unpacked-", dir=temporary_folder())))
     try:
         members = await context.thread(_extract, archive, scratch, limits_of(option) or Unpack())
         yield [member_message(archive, member) for member in members]
@@ -106,17 +100,3 @@ def _extract(archive: Incoming, scratch: Path, limits: Unpack) -> list[Member]:
         (scratch / "archive").write_bytes(path)
         path = scratch / "archive"
     return archives.unpack(path, archive.about["name"], scratch / "members", limits)
-
-
-def remove_stale_scratch() -> None:
-    """Removes the temporary folders that a killed process has left."""
-    remove_stale(SCRATCH_PREFIX, STALE_SCRATCH_S, shutil.rmtree)
-
-
-def remove_stale(prefix: str, age_s: float, remove: Callable[[Path], None]) -> None:
-    """Removes this user's old entries with this prefix from the temporary folder."""
-    for path in Path(tempfile.gettempdir()).glob(f"{prefix}*"):
-        with suppress(OSError):
-            state = path.lstat()
-            if state.st_uid == os.getuid() and state.st_mtime < time.time() - age_s:
-                remove(path)

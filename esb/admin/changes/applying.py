@@ -60,6 +60,7 @@ from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, Plan, R
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError, Problem
+from esb.message.temporary_files import temporary_folder
 from esb.plugin.registry import Registry, is_unchanged
 
 TESTED_MESSAGES: Final = 500
@@ -111,7 +112,7 @@ async def _list_failures(
 ) -> list[str]:
     running = bus.config
     routes = affected_routes(running, config, files_changed=files_changed or registry is not bus.registry)
-    with TemporaryDirectory(prefix="esb-reload-") as folder:
+    with TemporaryDirectory(prefix="esb-reload-", dir=temporary_folder()) as folder:
         # The running configuration would open the changed contracts and stylesheets.
         old = await asyncio.to_thread(load_definition, running.file, bus.registry, definition, Path(folder))
         impact = await impact_on(

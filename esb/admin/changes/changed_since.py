@@ -18,6 +18,7 @@ from esb.config.with_plugins import load_definition
 from esb.engine.bus import Bus
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError
+from esb.message.temporary_files import temporary_folder
 from esb.plugin.registry import Registry
 
 
@@ -40,7 +41,7 @@ async def _read(bus: Bus, config_hash: str) -> Collection[str] | None:
 
 def _compare(file: Path, registry: Registry, *, old: bytes, new: bytes, old_hash: str) -> set[str] | None:
     """Compares two stored definitions. Blocks."""
-    with TemporaryDirectory(prefix="esb-config-") as folder:
+    with TemporaryDirectory(prefix="esb-config-", dir=temporary_folder()) as folder:
         before = load_definition(file, registry, old, Path(folder, "old"))
         if before.hash != old_hash:  # it ran with other plugins
             return None

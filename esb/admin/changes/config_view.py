@@ -41,6 +41,7 @@ from esb.config.writes import describe_changes
 from esb.engine.bus import Bus
 from esb.engine.store.outbox import engine_queries
 from esb.message.masking import Mask
+from esb.message.temporary_files import temporary_folder
 from esb.plugin.registry import is_unchanged
 from esb.redaction import HIDDEN, is_login_header
 
@@ -211,7 +212,7 @@ async def compare_earlier(control: ControlBus, request: EarlierRequest) -> Rollb
 
 async def _compare(bus: Bus, wanted: str, definition: bytes) -> RollbackChanges:
     running = await bus.store.read(engine_queries.definition, bus.config.hash)
-    with tempfile.TemporaryDirectory(prefix="esb-earlier-") as folder:
+    with tempfile.TemporaryDirectory(prefix="esb-earlier-", dir=temporary_folder()) as folder:
         snapshot = await asyncio.to_thread(restore_config, definition, Path(folder))
         earlier, registry = await config_versions.load_config(bus, snapshot, wanted)
         try:

@@ -20,6 +20,7 @@ from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.staged.topic_events import read_subscriptions
 from esb.errors import ConfigError, Problem, StoreError, counted
 from esb.message.part_names import Names
+from esb.message.temporary_files import temporary_folder
 from esb.plugin.registry import Registry
 
 _LOGIN_OPTIONS: Final = frozenset({"password", "tls", "ca", "cert", "key", "host_key"})
@@ -33,7 +34,11 @@ def refuse_other_addresses(config: Config, registry: Registry) -> None:
     with suppress(StoreError):
         config = bind_offline(config)
     for store in find_stores(config.data_folder).values():
-        with suppress(StoreError), open_reader(store) as reader, TemporaryDirectory(prefix="esb-start-") as folder:
+        with (
+            suppress(StoreError),
+            open_reader(store) as reader,
+            TemporaryDirectory(prefix="esb-start-", dir=temporary_folder()) as folder,
+        ):
             history = reader.query(read_history, 1)
             if not history:
                 continue

@@ -20,6 +20,7 @@ from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, EsbError, StoreError, StoreKeyMissing
+from esb.message.temporary_files import temporary_folder
 from esb.plugin.registry import Registry
 
 
@@ -49,7 +50,7 @@ def open_plan_basis(
     if running_hash == wanted.hash:
         yield PlanBasis(bind_offline(wanted), registry, True, True, running_file)
         return
-    with tempfile.TemporaryDirectory(prefix="esb-plan-") as folder:
+    with tempfile.TemporaryDirectory(prefix="esb-plan-", dir=temporary_folder()) as folder:
         loaded = (
             None
             if running_hash is None
@@ -90,7 +91,7 @@ def load_previous_config(wanted: Config, registry: Registry) -> Config | None:
     last = max(changes, key=lambda change: change.at, default=None)
     if last is None or last.plan.after == wanted.hash:
         return None
-    with tempfile.TemporaryDirectory(prefix="esb-start-") as folder:
+    with tempfile.TemporaryDirectory(prefix="esb-start-", dir=temporary_folder()) as folder:
         loaded = load_stored_config(last.plan.after, wanted, registry, Path(folder))
     return None if loaded is None else loaded[0]
 

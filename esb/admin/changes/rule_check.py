@@ -14,6 +14,7 @@ from esb.config.rules import check_rules, require_rules
 from esb.engine.bus import Bus
 from esb.engine.store.outbox import engine_queries
 from esb.errors import Problem
+from esb.message.temporary_files import temporary_folder
 
 
 async def require_no_new_breach(bus: Bus, config: Config) -> list[Problem]:
@@ -27,7 +28,9 @@ async def require_no_new_breach(bus: Bus, config: Config) -> list[Problem]:
     def compare() -> list[Problem]:
         if definition is None:
             return require_rules(config, running, now)
-        with TemporaryDirectory(prefix="esb-rules-") as folder:  # the contracts on disk may be the changed ones
+        with TemporaryDirectory(
+            prefix="esb-rules-", dir=temporary_folder()
+        ) as folder:  # the contracts on disk may be the changed ones
             snapshot = restore_config(definition, Path(folder) / "files")
             return require_rules(config, replace(running, snapshot_folder=snapshot.folder), now)
 

@@ -31,6 +31,7 @@ from esb.config.with_plugins import load_definition
 from esb.engine.bus import Bus
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, counted
+from esb.message.temporary_files import temporary_folder
 from esb.plugin.registry import is_unchanged
 
 log = logging.getLogger("esb.config")
@@ -124,7 +125,7 @@ async def log_start_changes(bus: Bus, last: str) -> str:
     if text := _describe_changes(bus.config.file, _decode(old), _decode(new)):
         log.warning("this start applies changes to configuration %s: %s", last[:12], text)
         # The old configuration may need a plugin or a file that is gone.
-        with suppress(ConfigError, OSError), TemporaryDirectory(prefix="esb-start-") as folder:
+        with suppress(ConfigError, OSError), TemporaryDirectory(prefix="esb-start-", dir=temporary_folder()) as folder:
             earlier = await asyncio.to_thread(load_definition, bus.config.file, bus.registry, old, Path(folder))
             log_leftovers(earlier, bus.config)
     return text

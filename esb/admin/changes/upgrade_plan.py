@@ -40,6 +40,7 @@ from esb.engine.store.staged.open_messages import messages_with_answers
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import BodyDamaged, NotReady, StoreError, counted
 from esb.manual.upgrade_notes import UPGRADE_PAGE, UpgradeNote, Version, find_store_version, list_upgrade_notes
+from esb.message.temporary_files import temporary_folder
 from esb.plugin.registry import Registry
 
 NEVER_COMPARED: Final = (
@@ -128,7 +129,7 @@ class UpgradeComparison:
         """The routes that have changed between an earlier configuration and the last one. All routes when this version
         cannot load both."""
         config = self._replanner.config
-        with tempfile.TemporaryDirectory(prefix="esb-plan-") as folder:
+        with tempfile.TemporaryDirectory(prefix="esb-plan-", dir=temporary_folder()) as folder:
             old, new = (
                 load_stored_config(name, config, self._registry, Path(folder, name))
                 for name in (earlier, self._last_hash)

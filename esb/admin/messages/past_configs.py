@@ -40,6 +40,7 @@ from esb.expressions.evaluation_trace import LeafResult
 from esb.hooks import call_hook, hook_spec
 from esb.message.caches import SizedCache
 from esb.message.masking import Mask
+from esb.message.temporary_files import temporary_folder
 from esb.plugin.registry import Registry
 
 MAX_ROUTERS = 64
@@ -66,7 +67,7 @@ class LoadedConfig:
     """A stored configuration. Its companion files lie in a temporary folder as long as this object is in use."""
 
     def __init__(self, name: str, file: Path, registry: Registry, stored: bytes) -> None:
-        folder = Path(tempfile.mkdtemp(prefix="esb-config-"))
+        folder = Path(tempfile.mkdtemp(prefix="esb-config-", dir=temporary_folder()))
         weakref.finalize(self, shutil.rmtree, folder, ignore_errors=True)
         self.registry = registry
         self.config = replace(load_definition(file, registry, stored, folder / "files"), hash=name)

@@ -21,6 +21,7 @@ from esb.engine.register.naming import bind_offline
 from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import EsbError
+from esb.message.temporary_files import temporary_folder
 from esb.plugin.registry import Registry
 
 if TYPE_CHECKING:
@@ -64,7 +65,7 @@ def open_planned_config(
     if wanted == config.hash:
         yield bind_offline(config), registry
         return
-    with tempfile.TemporaryDirectory(prefix="esb-plan-") as folder:
+    with tempfile.TemporaryDirectory(prefix="esb-plan-", dir=temporary_folder()) as folder:
         loaded = None if wanted is None else load_stored_config(wanted, config, registry, Path(folder))
         if loaded is None:
             raise CommandError(

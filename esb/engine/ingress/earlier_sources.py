@@ -18,6 +18,7 @@ from esb.engine.store.config_changes import read_history
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.store import Store
 from esb.errors import ConfigError
+from esb.message.temporary_files import temporary_folder
 
 MAX_CONFIGS: Final = 3
 """Each one must be loaded, which takes seconds for a large configuration."""
@@ -62,7 +63,7 @@ class EarlierSources:
 
     def _load(self, definition: bytes) -> SourcesByRoute:
         running = self._running
-        with TemporaryDirectory(prefix="esb-earlier-") as folder:
+        with TemporaryDirectory(prefix="esb-earlier-", dir=temporary_folder()) as folder:
             return _sources_of(load_definition(running.config.file, running.registry, definition, Path(folder)))
 
 

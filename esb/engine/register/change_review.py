@@ -36,6 +36,7 @@ from esb.engine.store.reader import open_any_format
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError
+from esb.message.temporary_files import temporary_folder
 from esb.plugin.registry import Registry
 
 log = logging.getLogger("esb.config")
@@ -90,7 +91,7 @@ class ChangeReview:
         return None
 
     def _load(self, file: Path, definition: bytes) -> Config:
-        with TemporaryDirectory(prefix="esb-start-") as folder:
+        with TemporaryDirectory(prefix="esb-start-", dir=temporary_folder()) as folder:
             return load_definition(file, self._running.registry, definition, Path(folder))
 
     async def _count_unused(self, register: Register, config: Config) -> list[LeftBehind]:

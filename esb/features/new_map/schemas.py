@@ -24,6 +24,7 @@ from esb.errors import ConfigError, EsbError
 from esb.features.new_map.samples import Sample, UnusableSample, find_options
 from esb.features.new_map.schema_kinds import find_schema_kind, parse_json, parse_xml, read_header
 from esb.message.shapes.shape import Shape
+from esb.message.temporary_files import temporary_folder
 from esb.plugin.on_demand import wsdl_reader
 
 _REFERENCE: Final = re.compile(rb"""\$ref["']?\s*:\s*["']?([^"'#\s,}]+)""")
@@ -83,7 +84,7 @@ def open_schema(
     known = {f"contracts/{path.name}" for path in project.glob("contracts/*")} | planned.keys()
     for name in (stem, *(f"{stem}-{number}" for number in range(2, _MAX_COPIES))):
         try:
-            with TemporaryDirectory() as folder:
+            with TemporaryDirectory(dir=temporary_folder()) as folder:
                 schema = _make_schema(found, name, part, Path(folder), is_input)
         except (EsbError, ValueError, OSError) as error:
             raise _describe_failure(title, found, error) from error

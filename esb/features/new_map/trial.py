@@ -33,6 +33,7 @@ from esb.features.new_map.scopes import Keys, as_items, child_of, keys_of
 from esb.features.new_map.values import has_value, show
 from esb.message.bodies.comparison import DocumentFormat, compare_documents
 from esb.message.config_format import LATEST_FORMAT
+from esb.message.temporary_files import temporary_folder
 from esb.plugin.registry import Registry
 from esb.plugin.watchdog import Watchdog
 
@@ -107,7 +108,7 @@ class Trial(Struct, frozen=True):
     async def _plan(self, text: str) -> list[ReplanResult]:
         clock = SystemClock()
         files = {f"{LOOKUPS_FOLDER}/{table.file.name}": table.file.data for table in self.tables}
-        with TemporaryDirectory() as folder:
+        with TemporaryDirectory(dir=temporary_folder()) as folder:
             write_files(Path(folder), self.contracts)
             file = Path(folder, "routes.toml")
             with optional_environment(file):

@@ -16,6 +16,7 @@ from esb.errors import Problem
 from esb.features.tables.catalog import with_feeding_routes
 from esb.features.tables.changes import load_changed, require_rules
 from esb.features.tables.table import Table
+from esb.message.temporary_files import temporary_folder
 
 
 @asynccontextmanager
@@ -24,7 +25,7 @@ async def open_version(
 ) -> AsyncIterator[tuple[Replanner, list[Problem]]]:
     """The table's routes with this content of its file, and the warnings. A draft must pass the house rules too.
     Raises ConfigError."""
-    folder = Path(tempfile.mkdtemp(prefix="esb-table-"))
+    folder = Path(tempfile.mkdtemp(prefix="esb-table-", dir=temporary_folder()))
     try:
         config, warnings = await load_changed(bus, table.name, content, folder / "files")
         if is_draft:

@@ -19,7 +19,7 @@ from esb_plugins.adapters.remote_files.download import SPOOL_PREFIX
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Accept, Accepted, Context, Decompressor, Incoming, Problem, Size, one_line
+from esb import Accept, Accepted, Context, Decompressor, Incoming, Problem, Size, one_line, temporary_folder
 
 CHUNK_BYTES: Final = 262_144
 _NO_ENCODINGS: Final = ("", "identity", "aws-chunked")
@@ -81,7 +81,7 @@ class DescribingAccept(Struct, frozen=True):
         if coding not in Decompressor.CODINGS or not self._unpacks(path):
             note = f"Content-Encoding {one_line(coding)}: the body is taken as it is stored"
             return replace(message, about={**message.about, "left_out": [*message.about["left_out"], note]})
-        spool = spools.enter_context(tempfile.NamedTemporaryFile(prefix=SPOOL_PREFIX))  # noqa: SIM115
+        spool = spools.enter_context(tempfile.NamedTemporaryFile(prefix=SPOOL_PREFIX, dir=temporary_folder()))  # noqa: SIM115
         unpacked: Incoming = await self.context.thread(_unpacked, message, spool, self.max_size)
         return unpacked
 

@@ -18,7 +18,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from esb import OptionError, ProcessClock, SentSecrets
+from esb import OptionError, ProcessClock, SentSecrets, temporary_folder
 
 MAX_EVIDENCE_BYTES: Final = 4096
 """Size of the end of standard error that is kept."""
@@ -101,7 +101,10 @@ def _wait_for_outcome(outcomes: SimpleQueue[ProgramResult | Exception]) -> Progr
 def _run_to_end(
     argv: Sequence[str], body: bytes, environment: Mapping[str, str], limits: ProgramLimits
 ) -> ProgramResult:
-    with TemporaryDirectory(prefix="esb-run-") as folder, TemporaryFile() as stdin:
+    with (
+        TemporaryDirectory(prefix="run-", dir=temporary_folder()) as folder,
+        TemporaryFile(dir=temporary_folder()) as stdin,
+    ):
         stdin.write(body)
         stdin.seek(0)
         process = subprocess.Popen(

@@ -17,7 +17,6 @@ from esb_plugins.adapters.checkpoints import read_checkpoint
 from esb_plugins.adapters.mail.extract import extract, with_members
 from esb_plugins.adapters.mail.mailbox import Mailbox
 from esb_plugins.adapters.mail.options import ImapSource, MailContent
-from esb_plugins.file_kit.unpacking import remove_stale_scratch
 from msgspec.structs import replace
 
 from esb import (
@@ -117,8 +116,6 @@ class FolderReader:
 
     async def run(self, accept: Accept) -> None:
         self._deletions = read_checkpoint(await self._context.checkpoint(), Deletions)
-        if self._options.unpack:
-            await self._context.thread(remove_stale_scratch)
         was_refused = False
         while True:
             pause = self._context.every or EVERY_S

@@ -18,7 +18,6 @@ from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword, Session
 from esb_plugins.adapters.mail.extract import extract, with_members
 from esb_plugins.adapters.mail.options import MailContent, SmtpSource, refuse_auth
 from esb_plugins.adapters.outcomes import result_or_raise
-from esb_plugins.file_kit.unpacking import remove_stale_scratch
 from msgspec.structs import replace
 
 from esb import (
@@ -116,8 +115,6 @@ class MailPort:
     async def run(self, accept: Accept) -> None:
         """Raises OSError when the port or the certificate cannot be used."""
         self._accept = accept
-        if self.options.unpack:
-            await self._context.thread(remove_stale_scratch)
         server = await self._listen()
         try:
             self.port = server.sockets[0].getsockname()[1]

@@ -14,15 +14,13 @@ from esb_plugins.adapters.remote_files.options import ObjectSourceOptions, Sourc
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile
 from esb_plugins.adapters.remote_files.session import Refused, Session
 from esb_plugins.file_kit.file_names import display_name
-from esb_plugins.file_kit.unpacking import remove_stale
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Context, Incoming
+from esb import Context, Incoming, temporary_folder
 
 MAX_INLINE_BYTES: Final = 262_144
-SPOOL_PREFIX: Final = "esb-download-"
-STALE_SPOOL_S: Final = 3600.0
+SPOOL_PREFIX: Final = "download-"
 
 
 class TooLarge(OSError):
@@ -95,7 +93,8 @@ class Download:
             self._content += chunk
             return
         if self._spool is None:
-            self._spool = self._spools.enter_context(tempfile.NamedTemporaryFile(prefix=SPOOL_PREFIX))  # noqa: SIM115
+            spool = tempfile.NamedTemporaryFile(prefix=SPOOL_PREFIX, dir=temporary_folder())  # noqa: SIM115
+            self._spool = self._spools.enter_context(spool)
             chunk, self._content = bytes(self._content) + chunk, bytearray()
         try:
             await self._context.thread(self._spool.write, chunk)
@@ -115,8 +114,3 @@ async def measure(session: Session, path: str) -> tuple[int, bytes]:
 
     await session.download(path, add)
     return size, digest.digest()
-
-
-def remove_stale_spools() -> None:
-    """Removes the temporary files that a killed process has left."""
-    remove_stale(SPOOL_PREFIX, STALE_SPOOL_S, Path.unlink)

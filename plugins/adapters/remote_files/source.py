@@ -17,7 +17,6 @@ from esb_plugins.adapters.remote_files.download import (
     Fetched,
     TooLarge,
     measure,
-    remove_stale_spools,
 )
 from esb_plugins.adapters.remote_files.handover import Handover
 from esb_plugins.adapters.remote_files.options import SourceOptions, address_of
@@ -41,7 +40,6 @@ from esb_plugins.file_kit.file_order import HELD_AFTER_S, HOLDS_UP, latest_reada
 from esb_plugins.file_kit.large_listings import process_listing, share_loop
 from esb_plugins.file_kit.open_lines import OpenLineWait, ends_within_line
 from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES, UNREAD_AFTER_S
-from esb_plugins.file_kit.unpacking import remove_stale_scratch
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -521,9 +519,6 @@ async def _can_list(session: Session, path: str) -> bool:
 async def open_source(
     options: SourceOptions, begin_poll: BeginPoll, context: Context, root_of: RootOf = server_root
 ) -> AsyncIterator[RemoteSource]:
-    await context.thread(remove_stale_spools)
-    if options.unpack:
-        await context.thread(remove_stale_scratch)
     neighbours: list[RemoteSource] = await context.shared("remote file sources", lambda: nullcontext([]))
     source = RemoteSource(options, begin_poll, context, neighbours, root_of)
     neighbours.append(source)

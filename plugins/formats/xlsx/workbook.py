@@ -27,7 +27,7 @@ from esb_plugins.formats.xlsx.options import MAX_COLUMNS, MAX_ROWS, Rules, colum
 from msgspec import Struct
 from openpyxl.utils.datetime import MAC_EPOCH, WINDOWS_EPOCH
 
-from esb import DecodeError, TimeText
+from esb import DecodeError, TimeText, temporary_folder
 
 MAX_CACHED_BYTES: Final = 4_000_000
 _BYTES_PER_TEXT: Final = 60
@@ -94,7 +94,7 @@ class SharedTexts:
             self._cached.append(text)
             return
         if not self._files:
-            self._files = [self._resources.enter_context(TemporaryFile()) for _ in range(2)]  # noqa: SIM115
+            self._files = [self._resources.enter_context(TemporaryFile(dir=temporary_folder())) for _ in range(2)]  # noqa: SIM115
         places, contents = self._files
         size = contents.write(text.encode())
         places.write(_PLACE.pack(self._written, size))

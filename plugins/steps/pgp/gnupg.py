@@ -15,15 +15,13 @@ from typing import IO, Final
 
 from msgspec import Struct
 
-from esb import ProcessClock, one_line
+from esb import ProcessClock, one_line, temporary_folder
 
 HINT: Final = "install GnuPG 2.2 or newer; in Debian: apt-get install gpg gpg-agent"
 SHORT_TIMEOUT_S: Final = 60.0
 """Time limit of a call that processes no body."""
 MAX_REPORT_BYTES: Final = 1_000_000
 """Bytes of status lines, and of error output, that are read."""
-MAX_PARENT_BYTES: Final = 60
-"""The agent's socket lies in the home, and the path of a socket has at most 107 bytes."""
 
 _OPTIONS: Final = (
     "--no-options",
@@ -86,8 +84,8 @@ class Home:
     def __init__(self) -> None:
         if not is_installed():
             raise GpgFault(f"the program gpg is not in PATH; {HINT}")
-        is_short = len(os.fsencode(tempfile.gettempdir())) <= MAX_PARENT_BYTES
-        self.folder = Path(tempfile.mkdtemp(prefix="esb-pgp-", dir=None if is_short else "/tmp"))
+        # The agent's sockets lie in the home, and their paths leave no room for a prefix.
+        self.folder = Path(tempfile.mkdtemp(prefix="", dir=temporary_folder(for_socket=True)))
         self._environment = {"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C", "GNUPGHOME": str(self.folder)}
         cleaner = subprocess.Popen(
             ["/bin/sh", "-c", _CLEAN_UP, "sh", self.folder],
@@ -117,7 +115,7 @@ class Home:
         """Runs gpg from one file into another, and rewinds both. Raises OSError, and GpgFault after the time limit."""
         with ExitStack() as stack:
             # The status has a file of its own: error output repeats texts of the sender.
-            status, errors = (stack.enter_context(tempfile.TemporaryFile()) for _ in range(2))
+            status, errors = (stack.enter_context(tempfile.TemporaryFile(dir=temporary_folder())) for _ in range(2))
             phrase = stack.enter_context(_memory_file())
             phrase.write(passphrase.encode() + b"\n")
             phrase.seek(0)

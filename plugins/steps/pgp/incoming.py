@@ -15,7 +15,7 @@ from esb_plugins.steps.pgp.gnupg import GpgFault, Report
 from esb_plugins.steps.pgp.keyring import FAULT_CODE, Imported, Keyring
 from esb_plugins.steps.pgp.options import DecryptOptions, VerifyOptions
 
-from esb import Context, Message, MessageError, Parked, Size
+from esb import Context, Message, MessageError, Parked, Size, temporary_folder
 
 MAX_WHOLE_BYTES: Final = Size(256_000_000)
 """The default of `max_size` for a content that is held in memory. OpenPGP compresses, so a small body can be large."""
@@ -58,9 +58,9 @@ class Unwrap:
     @contextmanager
     def _content(self, chunks: Iterable[bytes], max_size: Size) -> Iterator[IO[bytes]]:
         with self._keyring.working():
-            content = TemporaryFile()  # noqa: SIM115
+            content = TemporaryFile(dir=temporary_folder())  # noqa: SIM115
         with content:
-            with self._keyring.working(), TemporaryFile() as source:
+            with self._keyring.working(), TemporaryFile(dir=temporary_folder()) as source:
                 source.writelines(chunks)
                 self._run(source, content, max_size)
             yield content
@@ -123,7 +123,7 @@ class Unwrap:
 
 def _check_output(command: Sequence[str], source: IO[bytes], is_text: bool, keys: Imported, seconds: float) -> None:
     """Checks the packets that this command of gpg writes."""
-    with TemporaryFile() as output:
+    with TemporaryFile(dir=temporary_folder()) as output:
         if keys.home.run(command, source, output, keys.passphrase, seconds).lacks_space:
             raise GpgFault(_NO_SPACE)
         _check_packets(output, is_text)
@@ -153,7 +153,11 @@ class VerifyDetached:
         signature = _signature_bytes(self._signature.evaluate(message))
         with self._keyring.working(len(content)) as seconds:
             keys = self._keyring.load()
-            with NamedTemporaryFile(dir=keys.home.folder) as file, TemporaryFile() as source, TemporaryFile() as output:
+            with (
+                NamedTemporaryFile(dir=keys.home.folder) as file,
+                TemporaryFile(dir=temporary_folder()) as source,
+                TemporaryFile(dir=temporary_folder()) as output,
+            ):
                 file.write(signature)
                 file.flush()
                 source.write(content)

@@ -14,7 +14,7 @@ from esb_plugins.steps.pgp.gnupg import GpgFault, Report
 from esb_plugins.steps.pgp.keyring import Imported, Keyring, NoSecret, Role
 from esb_plugins.steps.pgp.options import EncryptOptions, SignOptions
 
-from esb import ContentType, Context, Message, MessageError
+from esb import ContentType, Context, Message, MessageError, temporary_folder
 
 PREVIEW_HEADER: Final = "esb-pgp"
 """Stands for the work of the step in a preview."""
@@ -77,7 +77,7 @@ class Wrap:
         arguments = [f"--recipient={name}" for name in keys.fingerprints("encrypt")]
         arguments += [f"--local-user={name}" for name in keys.fingerprints("sign")]
         arguments += ["--armor"] * self._armor + ["--no-autostart"] * ("sign" not in self._secrets)
-        with TemporaryFile() as source, TemporaryFile() as output:
+        with TemporaryFile(dir=temporary_folder()) as source, TemporaryFile(dir=temporary_folder()) as output:
             source.write(content)
             sign = "--detach-sign" if self._is_detached else "--clear-sign" if self._is_clear else "--sign"
             commands = [sign if role == "sign" else f"--{role}" for role in self._secrets]

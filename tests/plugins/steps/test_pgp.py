@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 from esb_plugins.steps.pgp import gnupg as program
 from esb_plugins.steps.pgp import verdict
+from esb_plugins.steps.pgp.gnupg import Home
 from support.command_bus import CommandBus
 from support.dry_runs import run_command
 from support.file_bus import file_bus
@@ -30,6 +31,7 @@ from esb.admin.messages.message_view import show_message
 from esb.admin.store import message_queries
 from esb.features.alerts.figures import read_certificates
 from esb.features.replay.handlers import preview_replay
+from esb.message.temporary_files import MAX_PARENT_BYTES, temporary_folder
 from esb.testing.harness import Harness, open_harness, write_config
 from esb.testing.plugin_checks import check_shipped
 
@@ -293,9 +295,10 @@ async def test_gpg_has_a_home_of_its_own_that_ends_with_the_bus_also_below_a_lon
     peer, tmp_path, monkeypatch
 ) -> None:
     homes, make = [], tempfile.mkdtemp
-    monkeypatch.setattr(tempfile, "mkdtemp", lambda *given, **more: homes.append(make(*given, **more)) or homes[-1])
     (long := tmp_path / ("x" * 110)).mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(long))
+    assert temporary_folder() != temporary_folder(for_socket=True)
+    monkeypatch.setattr(tempfile, "mkdtemp", lambda *given, **more: homes.append(make(*given, **more)) or homes[-1])
     monkeypatch.setenv("HOME", str(tmp_path / "user"))
     monkeypatch.setenv("GNUPGHOME", str(peer.home))
     async with running(peer, DECRYPT) as bus:
@@ -305,6 +308,15 @@ async def test_gpg_has_a_home_of_its_own_that_ends_with_the_bus_also_below_a_lon
         assert any("gpg-agent" in line for line in processes_of(homes[-1]))
     block_until(lambda: not any(Path(home).exists() or processes_of(home) for home in homes))
     assert not (tmp_path / "user").exists()
+
+
+def test_the_agent_starts_below_the_longest_tmpdir_that_keeps_the_keys(peer: GnuPG, monkeypatch) -> None:
+    with tempfile.TemporaryDirectory(dir="/tmp", prefix="x" * (MAX_PARENT_BYTES - len("/tmp/12345678"))) as longest:
+        monkeypatch.setattr(tempfile, "tempdir", longest)
+        home = Home()
+        assert home.run_on_text(["--import"], peer.files["ours.asc"])[0].code == 0
+        assert list(Path(longest).rglob("*.key"))
+        home.close()
 
 
 def test_no_key_and_no_agent_is_left_when_the_process_is_killed(peer: GnuPG) -> None:

@@ -1,0 +1,145 @@
+"""The one folder for the temporary files of a process, and the removal of the folders that dead processes have left.
+
+Each store has its own process, and so its own folder. The folder is in TMPDIR and not beside the store, because its
+files are not encrypted. Its owner holds a lock in it, which the kernel releases at any death. Names and process ids
+could not tell the dead from the living, because containers that share a volume have the same ones.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import stat
+import tempfile
+import threading
+import time
+import weakref
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from esb.errors import NoTemporaryFolder
+
+PREFIX: Final = "esb-tmp-"
+LOCK_NAME: Final = "lock"
+SHORT_PARENT: Final = Path("/tmp")
+MAX_PARENT_BYTES: Final = 60
+"""The longest TMPDIR that leaves room for a socket, whose path has at most 107 bytes."""
+UNLOCKED_PREFIXES: Final = ("esb-pgp-", "esb-run-", "esb-download-", "esb-unpacked-")
+"""The names that versions before 1.0 have used directly in TMPDIR."""
+MAX_UNLOCKED_AGE_S: Final = 24 * 3600.0
+"""Such a version may still run beside this one, but uses no file for longer."""
+
+
+class _LockedFolder:
+    """A new folder that is removed with its last reference, or at the exit of the process. Raises OSError."""
+
+    def __init__(self, parent: Path) -> None:
+        self.path = Path(tempfile.mkdtemp(prefix=PREFIX, dir=parent))
+        descriptor = _open_lock(self.path)
+        weakref.finalize(self, _release, self.path, descriptor, os.getpid())
+        with suppress(OSError):  # on a file system without locks no other process gets one either
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+
+    def touch(self) -> bool:
+        """Marks the folder as used for the system's cleaner of old files, and returns whether it still exists."""
+        try:
+            os.utime(self.path / LOCK_NAME)
+        except FileNotFoundError:
+            return False
+        return True
+
+
+_FOLDERS: Final[dict[Path, _LockedFolder]] = {}
+_FOLDERS_LOCK: Final = threading.Lock()
+
+
+def temporary_folder(*, for_socket: bool = False) -> Path:
+    """Returns the folder for temporary files, which esb removes at its end, or after a crash at the next start.
+
+    Pass it as `dir` to the functions of `tempfile`, and ask again for each file. With `for_socket` its path has at
+    most 77 bytes. Raises OSError if no folder can be written.
+    """
+    parent = _find_parent()
+    if for_socket and len(os.fsencode(parent)) > MAX_PARENT_BYTES:
+        parent = SHORT_PARENT
+    try:
+        with _FOLDERS_LOCK:
+            while parent not in _FOLDERS or not _FOLDERS[parent].touch():
+                _remove_abandoned_in(parent)
+                _create_in(parent)
+            return _FOLDERS[parent].path
+    except OSError as error:
+        raise NoTemporaryFolder(f"{parent}: {error.strerror}") from error
+
+
+def remove_abandoned_folders() -> None:
+    """Removes the temporary files that this user's dead processes have left, and never those of a living one."""
+    parents = {SHORT_PARENT}
+    with suppress(NoTemporaryFolder):
+        parents.add(_find_parent())
+    for parent in parents:
+        _remove_abandoned_in(parent)
+
+
+def _find_parent() -> Path:
+    """Returns TMPDIR, or else the first usual folder that can be written. Raises NoTemporaryFolder."""
+    try:
+        return Path(tempfile.gettempdir())
+    except FileNotFoundError as error:
+        raise NoTemporaryFolder(f"{os.environ.get('TMPDIR') or SHORT_PARENT} is missing, read-only or full") from error
+
+
+def _create_in(parent: Path) -> None:
+    """Creates the folder of this process, unless another process removes it before it has its lock."""
+    try:
+        _FOLDERS[parent] = _LockedFolder(parent)
+    except FileNotFoundError as error:
+        if Path(error.filename).name != LOCK_NAME:
+            raise
+
+
+def _open_lock(folder: Path) -> int:
+    """Opens the lock file of a folder. The lock of a folder itself would not reach other machines on a share."""
+    return os.open(folder / LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+
+
+def _release(folder: Path, descriptor: int, owner: int) -> None:
+    if os.getpid() == owner:  # a fork of the process must leave the folder alone
+        shutil.rmtree(folder, ignore_errors=True)
+    os.close(descriptor)
+
+
+def _remove_abandoned_in(parent: Path) -> None:
+    with suppress(OSError):
+        for path in parent.glob("esb-*"):
+            with suppress(OSError):  # also raised while the owner holds the lock
+                _remove_if_abandoned(path)
+
+
+def _remove_if_abandoned(path: Path) -> None:
+    state = path.lstat()
+    if state.st_uid != os.geteuid() or not _has_temporary_name(path):
+        return
+    is_folder = stat.S_ISDIR(state.st_mode)
+    if path.name.startswith(PREFIX):
+        if is_folder:
+            _remove_with_lock(path)
+    elif state.st_mtime < time.time() - MAX_UNLOCKED_AGE_S:
+        (shutil.rmtree if is_folder else os.unlink)(path)
+
+
+def _has_temporary_name(path: Path) -> bool:
+    """Returns whether `tempfile` has made this name from one of the prefixes. It adds eight characters."""
+    return path.name[:-8] in (PREFIX, *UNLOCKED_PREFIXES)
+
+
+def _remove_with_lock(folder: Path) -> None:
+    """Removes a folder. Raises BlockingIOError while its process lives."""
+    descriptor = _open_lock(folder)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        shutil.rmtree(folder, ignore_errors=True)
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,102 @@
+"""Each process has one temporary folder, and a start removes the folders of dead processes."""
+
+from __future__ import annotations
+
+import ast
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from support.source_rules import list_sources
+
+from esb.cli import esb
+from esb.message.temporary_files import MAX_PARENT_BYTES, remove_abandoned_folders, temporary_folder
+
+OWNER = """
+from esb.message.temporary_files import temporary_folder
+(temporary_folder() / "key").touch()
+print(temporary_folder(), flush=True)
+input()
+"""
+MAKERS = {"mkdtemp", "mkstemp", "TemporaryDirectory", "TemporaryFile", "NamedTemporaryFile"}
+"""A spooled file is left out: it has no name, and a small one needs no folder."""
+WITHOUT_A_BUS = ("esb/testing/", "esb/network/peer_servers.py", "esb/config/xslt/saxon_main.py")
+
+
+@pytest.fixture
+def parent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    return tmp_path
+
+
+def start_owner() -> tuple[subprocess.Popen[str], Path]:
+    process = subprocess.Popen([sys.executable, "-c", OWNER], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    return process, Path(process.stdout.readline().strip())
+
+
+@pytest.mark.slow
+def test_a_start_removes_the_folder_of_a_killed_process_and_keeps_that_of_a_living_one(parent):
+    living, kept = start_owner()
+    killed, left = start_owner()
+    with living, killed:
+        killed.kill()
+        killed.wait()
+        assert (left / "key").exists()
+        CliRunner().invoke(esb, ["run", "-f", str(parent / "missing.toml")])
+        assert list(parent.glob("*/key")) == [kept / "key"]
+        living.communicate("\n")
+    assert list(parent.iterdir()) == []
+
+
+def test_old_files_of_earlier_versions_are_removed_but_no_other_files(parent):
+    old = ["esb-pgp-12345678", "esb-unpacked-12345678"]
+    others = ["esb-pgp-keys", "esb-tmp-mine", "esb-backup"]
+    for name in (*old, *others):
+        (parent / name).mkdir()
+        os.utime(parent / name, (0, 0))
+    (parent / "esb-download-12345678").touch()
+    os.utime(parent / "esb-download-12345678", (0, 0))
+    (parent / "esb-pgp-in_use_1").mkdir()
+    (parent / "esb-tmp-12345678").symlink_to("esb-backup")
+    remove_abandoned_folders()
+    assert {path.name for path in parent.iterdir()} == {*others, "esb-pgp-in_use_1", "esb-tmp-12345678"}
+    assert list((parent / "esb-backup").iterdir()) == []
+
+
+def test_the_folder_is_private_and_in_tmpdir_and_returns_after_a_cleaner_has_removed_it(parent):
+    first = temporary_folder()
+    remove_abandoned_folders()
+    assert (temporary_folder(), first.parent, first.stat().st_mode & 0o777) == (first, parent, 0o700)
+    shutil.rmtree(first)
+    assert temporary_folder().is_dir()
+
+
+def test_only_a_socket_leaves_a_long_tmpdir(parent, monkeypatch):
+    long = parent / ("x" * MAX_PARENT_BYTES)
+    long.mkdir()
+    monkeypatch.setattr(tempfile, "tempdir", str(long))
+    assert (temporary_folder().parent, temporary_folder(for_socket=True).parent) == (long, Path("/tmp"))
+
+
+def test_the_error_says_that_no_folder_can_be_written(parent, monkeypatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(parent / "missing"))
+    with pytest.raises(OSError, match=r"no folder for temporary files .*missing: No such file.* set TMPDIR"):
+        temporary_folder()
+
+
+def test_every_temporary_file_of_a_bus_names_its_folder():
+    without_folder = [
+        f"{source.name}:{node.lineno}"
+        for source in list_sources()
+        if "tempfile" in source.text and not source.name.startswith(WITHOUT_A_BUS)
+        for node in source.nodes
+        if isinstance(node, ast.Call) and ast.unparse(node.func).rpartition(".")[2] in MAKERS
+        if "dir" not in {keyword.arg for keyword in node.keywords}
+    ]
+    assert without_folder == []
