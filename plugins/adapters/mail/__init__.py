@@ -1,8 +1,12 @@
-"""E-mail: the target `smtp`, and the sources `smtp` and `imap`.
+"""E-mail: the target `smtp`, and the sources `smtp` and `imap`. Read in this order:
 
-options.py has the options of all three. compose.py makes a mail of a delivery, and smtp_target.py sends it. extract.py
-makes messages of a mail, for smtp_source.py and imap_source.py; inventory.py finds the parts of the mail for it, with
-mime.py and tnef.py. The modules for SMTP need an extra, and load late.
+- `options` has the options of all three.
+- `compose` makes a mail of a delivery, and `smtp_target` sends it.
+- `smtp_source` receives mail on a port. `imap_source` fetches it from a folder, through `mailbox`.
+- `extract` makes messages of a received mail. `inventory` finds the parts of the mail for it, with `mime`, `headers`
+  and `tnef`.
+
+The modules for SMTP need an extra, and load late.
 """
 
 from __future__ import annotations
@@ -70,6 +74,7 @@ SMTP_TARGET: Final = Component(
 
 
 def _mail_fields(options: SmtpSource | ImapSource) -> list[str]:
+    """Returns the names of the `source` fields that the messages of both mail sources have."""
     parts = () if options.take == "mail" else ("attachments", "left_out")
     return [*file_fields(options.unpack), *parts, "from", "to", "cc", "subject", "date", "message_id"]
 

@@ -20,7 +20,7 @@ _PLACEHOLDER: Final = re.compile(r"\{[^{}]*\}")
 
 
 class Address(Struct, frozen=True):
-    """`mailbox` is the address itself, in ASCII. `name` is any text."""
+    """A mail address with its display name. `mailbox` is the address itself, in ASCII. `name` is any text."""
 
     mailbox: str
     name: str = ""
@@ -40,7 +40,10 @@ def parse_address(text: str) -> Address:
 
 
 def parse_addresses(text: str, most: int | None) -> list[Address]:
-    """Reads addresses with commas or semicolons between them. With `most` = 1 these may be part of the name."""
+    """Parses addresses with commas or semicolons between them. Raises ValueError if there are more than `most`.
+
+    With `most` = 1 these signs may be part of the name.
+    """
     entries = [text] if most == 1 and text.strip() else _entries(text)
     if most is not None and len(entries) > most:
         raise ValueError(f"{len(entries)} addresses, and the configuration has {most}")
@@ -60,7 +63,10 @@ def _entries(text: str) -> list[str]:
 
 
 def _with_ascii_domain(mailbox: str) -> str:
-    """Python's IDNA turns some letters into others, such as ß into ss. That is another domain, and is not accepted."""
+    """Returns the address with an international domain in its IDNA form, or unchanged if that is not safe.
+
+    Python's IDNA turns some letters into others, such as ß into ss. That is another domain, and is not accepted.
+    """
     local, _, domain = mailbox.rpartition("@")
     if not domain.isascii() and len(mailbox) <= MAX_ADDRESS_CHARS:
         with suppress(UnicodeError):

@@ -37,7 +37,10 @@ _ADDRESS_HEADERS: Final = {"from_": "From", "to": "To", "cc": "Cc", "reply_to": 
 
 
 class Mail(Struct, frozen=True):
-    """`sender` and `recipients` belong to the envelope. `lacking` has the names that the HTML shows in vain."""
+    """An encoded mail that is ready to send, with the `sender` and the `recipients` of its SMTP envelope.
+
+    `lacking` has the `cid:` names in its HTML for which there is no attachment.
+    """
 
     sender: str
     recipients: list[str]
@@ -47,6 +50,8 @@ class Mail(Struct, frozen=True):
 
 
 class File(Struct, frozen=True):
+    """An attachment of an outgoing mail."""
+
     name: str
     media: ContentType
     content: bytes
@@ -65,7 +70,7 @@ class Composer:
         }
 
     def size(self, delivery: Delivery) -> int:
-        """About the bytes of the body and the attachments."""
+        """Estimates the bytes of a mail's body and attachments, before their encoding."""
         size = delivery.size if self._options.uses_body else 0
         for number, item in enumerate(self._options.attachments):
             text, encoded = (delivery.values.get(f"attachments.{number}.{key}", "") for key in ("text", "base64"))
@@ -73,7 +78,7 @@ class Composer:
         return size
 
     def compose(self, delivery: Delivery, body: bytes) -> Mail:
-        """Raises ValueError for a value that cannot be used in a mail."""
+        """Builds the mail for a delivery. Raises ValueError for a value that cannot be used in a mail."""
         addresses = {name: self._addresses(name, delivery) for name in self._most}
         recipients = [item.mailbox for name in ("to", "cc", "bcc") for item in addresses.get(name, ())]
         for name in ("from_", "to"):
@@ -98,6 +103,9 @@ class Composer:
             raise ValueError(f"{name.rstrip('_')}: {error}") from None
 
     def _text_headers(self, delivery: Delivery) -> dict[str, str]:
+        """Returns the encoded headers of a mail that have no addresses: the subject, the configured ones, and esb's
+        own.
+        """
         headers = {"Subject": delivery.values["subject"], "MIME-Version": "1.0", "Esb-Hops": str(delivery.hops + 1)}
         headers |= {name: delivery.values[f"headers.{name}"] for name in self._options.headers}
         if "auto-submitted" not in map(str.lower, headers):
@@ -110,7 +118,7 @@ class Composer:
         }
 
     def _content(self, delivery: Delivery, body: bytes) -> tuple[bytes, list[str]]:
-        """The parts of the mail, and the names that its HTML shows in vain."""
+        """Builds the MIME parts of a mail. Returns them, and the `cid:` names in its HTML that have no attachment."""
         boundary = "=_" + hashlib.sha256(delivery.id.encode()).hexdigest()[:24]  # no transfer encoding writes "=_"
         texts = _texts(delivery, body)
         files = list(self._attachments(delivery, body))
@@ -142,7 +150,9 @@ class Composer:
 
 
 def _texts(delivery: Delivery, body: bytes) -> dict[str, str]:
-    """The forms of the text by their subtypes; one at least."""
+    """Returns the texts of a mail by their subtypes, "plain" and "html": the options, or else the body. There is at
+    least one.
+    """
     values = delivery.values
     media = ContentType.parse(delivery.media_type)
     texts = {kind: values[name] for name, kind in (("text", "plain"), ("html", "html")) if name in values}
@@ -152,7 +162,7 @@ def _texts(delivery: Delivery, body: bytes) -> dict[str, str]:
 
 
 def _text_file(name: str, text: str) -> File:
-    """The file is in UTF-8, so an XML declaration must not name another encoding."""
+    """Makes an attachment in UTF-8 of a text, and corrects an XML declaration that names another encoding."""
     if not text:
         raise ValueError(f"the attachment {name} is empty")
     kind = mimetypes.guess_type(name)[0] or "text/plain"
@@ -167,6 +177,7 @@ def _decoded(name: str, text: str) -> bytes:
 
 
 def _limited(text: str) -> str:
+    """Returns the text of a header, or raises ValueError if it is too long."""
     if len(text) > MAX_HEADER_CHARS:
         raise ValueError(f"a header has over {MAX_HEADER_CHARS} characters")
     return text
@@ -202,12 +213,14 @@ def _body_text(body: bytes, media: ContentType) -> str:
 
 
 def _text(text: str, kind: str) -> bytes:
+    """Encodes a text as a MIME part of the subtype `kind`, in UTF-8 and quoted-printable."""
     lines = binascii.b2a_qp(re.sub(r"\r\n?", "\n", text).encode()).replace(b"\n", b"\r\n")
     head = f"Content-Type: text/{kind}; charset=utf-8\r\nContent-Transfer-Encoding: quoted-printable\r\n\r\n"
     return head.encode() + lines + (b"=\r\n" if lines and not lines.endswith(b"\n") else b"")
 
 
 def _attachment(part: File, *, is_shown: bool = False) -> bytes:
+    """Encodes a file as a MIME part in Base64. With `is_shown` it gets a Content-ID, so that the HTML can show it."""
     name = part.name
     media = part.media
     body = part.content

@@ -13,12 +13,15 @@ _ADDRESS: Final = re.compile(r"""(?i)(?<=["'])cid:([^"'<>]+)|(?<=[=(])cid:([^\s"
 
 
 def content_id(name: str) -> str:
-    """The name itself where a header and an address can carry it."""
+    """Returns the Content-ID for an attachment: its name if a header and a URL can carry that, and else a hash of
+    it.
+    """
     is_plain = re.fullmatch(r"[\w.@-]{1,200}", name, re.ASCII)
     return name if is_plain else f"{hashlib.sha256(name.encode()).hexdigest()[:24]}@esb"
 
 
 def shown_names(text: str) -> list[str]:
+    """Returns the attachment names that an HTML text refers to by `cid:`, each once."""
     return list(dict.fromkeys(map(_name, _ADDRESS.finditer(text))))
 
 

@@ -23,8 +23,10 @@ MAX_DESCRIPTION_CHARS: Final = 50_000_000
 
 
 def extract(raw: bytes, content: MailContent) -> list[Incoming]:
-    """At least one message; archives are still packed. Raises MessageError for a mail that is damaged, or lacks the
-    part that `content` names."""
+    """Converts a raw mail to at least one message: of each selected attachment, of its text, or of the whole mail.
+
+    Archives are still packed. Raises MessageError for a mail that is damaged, or lacks the part that `content` names.
+    """
     try:
         mail = parse_part(raw)
         if content.take == "mail":
@@ -58,6 +60,9 @@ def _nothing_fits(content: MailContent, names: Sequence[str], others: Sequence[s
 
 
 def _check_description(about: Any, count: int) -> None:
+    """Raises DecodeError if `count` messages that each carry this description of the mail would be too large
+    together.
+    """
     if count > 1 and count * len(repr(about)) > MAX_DESCRIPTION_CHARS:
         raise DecodeError(f"the mail has too many parts for {count} messages that each name all of them", code="M215")
 
@@ -101,7 +106,7 @@ def _media_type(part: Part, body: bytes) -> str:
 
 
 def _true_charset(label: str, body: bytes) -> str:
-    """The label, or the encoding that it stands for when the bytes are not in the charset of that name."""
+    """Returns the charset label of an attachment, or a related encoding if the bytes fit only that one."""
     declared = ContentType.parse(f"text/plain; charset={label}").encoding
     encodings = encodings_of(label)
     if encodings in ((), (declared,)) or (declared and _is_in(declared, body)):
@@ -118,7 +123,10 @@ def _is_in(encoding: str, body: bytes) -> bool:
 
 
 def _text(parts: Sequence[Part]) -> tuple[bytes, str, str]:
-    """All texts in UTF-8, one after the other; no file name; the media type. One part in HTML makes all HTML."""
+    """Joins the text parts of a mail to one body in UTF-8. Returns it, an empty file name, and its media type.
+
+    One part in HTML makes the whole text HTML.
+    """
     if not parts:
         raise MessageError("a text is expected, and the mail has none")
     texts = [(part.kind, text_of(part)) for part in parts]

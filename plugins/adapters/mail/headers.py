@@ -79,12 +79,18 @@ def decode_header_text(raw: bytes, label: str = "") -> str:
 
 
 def decode_words(header: str) -> str:
-    """A header without its encoded words (RFC 2047), on one line. Words that cannot be decoded stay as they are."""
+    """Decodes the encoded words (RFC 2047) in a header, and returns it on one line.
+
+    Words that cannot be decoded stay.
+    """
     return re.sub(r"[\x00-\x1f\x7f]", " ", _WORDS.sub(_decode_run, header)).encode(errors="replace").decode()
 
 
 def _decode_run(found: re.Match[str]) -> str:
-    """Joins the bytes of neighbouring words first: some programs divide a letter between two words."""
+    """Decodes a run of adjacent encoded words.
+
+    Their bytes are joined first: some programs divide a letter between two.
+    """
     try:
         return "".join(
             decode_header_text(b"".join(_word_bytes(kind, text) for _, kind, text in words), label)
@@ -112,6 +118,7 @@ def parameters(header: str) -> dict[str, str]:
 
 
 def _join_sections(sections: list[tuple[bool, str]]) -> str:
+    """Joins and decodes the sections of one parameter in the form of RFC 2231."""
     label = ""
     is_encoded, first = sections[0]
     if is_encoded and first.count("'") >= 2:

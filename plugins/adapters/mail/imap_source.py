@@ -45,7 +45,7 @@ BATCH_BYTES: Final = 1_000_000
 
 
 class Session:
-    """One connection to the folder. `call` runs a method of `mailbox` in a thread."""
+    """One IMAP connection to the folder, for asyncio: `call` runs a blocking method of `mailbox` in a thread."""
 
     def __init__(self, options: ImapSource, context: Context) -> None:
         self.mailbox = Mailbox(options, context)
@@ -99,9 +99,10 @@ class Deletions(msgspec.Struct, frozen=True):
 
 
 class FolderReader:
-    """Each round has a connection of its own, so that no UID outlives its UIDVALIDITY.
+    """The source `imap`: polls a folder, stores the messages of each mail, and then moves, flags or deletes the mail.
 
-    A damaged mail can make a server hang up. So mails whose fetch has ended that way are fetched last, and alone.
+    Each round has a connection of its own, so that no UID outlives its UIDVALIDITY. A damaged mail can make a server
+    hang up. So mails whose fetch has ended that way are fetched last, and alone.
     """
 
     def __init__(self, options: ImapSource, context: Context) -> None:
@@ -131,8 +132,11 @@ class FolderReader:
             await self._context.clock.sleep(pause)
 
     async def _read_folder(self, session: Session, accept: Accept) -> float:
-        """Returns the seconds after which the limit of the source lets the remaining mails pass; infinite if it holds
-        none back."""
+        """Reads all waiting mails of the folder once, and reports the health of the source.
+
+        Returns the seconds after which the limit of the source lets the remaining mails pass; infinite if it holds
+        none back.
+        """
         mailbox = session.mailbox
         wait_s = math.inf
         self._problems = {}
@@ -155,6 +159,7 @@ class FolderReader:
         return wait_s
 
     async def _finish_deletions(self, session: Session) -> None:
+        """Expunges the mails that an earlier round has flagged as deleted, if they are still there."""
         begun = self._deletions
         if begun.uids and begun.folder == f"{self._place}/{session.mailbox.validity}":
             try:
@@ -165,7 +170,11 @@ class FolderReader:
         self._deletions = Deletions()
 
     async def _begin_deletions(self, session: Session, uids: Sequence[int], *, is_move: bool) -> None:
-        """Saves the UIDs of these mails, and of earlier ones whose deletion has failed."""
+        """Saves in the checkpoint the UIDs of mails that are about to be flagged and expunged, so that a later round
+        can finish.
+
+        The UIDs of earlier mails whose deletion has failed stay in it.
+        """
         if uids and session.mailbox.expunges(is_move=is_move):
             failed = [uid for uid in self._deletions.uids if uid in self._problems]
             self._deletions = Deletions(f"{self._place}/{session.mailbox.validity}", (*failed, *uids))
@@ -229,8 +238,10 @@ class FolderReader:
         return found
 
     def _messages(self, validity: str, uid: int, raw: bytes) -> list[Incoming]:
-        """The messages of a mail. Their source message ids have a hash, for servers that give a UID twice, for example
-        after a restore."""
+        """Converts one fetched mail to its messages, each with a source message id. Raises MessageError.
+
+        The ids have a hash, for servers that give a UID twice, for example after a restore.
+        """
         if len(raw) > self._options.max_body:
             raise self._too_large()
         mail = f"{self._place}/{validity}/{uid}/{hashlib.sha256(raw).hexdigest()[:16]}"
@@ -248,8 +259,10 @@ class FolderReader:
         return DecodeError(f"the mail has over {self._options.max_body} (option max_body)", code="M215")
 
     async def _store(self, session: Session, mails: Mapping[int, Sequence[Incoming]], accept: Accept) -> None:
-        """Moves, flags or deletes the mails whose messages are all on disk. Raises Refusal when the bus takes no more
-        now."""
+        """Submits the messages of these mails, and moves, flags or deletes each mail whose messages are all on disk.
+
+        Raises Refusal when the bus takes no more now.
+        """
         owners = [uid for uid, messages in mails.items() for _ in messages]
         results = await accept.many([message for messages in mails.values() for message in messages]) if mails else []
         limited = set()
@@ -279,7 +292,7 @@ class FolderReader:
 
 
 def _batches(sizes: Mapping[int, int]) -> Iterator[list[int]]:
-    """Small mails are fetched and stored together."""
+    """Groups mail UIDs into batches of a limited total size, so that small mails are fetched and stored together."""
     batch: list[int] = []
     total = 0
     for uid, size in sorted(sizes.items()):

@@ -121,13 +121,18 @@ class Entry(Struct, frozen=True):
 
 
 def list_parts(mail: Part, content: MailContent) -> list[Entry]:
-    """Raises DecodeError for a mail that is damaged, encrypted, a fragment, or too large."""
+    """Lists every part of a mail, each as taken or with the reason why it is left out.
+
+    Raises DecodeError for a mail that is damaged, encrypted, a fragment, or too large.
+    """
     return _Walk(content, 4 * len(mail.body) + MAX_OPENED_BYTES).entries(mail, "", 0)
 
 
 class _Walk:
-    """One pass through a mail. `parent` is the media type of the multipart around a part, and empty for the body of a
-    mail."""
+    """Walks through the nested parts of one mail, and decides which are taken, within limits for count, depth and size.
+
+    `parent` is the media type of the multipart around a part, and empty for the body of a mail.
+    """
 
     def __init__(self, content: MailContent, room: int) -> None:
         self._content = content
@@ -166,7 +171,7 @@ class _Walk:
         return _without_pictures(entries, groups) if part.kind == "multipart/related" else entries
 
     def _container(self, part: Part, parent: str, depth: int) -> list[Entry]:
-        """The entries within a part; none when it is an ordinary attachment."""
+        """Returns the entries within a forwarded mail, signed data or winmail.dat; none for an ordinary attachment."""
         name = part.name.lower()
         if part.kind in _FORWARDED:
             return self._forwarded(part, parent, depth)
@@ -183,7 +188,9 @@ class _Walk:
         return []
 
     def _is_named(self, name: str) -> bool:
-        """Whether `match` has this very name. `*.dat` means the data files within winmail.dat."""
+        """Whether the option `match` has this very file name. `*.dat` does not count: it means the files within
+        winmail.dat.
+        """
         return name in map(str.lower, self._content.patterns)
 
     def _is_asked_for(self, name: str, ending: str) -> bool:
@@ -192,6 +199,9 @@ class _Walk:
         return replace(self._content, patterns=patterns).fits(name)
 
     def _open(self, part: Part) -> bytes | memoryview:
+        """Decodes a part that contains further parts. Raises DecodeError when too many bytes were decoded for this
+        mail.
+        """
         if part.encoding in ("", "7bit", "8bit", "binary"):
             return part.body
         self._room -= len(part.body)
@@ -200,7 +210,10 @@ class _Walk:
         return payload(part)
 
     def _forwarded(self, part: Part, parent: str, depth: int) -> list[Entry]:
-        """Some programs declare Base64 for a forwarded mail, and only some of them apply it."""
+        """Returns the entries for a forwarded mail: its parts, or the mail itself as an `.eml` attachment.
+
+        Some programs declare Base64 for a forwarded mail, and only some of them apply it.
+        """
         if part.encoding != "quoted-printable" and _HEADER.match(part.body):
             part = replace(part, headers={**part.headers, "content-transfer-encoding": ""})
         whole = replace(part, name=part.name if part.name.lower().endswith(".eml") else f"{part.name or 'mail'}.eml")
@@ -217,7 +230,9 @@ class _Walk:
         return self._whole_unless_taken(whole, inner) if is_attached_mail else inner
 
     def _whole_unless_taken(self, mail: Part, inner: list[Entry]) -> list[Entry]:
-        """An attached mail of which no part is taken is an attachment itself, if its name fits."""
+        """Returns an attached mail as one attachment if its name fits and none of its parts is taken; else its
+        parts.
+        """
         whole = self._file(mail)
         return inner if whole.reason or any(not entry.reason for entry in inner) else [whole]
 
@@ -243,7 +258,11 @@ class _Walk:
         return entries
 
     def _signed(self, part: Part, depth: int) -> list[Entry]:
-        """A signed file, such as an invoice, is an ordinary attachment: its content has no headers."""
+        """Returns the entries within a part that is signed by S/MIME. Raises DecodeError for an encrypted mail.
+
+        There are none for a signed file, such as an invoice. Its content has no headers, and it is an ordinary
+        attachment.
+        """
         data = bytes(self._open(part))
         is_wrapper = part.name.lower() in ("", "smime.p7m", "smime.p7z")
         if not is_signed_data(data):
@@ -273,6 +292,7 @@ def _no_content(part: Part, parent: str) -> str:
 
 
 def _as_forwarded(entries: list[Entry]) -> list[Entry]:
+    """Marks the texts among the entries as left out, because they belong to a forwarded mail."""
     reason = "it is the text of a forwarded mail"
     return [
         entry if entry.is_file or entry.part.kind not in _TEXTS else replace(entry, reason=reason) for entry in entries

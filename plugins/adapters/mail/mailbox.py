@@ -55,7 +55,9 @@ class Namespaces(Struct, frozen=True):
         return Namespaces(found[0][0], found[0][1] or "/", tuple(prefix for prefix, _ in found if prefix))
 
     def place(self, name: str) -> str:
-        """The name of a folder within the user's own, such as `INBOX.done` for `done` and for `INBOX/done`."""
+        """Returns the full name of a folder in the user's own namespace, such as `INBOX.done` for `done` or
+        `INBOX/done`.
+        """
         if name.upper() == "INBOX" or not (self.prefix or name.upper().startswith("INBOX/")):
             return name
         name = name.replace("/", self.separator)
@@ -73,7 +75,10 @@ def spelled(folder: str) -> str:
 
 
 class _Client(imaplib.IMAP4):
-    """Checks the certificate for another name than the host, and reads `room` bytes at most: imaplib does neither."""
+    """An imaplib client on a connected socket, which reads at most `room` bytes and checks the certificate for `name`.
+
+    imaplib itself has no such limit, and checks only the name of the host.
+    """
 
     def __init__(self, wire: socket.socket, name: str) -> None:
         self.room = ANSWER_BYTES
@@ -99,8 +104,11 @@ class _Client(imaplib.IMAP4):
 
 
 class Mailbox:
-    """The methods raise Rejected when the server refuses a command, and Unavailable when the connection is lost.
-    `validity` is the UIDVALIDITY of the folder: a UID means the same mail only while that is the same."""
+    """A blocking IMAP connection to one folder, which searches, fetches, flags, moves and deletes its mails.
+
+    The methods raise Rejected when the server refuses a command, and Unavailable when the connection is lost.
+    `validity` is the UIDVALIDITY of the folder: a UID means the same mail only while that is the same.
+    """
 
     def __init__(self, options: ImapSource, context: Context) -> None:
         self.validity = ""
@@ -151,7 +159,9 @@ class Mailbox:
             raise Rejected(f"{self._server} cannot keep the flag {flag}; write flag = '\\Seen', or after = \"move\"")
 
     def _find(self, name: str) -> str:
-        """The name as it is written when the server has such a folder, or else its place among the user's folders."""
+        """Returns a folder's name at the server: as it is written if that folder exists, else within the user's
+        namespace.
+        """
         placed = self._namespaces.place(name)
         if placed != name:
             with suppress(Rejected):
@@ -219,7 +229,10 @@ class Mailbox:
         return sorted({int(word) for line in lines if line for word in line.split() if word.isdigit()})
 
     def sizes(self, uids: Sequence[int]) -> dict[int, int]:
-        """Mails that are gone are left out. One without a size counts as the largest that is allowed."""
+        """Returns the size of each mail by its UID, and leaves out mails that are gone.
+
+        A mail without a size counts as the largest that is allowed.
+        """
         lines = self._call("give the sizes", "uid", "FETCH", _set(uids), "(UID RFC822.SIZE)")
         found = [(_UID.search(line), _SIZE.search(line)) for line in lines if isinstance(line, bytes)]
         self._sizes = {int(uid[1]): int(self._options.max_body) for uid, _ in found if uid and int(uid[1]) in uids}
@@ -227,12 +240,18 @@ class Mailbox:
         return dict(self._sizes)
 
     def fetch(self, uids: Sequence[int]) -> dict[int, bytes]:
-        """The mails, each cut off one byte after `max_body`, and still unread. Mails that are gone are left out."""
+        """Downloads mails by their UIDs, without marking them as read. Mails that are gone are left out.
+
+        Each is cut off one byte after `max_body`.
+        """
         return {uid: self._with_rest(uid, begin) for uid, begin in self._fetch_from(uids, 0).items()}
 
     def _with_rest(self, uid: int, begin: bytes) -> bytes:
-        """Reads on while a mail is shorter than its reported size. That may be an estimate, as with Exchange, so the
-        mail ends where the server has no more."""
+        """Returns the whole mail of which `begin` was fetched: it fetches more while that is shorter than the reported
+        size.
+
+        The size may be an estimate, as with Exchange, so the mail ends where the server has no more.
+        """
         pieces = [begin]
         size = len(begin)
         while pieces[-1] and size < self._sizes.get(uid, 0):
@@ -246,7 +265,10 @@ class Mailbox:
         return b"".join(filter(None, pieces))
 
     def _fetch_from(self, uids: Sequence[int], start: int) -> dict[int, bytes]:
-        """Leaves out the answers of a server that ignores `start`, and empty ones, as for a mail it cannot read."""
+        """Fetches the bytes of each mail from the offset `start` on, and returns them by UID.
+
+        Leaves out the answers of a server that ignores `start`, and empty ones, as for a mail it cannot read.
+        """
         limit = self._options.max_body + 1
         items = f"(UID BODY.PEEK[]<{start}.{limit - start}>)"
         answer = self._call("give the mail", "uid", "FETCH", _set(uids), items, room=limit * min(len(uids), 4))
@@ -265,7 +287,7 @@ class Mailbox:
         return "UIDPLUS" in self._client.capabilities and not (is_move and "MOVE" in self._client.capabilities)
 
     def expunge_flagged(self, uids: Sequence[int]) -> None:
-        """Removes those of the mails that have the flag for it."""
+        """Expunges those of these mails that have the flag Deleted."""
         if flagged := sorted(set(uids).intersection(self._search("DELETED"))):
             self._call("delete the mail", "uid", "EXPUNGE", _set(flagged))
 
@@ -280,7 +302,7 @@ class Mailbox:
                 self._delete(uids)
 
     def move(self, uids: Sequence[int], folder: str) -> None:
-        """Makes the folder when it is missing."""
+        """Moves mails to another folder, and creates that folder if it is missing."""
         command = "MOVE" if "MOVE" in self._client.capabilities else "COPY"
         option = "bad" if folder == self._options.bad else "done"
         call = (f'move mail to "{folder}" (option {option})', "uid", command, _set(uids), self._names[folder])
@@ -303,8 +325,11 @@ class Mailbox:
         return 0
 
     def _delete(self, uids: Sequence[int]) -> None:
-        """Without UIDPLUS the mails only get the flag: a plain EXPUNGE would also remove the mails that other programs
-        have flagged."""
+        """Flags mails as deleted, and expunges them if the server has UIDPLUS.
+
+        Without UIDPLUS they only get the flag: a plain EXPUNGE would also remove the mails that other programs have
+        flagged.
+        """
         self._set_flag(uids, "\\Deleted")
         if "UIDPLUS" in self._client.capabilities:
             self._call("delete the mail", "uid", "EXPUNGE", _set(uids))
@@ -316,6 +341,10 @@ class Mailbox:
         return str((self._client.response(code)[1][-1] or b"").decode("ascii", "replace"))
 
     def _call(self, purpose: str, method: str, *arguments: str, room: int = 0) -> list[Any]:
+        """Runs a method of imaplib, and returns its answer.
+
+        `purpose` is for errors, and `room` allows a larger answer.
+        """
         self._client.room = room + ANSWER_BYTES
         self._client.untagged_responses.clear()
         with self._errors(purpose):

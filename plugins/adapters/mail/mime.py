@@ -58,6 +58,7 @@ class Part(Struct, frozen=True, kw_only=True):
 
 
 def parse_part(data: bytes | memoryview, default_kind: str = "text/plain") -> Part:
+    """Parses the headers of a mail or of one MIME part, and returns it with its body still encoded."""
     view = memoryview(data)
     view = view[3:] if bytes(view[:3]) == b"\xef\xbb\xbf" else view
     head, body = _divide(view)
@@ -77,13 +78,17 @@ def parse_part(data: bytes | memoryview, default_kind: str = "text/plain") -> Pa
 
 
 def base_name(path: str) -> str:
+    """Returns a file name without its folders, or "attachment" if a path leaves no usable name."""
     name = re.split(r"[/\\]", path)[-1].strip()
     return name if name.strip(".") else "attachment" if path else ""
 
 
 def _divide(view: memoryview) -> tuple[memoryview, memoryview]:
-    """The headers and the body. A line that is no header begins the body, unless headers of the content follow it:
-    then it is the rest of a header that was folded wrongly."""
+    """Splits a mail or a part into its headers and its body.
+
+    A line that is no header begins the body, unless headers of the content follow it: then it is the rest of a header
+    that was folded wrongly.
+    """
     other = _NO_FIELD.search(view)
     if other is None:
         return view, view[:0]
@@ -161,7 +166,9 @@ def payload(part: Part) -> bytes:
 
 
 def _from_base64(body: memoryview) -> bytes:
-    """Allows white space, missing padding at the end, and padding after each line. Raises ValueError."""
+    """Decodes Base64 in chunks, or raises ValueError. It allows white space, missing padding, and padding after each
+    line.
+    """
     if _PROSE.search(body):
         raise ValueError("not Base64")
     decoded = io.BytesIO()
@@ -179,7 +186,7 @@ def _from_base64(body: memoryview) -> bytes:
 
 
 def _from_uuencode(body: memoryview) -> bytes:
-    """Raises ValueError."""
+    """Decodes a uuencoded body. Raises ValueError if it lacks its line `begin` or `end`."""
     decoded = io.BytesIO()
     begin = _UUENCODED.search(body)
     if begin:

@@ -12,8 +12,11 @@ from esb import SentSecrets, Unauthorized
 
 
 class TokenLogin(Struct, frozen=True):
-    """`response` is sent after the server's first challenge: a token is too long for the line of the command. A server
-    refuses it with a second challenge, and gives its error after `abort`."""
+    """The messages of a SASL login with an OAuth 2 token.
+
+    `response` is sent after the server's first challenge: a token is too long for the line of the command. A server
+    refuses it with a second challenge, and gives its error after `abort`.
+    """
 
     mechanism: str
     response: bytes
@@ -26,7 +29,10 @@ class TokenLogin(Struct, frozen=True):
 
 
 def token_login(offered: Collection[str], server: Server, user: str, token: str) -> TokenLogin:
-    """`offered` are the server's mechanisms in capitals. Raises Unauthorized when none of them takes a token."""
+    """Builds the XOAUTH2 or OAUTHBEARER login for a token. Raises Unauthorized if the server offers neither.
+
+    `offered` are the server's mechanisms in capitals.
+    """
     bearer = f"auth=Bearer {token}\1\1"
     if "XOAUTH2" in offered:
         return TokenLogin("XOAUTH2", f"user={user}\1{bearer}".encode(), b"", token)

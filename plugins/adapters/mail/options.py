@@ -64,7 +64,10 @@ class ClientOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     starttls: bool | None = None
 
     def server_at(self, protocol: str, url: str) -> Server:
-        """Raises OptionError for a wrong URL, and for options that do not fit it."""
+        """Parses the URL of a mail server, and returns it with the kind of TLS that the options ask for.
+
+        Raises OptionError for a wrong URL, and for options that do not fit it.
+        """
         hint = f'write "{protocol}://HOST:PORT" or "{protocol}s://HOST:PORT"'
         if "@" in url:
             raise OptionError(protocol, "the URL has a login", 'write user = "NAME" and password = "secret:NAME"')
@@ -117,7 +120,7 @@ class Attachment(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         return PurePath(self.file or "").name
 
     def check(self) -> None:
-        """Raises OptionError."""
+        """Raises OptionError unless the attachment has a name, and exactly one of `file`, `text` and `base64`."""
         hint = 'write { file = "logo.png" }, or { name = "a.xml", text = "{body.xml}" }'
         if [self.file, self.text, self.base64].count(None) != 2:
             raise OptionError("attachments", "each attachment needs one of file, text and base64", hint)
@@ -159,7 +162,7 @@ class SmtpTarget(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only
         return {name: text for name, text in given.items() if text is not None}
 
     def check(self) -> None:
-        """Raises OptionError."""
+        """Raises OptionError for an invalid URL, address, header, `helo` or attachment."""
         if self.server().path:
             raise OptionError("smtp", "the URL has a path", 'write "smtp://HOST:PORT"')
         for name, text in self.address_templates().items():
@@ -173,7 +176,7 @@ class SmtpTarget(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only
             attachment.check()
 
     def check_files(self, context: Context) -> None:
-        """Raises OptionError."""
+        """Raises OptionError if the options of the login do not fit together, or a file to attach cannot be read."""
         self.check_login(context)
         self.read_files(context)
 
@@ -191,7 +194,10 @@ class SmtpTarget(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only
         return contents
 
     def warnings(self) -> Iterator[OptionError]:
-        """Names with `{CEL}` are known only at the delivery."""
+        """Warns (W591) of each `cid:` in the HTML that names no attachment.
+
+        Names with `{CEL}` are known only at the delivery, and are not checked.
+        """
         names = [self.attachment or "", *(item.name or item.default_name for item in self.attachments)]
         if "{" in "".join(names):
             return
@@ -219,11 +225,14 @@ class MailContent(Struct, frozen=True):
 
     @property
     def mismatch(self) -> str:
+        """The reason that is given for an attachment whose name does not fit the option `match`."""
         return f"it does not fit {' or '.join(self.patterns)} (option match)"
 
     @staticmethod
     def of(options: SmtpSource | ImapSource) -> MailContent:
-        """Raises OptionError."""
+        """Builds the selection from the options `take`, `match` and `unpack`. Raises OptionError if they do not fit
+        together.
+        """
         patterns = (options.match,) if isinstance(options.match, str) else options.match
         if not patterns or not all(patterns):
             raise OptionError("match", "no name would fit", 'write for example "*.csv"')
@@ -262,7 +271,7 @@ class SmtpSource(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         return PortOptions(address=address, tls=self.tls, allow=self.allow, max_connections=self.max_connections)
 
     def check(self) -> None:
-        """Raises OptionError."""
+        """Raises OptionError for an invalid address, selection of content, login, TLS setting or recipient pattern."""
         port = self.port()
         if port.listener is not None:
             raise OptionError("smtp", "mail cannot be received at a [listener]", 'write "HOST:PORT"')
@@ -309,7 +318,9 @@ class ImapSource(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only
         return [f"the mails of {self.user} in {self.server()}/{self.folder} {search}".strip()]
 
     def check(self) -> None:
-        """Raises OptionError."""
+        """Raises OptionError for an invalid URL, folder, flag, search or selection of content, or an option without
+        effect.
+        """
         MailContent.of(self)
         folders = {"imap": self.folder, "done": self.done, "bad": self.bad}
         for option in ("done", "bad"):

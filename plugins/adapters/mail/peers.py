@@ -25,7 +25,10 @@ _VERDICTS: Final[Mapping[bytes, Verdict]] = {b"2": "yes", b"4": "later", b"5": "
 
 @asynccontextmanager
 async def smtp_server(script: Script) -> AsyncIterator[Mapping[str, Any]]:
-    """An SMTP server. The script gets each mail with its text decoded."""
+    """Runs a mock SMTP server that answers as the script says, and yields the options of a target that sends to it.
+
+    The script gets each mail with its text decoded.
+    """
 
     async def play(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"220 stand-in\r\n")
@@ -53,6 +56,7 @@ def _mail_with(body: bytes, number: int) -> bytes:
 
 @asynccontextmanager
 async def smtp_client(folder: Path) -> AsyncIterator[SourcePeer]:
+    """Yields a test client that sends each message to the source as the attachment of a mail."""
     with socket.create_server((LOOPBACK, 0)) as probe:
         address = f"{LOOPBACK}:{probe.getsockname()[1]}"
     numbers = itertools.count()
@@ -82,7 +86,7 @@ async def _connect_when_open(address: str) -> Connection:
 
 
 class _Folder:
-    """The subset of IMAP that the source uses to fetch and delete mails."""
+    """A mock IMAP folder with the subset of the protocol that the source uses to fetch and delete mails."""
 
     def __init__(self) -> None:
         self.mails: dict[int, tuple[bytes, asyncio.Event]] = {}
@@ -124,6 +128,7 @@ class _Folder:
 
 @asynccontextmanager
 async def imap_server(folder: Path) -> AsyncIterator[SourcePeer]:
+    """Runs a mock IMAP server, and yields a test peer that puts each message into its folder as a mail."""
     inbox = _Folder()
     async with serve_streams(inbox.play) as address:
         yield SourcePeer({"imap": f"imap://{address}", "after": "delete", "every": "50ms"}, inbox.send)

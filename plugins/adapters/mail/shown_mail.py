@@ -16,7 +16,10 @@ _SHOWN: Final = ("from_", "to", "cc", "bcc", "reply_to", "subject", "text", "htm
 
 
 def mail_builder(options: SmtpTarget, context: Context) -> Callable[[Delivery], BuiltRequest]:
-    """Further attachments are shown by their names, and compared by their content. Raises OptionError."""
+    """Returns the function that shows the mail of a delivery as plain fields, without sending it.
+
+    Further attachments are shown by their names, and compared by their content. Raises OptionError.
+    """
     files = [hashlib.sha256(content).digest() for content in options.read_files(context).values()]
 
     def build(delivery: Delivery) -> BuiltRequest:
@@ -35,6 +38,9 @@ def mail_builder(options: SmtpTarget, context: Context) -> Callable[[Delivery], 
 
 
 def list_receivers(request: BuiltRequest) -> set[str]:
-    """The addresses without their display names. A field that cannot be parsed counts as one address."""
+    """Returns the addresses in to, cc and bcc of a shown mail, in lower case and without display names.
+
+    A field that cannot be parsed counts as one address.
+    """
     fields = filter(None, map(request.fields.get, ("to", "cc", "bcc")))
     return {(address or field).lower() for field in fields for _, address in getaddresses([field])}

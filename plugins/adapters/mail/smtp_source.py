@@ -70,7 +70,9 @@ class MailData:
         return self._size > self._max_bytes
 
     def feed(self, data: bytes) -> bytes | None:
-        """Returns the bytes behind the line that ends the mail; None while that line has not come."""
+        """Takes the next bytes of a mail. Returns the bytes behind the line that ends it, or None until that line
+        comes.
+        """
         data = self._held + data
         if (end := data.find(_END)) >= 0:
             self._keep(data[: end + 2])
@@ -84,7 +86,9 @@ class MailData:
         return None
 
     def _keep(self, data: bytes) -> None:
-        """Removes the dot that the sender has put before a line that begins with one (RFC 5321, 4.5.2)."""
+        """Stores content, without the dot that the sender has put before a line that begins with one (RFC 5321,
+        4.5.2).
+        """
         if data:
             content = data.replace(b"\r\n.", b"\r\n")[self._skipped :]
             self._skipped = 0
@@ -97,7 +101,10 @@ class MailData:
 
 
 class MailPort:
-    """Listens while it runs. The methods `handle_*` are the hooks of aiosmtpd; they return the answer to the sender."""
+    """The source `smtp`: an SMTP server that stores the messages of each mail before it confirms the mail.
+
+    The methods `handle_*` are the hooks of aiosmtpd; they return the answer to the sender.
+    """
 
     def __init__(self, options: SmtpSource, context: Context) -> None:
         self.options = options
@@ -113,7 +120,7 @@ class MailPort:
         self._problem = ""
 
     async def run(self, accept: Accept) -> None:
-        """Raises OSError when the port or the certificate cannot be used."""
+        """Listens for mail until it is cancelled. Raises OSError when the port or the certificate cannot be used."""
         self._accept = accept
         server = await self._listen()
         try:
@@ -139,7 +146,9 @@ class MailPort:
         )
 
     async def _end_connections(self) -> None:
-        """Closes the port. Mails that are being stored still get their response."""
+        """Ends all connections with 421, after a short wait in which the mails that are being stored get their
+        response.
+        """
         try:
             if self._storing:
                 await asyncio.wait(self._storing, timeout=GRACE_S)
@@ -150,6 +159,7 @@ class MailPort:
             await asyncio.sleep(0)
 
     def admit(self, connection: _Connection, host: str) -> bool:
+        """Registers a new connection, or returns False if `allow`, `max_connections` or a stop refuses it."""
         if refusal := self._port.refusal(host, len(self._connections)):
             self.report(refusal)
         if refusal or not self.port:
@@ -185,7 +195,9 @@ class MailPort:
         return AuthResult(success=False, handled=False)
 
     async def answer_login(self, session: Session, user: str, answer: str) -> str:
-        """Returns the answer to a checked login when it may be sent."""
+        """Reports a checked login to the bus, which may delay it, and returns the SMTP answer: 454 after too many
+        refusals.
+        """
         refusal = None if session.authenticated else Problem("A312", "the user or the password is wrong")
         try:
             await self._context.report_login(_host(session), refusal, user)
@@ -229,6 +241,9 @@ class MailPort:
         return "451 4.3.0 Local error; try again later"
 
     async def _answer(self, session: Session, envelope: Envelope) -> str:
+        """Stores a mail, and returns the SMTP answer: 250, 550 for an invalid mail, or 451 so that the sender tries
+        again.
+        """
         try:
             is_large = len(envelope.original_content or b"") > LARGE_BYTES
             async with self._large_mails if is_large else nullcontext():
@@ -255,7 +270,10 @@ class MailPort:
             return await self._store_messages(session, envelope, messages)
 
     async def _store_messages(self, session: Session, envelope: Envelope, found: Sequence[Incoming]) -> list[str]:
-        """A single invalid message refuses the mail; among several it is quarantined."""
+        """Submits the messages of one mail to the bus, and returns their ids.
+
+        A single invalid message refuses the mail; among several it is quarantined.
+        """
         sender = _clean(envelope.mail_from or "").strip("<>")
         recipients = list(map(_clean, envelope.rcpt_tos))
         messages = [
@@ -281,9 +299,11 @@ class MailPort:
 
 
 class _Connection(SMTP):
-    """One sender. `received` counts the bytes since its last mail: the library collects a line of any length.
+    """The SMTP connection of one sender: aiosmtpd's protocol, with limits for size and a cheaper way to collect a mail.
 
-    The content of a mail goes to a `MailData`, and the library gets only the line that ends it."""
+    `received` counts the bytes since its last mail: the library collects a line of any length. The content of a mail
+    goes to a `MailData`, and the library gets only the line that ends it.
+    """
 
     line_length_limit = 1_000_000  # RFC 5321 allows 1000, and many programs write more
 
@@ -330,6 +350,7 @@ class _Connection(SMTP):
                 super().data_received(commands)
 
     def _without_content(self, data: bytes) -> bytes:
+        """Diverts the content of an arriving mail to `MailData`, and returns the bytes that the library is to get."""
         if self._arriving is None:
             return data
         if (rest := self._arriving.feed(data)) is None:
@@ -357,6 +378,7 @@ class _Connection(SMTP):
             super().connection_lost(error)
 
     async def push(self, status: Any) -> None:
+        """Sends an answer to the sender. It first reports a login, and after a 354 begins to collect the mail."""
         if self.tried_user is not None and self.session is not None:
             user, self.tried_user = self.tried_user, None
             status = await self._port.answer_login(self.session, user, status)
@@ -380,8 +402,11 @@ class _Connection(SMTP):
 
 
 def _source_id(message: Incoming, number: int, recipients: Sequence[str]) -> str | None:
-    """Recognises a mail that comes again because our answer was lost. Some devices use one Message-ID for all their
-    mails, so that more must be equal. Without a Message-ID two equal mails are two mails."""
+    """Returns a message's deduplication id, which recognises a mail that comes again because our answer was lost.
+
+    Some devices use one Message-ID for all their mails, so that more must be equal. Without a Message-ID there is no
+    id: two equal mails are two mails.
+    """
     if not message.about["message_id"]:
         return None
     facts = [message.about[name] for name in ("message_id", "date", "from", "subject", "name", "sha256")]

@@ -58,7 +58,10 @@ _SEND_CONTENT = 354
 
 
 class MailSender:
-    """A connection on which a mail was accepted is used again, also by other targets with the same login."""
+    """The target `smtp`: composes a mail for each delivery, and sends it on a pooled connection.
+
+    A connection on which a mail was accepted is used again, also by other targets with the same login.
+    """
 
     def __init__(self, options: SmtpTarget, context: Context) -> None:
         self._options = options
@@ -76,7 +79,9 @@ class MailSender:
         await self._pool.__aexit__(*error)
 
     async def deliver(self, delivery: Delivery) -> Receipt:
-        """Returns when the server has accepted the mail for all recipients. Raises DeliveryError."""
+        """Sends a delivery as a mail, and returns when the server has accepted it for all recipients. Raises
+        DeliveryError.
+        """
         with delivery.exchange.before_sending():
             mail = await self._compose(delivery)
             envelope = {"From": mail.sender, "To": ", ".join(mail.recipients), "Message-ID": mail.message_id}
@@ -151,6 +156,7 @@ class MailSender:
             raise MaybeSent(f"{self._server} gave no answer: {_reason(error)}", code="D453") from error
 
     def _refusal(self, subject: str, answer: SMTPResponse, evidence: str = "") -> DeliveryError:
+        """Returns the delivery error for a refusing SMTP answer: Throttled, Unauthorized, Rejected or Unavailable."""
         text = f"{self._server} refused {subject}: {_answer_text(answer)}"
         if answer.code >= 500 and _is_about_quota(answer, is_about_recipient=bool(evidence)):
             return Throttled(text, after=QUOTA_PAUSE_S, evidence=evidence or _answer_text(answer))
@@ -221,8 +227,11 @@ class MailSender:
             raise kind(f"{self._server} refused the login of {user}: {_reason(error)}") from None
 
     async def _send_password(self, client: SMTP, user: str, password: str) -> None:
-        """Tries each mechanism, because a server may offer one that does not work. Once one has worked, no other is
-        tried: each refusal counts against the account."""
+        """Logs in with the password by each offered mechanism in turn, because a server may offer one that does not
+        work.
+
+        Once one has worked, no other is tried: each refusal counts against the account.
+        """
         key = ("smtp mechanisms", str(self._server), user)
         proven: set[str] = await self._context.shared(key, lambda: nullcontext(set()))
         calls = {"cram-md5": client.auth_crammd5, "plain": client.auth_plain, "login": client.auth_login}
@@ -239,7 +248,10 @@ class MailSender:
                 return
 
     async def _log_in_by_token(self, client: SMTP, token: str) -> None:
-        """A refused token is discarded, so that the next attempt has a new one."""
+        """Logs in with an OAuth 2 token, and raises Unauthorized or Unavailable if it is refused.
+
+        A refused token is discarded, so that the next attempt has a new one.
+        """
         user = self._options.user or ""
         auth = self._context.auth
         login = token_login([name.upper() for name in client.server_auth_methods], self._server, user, token)
@@ -251,20 +263,28 @@ class MailSender:
             raise kind(f"{self._server} refused the token of {user}: {reason}")
 
     def _not_connected(self, error: Exception) -> Unavailable:
-        """Describes an error by its cause: the library wraps errors of the network and of TLS."""
+        """Returns the Unavailable error for a failed connection, by its cause: the library wraps errors of network and
+        TLS.
+        """
         cause = error.__cause__ if isinstance(error, SMTPException) else error
         if isinstance(cause, OSError) and not isinstance(cause, SMTPException):
             return unreachable(cause, str(self._server), self._options.connect, host=self._server.host)
         return Unavailable(f"{self._server} takes no mail: {_reason(error)}")
 
     async def check_connection(self) -> str:
-        """Logs in anew: a connection of the pool says nothing about today's password."""
+        """Tests the server and the login on a new connection, and describes the result.
+
+        A connection of the pool says nothing about today's password.
+        """
         async with self._session():
             return f"{self._server} takes connections" + (" and the login" if self._options.user else "")
 
 
 def _pool_server(options: SmtpTarget, context: Context) -> PoolServer:
-    """A target with `auth` shares nothing, because each has its own client for tokens."""
+    """Describes the mail server and the login by which targets share a connection pool.
+
+    A target with `auth` shares nothing, because each has its own client for tokens.
+    """
     server = options.server()
     login = (options.user, options.password, None if context.auth is None else context.name)
     tls = None if options.tls is None else (options.tls, context.folder)
@@ -300,13 +320,16 @@ async def _send_data(client: SMTP, content: bytes) -> SMTPResponse:
 
 
 def _is_about_quota(answer: SMTPResponse, *, is_about_recipient: bool) -> bool:
-    """With 554 5.2.2 for the mail as a whole, the full mailbox is the sender's own."""
+    """Whether an SMTP refusal says that the sender's account has used up its quota.
+
+    With 554 5.2.2 for the mail as a whole, the full mailbox is the sender's own.
+    """
     is_full = answer.code == 554 and answer.message.startswith("5.2.2") and not is_about_recipient
     return is_full or bool(_SENDER_QUOTA.search(answer.message))
 
 
 def _is_accepted(answer: SMTPResponse) -> bool:
-    """Raises SMTPResponseException when the server ends the connection."""
+    """Whether an SMTP answer is a success. Raises SMTPResponseException for 421, with which the server hangs up."""
     if answer.code == _CLOSING:
         raise SMTPResponseException(answer.code, answer.message)
     return 200 <= answer.code < 300

@@ -39,7 +39,7 @@ _Values = dict[int, tuple[int, memoryview]]
 
 
 class _Reader:
-    """The methods raise ValueError at the end of the data."""
+    """Reads bytes and little-endian numbers from TNEF data. The methods raise ValueError at the end of the data."""
 
     def __init__(self, data: memoryview) -> None:
         self.rest = data
@@ -54,7 +54,7 @@ class _Reader:
         return int.from_bytes(self.take(size), "little")
 
     def padded(self) -> memoryview:
-        """A value with its length before it, filled to a multiple of four bytes."""
+        """Reads a value that has its length before it, and skips its padding to a multiple of four bytes."""
         value = self.take(self.number())
         self.rest = self.rest[-len(value) % 4 :]
         return value
@@ -65,8 +65,11 @@ def is_tnef(data: bytes | memoryview) -> bool:
 
 
 def attachments(data: bytes | memoryview) -> Iterator[Part]:
-    """An attached mail is a part of the kind `KIND`, and a link to a file one of the kind message/external-body.
-    A picture that Outlook shows only within the text is not `is_attached`. Raises DecodeError."""
+    """Yields the attachments in a winmail.dat as MIME parts.
+
+    An attached mail is a part of the kind `KIND`, and a link to a file one of the kind message/external-body.
+    A picture that Outlook shows only within the text is not `is_attached`. Raises DecodeError.
+    """
     charset = ""
     values = None
     try:
@@ -89,8 +92,11 @@ def _known(name: int, value: memoryview) -> _Values:
 
 
 def _attributes(data: memoryview) -> Iterator[tuple[int, int, memoryview]]:
-    """The level, id and value of each attribute. Gateways add a line end to the file, and some programs write other
-    checksums than those of the data wrongly, or not at all."""
+    """Yields the level, id and value of each attribute in a TNEF file. Only the checksums of attachment data are
+    checked.
+
+    Some programs write the other checksums wrongly, or not at all. Gateways add a line end to the file.
+    """
     reader = _Reader(data)
     reader.take(6)
     while len(reader.rest) > 8 or bytes(reader.rest).strip(b"\r\n\0 "):
@@ -104,6 +110,7 @@ def _attributes(data: memoryview) -> Iterator[tuple[int, int, memoryview]]:
 
 
 def _properties(data: memoryview) -> _Values:
+    """Parses the MAPI properties of an attachment, and returns those that are needed."""
     reader = _Reader(data)
     found = {}
     for _ in range(reader.number()):
@@ -124,6 +131,8 @@ def _properties(data: memoryview) -> _Values:
 
 
 def _part(values: _Values, charset: str) -> Part:
+    """Builds the MIME part of one attachment from its attributes and properties."""
+
     def text(key: int) -> str:
         kind, value = values.get(key, (_STRING, memoryview(b"")))
         raw = bytes(value[:2000])
