@@ -1,8 +1,11 @@
-"""The source and the target `kafka`.
+"""The source and the target `kafka`. Read in this order:
 
-Begin with source.py and target.py, which declare them and do not import confluent-kafka. member.py reads as a member of
-a group, from the offsets that offsets.py chooses; publisher.py writes; cluster.py asks the brokers; records.py
-converts; pattern.py reads several topics. key_steps.py has the steps `read_key` and `write_key`.
+- `source` and `target` declare them, and do not import confluent-kafka. `options` has their settings.
+- `member` reads as a member of a consumer group, from the offsets that `offsets` chooses. `partitions` tracks its
+  progress, `group` finds the lag and moves the offsets, and `pattern` reads several topics.
+- `publisher` writes records.
+- `cluster` asks the brokers, and `records` converts between records and messages.
+- `key_steps` has the steps `read_key` and `write_key`.
 """
 
 from __future__ import annotations

@@ -47,7 +47,10 @@ _BROKEN_OFF: Final = re.compile(r"disconnect|transport failure|timed out|reset b
 
 
 class Faults:
-    """The errors that a client reports beside its calls. Only they tell a refused login from a broker that is away."""
+    """Collects the errors that a Kafka client reports by its error callback, beside its calls.
+
+    Only they tell a refused login from a broker that is away.
+    """
 
     def __init__(self) -> None:
         self.refusal: DeliveryError | None = None
@@ -72,8 +75,10 @@ class Faults:
 
 
 class Cluster:
-    """Asks the brokers, on a connection of its own. Each question raises Unavailable or Unauthorized. `settings` make
-    further clients."""
+    """An admin connection to a Kafka cluster, which asks for topics and offsets, and sets the offsets of a group.
+
+    Each question raises Unavailable or Unauthorized. `settings` make further clients.
+    """
 
     def __init__(self, options: Connection, context: Context) -> None:
         self.brokers = options.brokers
@@ -87,7 +92,10 @@ class Cluster:
         self._has_answered = False
 
     async def open(self) -> None:
-        """Reads secrets and certificates as they are now, and logs in. Without a login the first question connects."""
+        """Creates the admin client with the present secrets and certificates, and logs in.
+
+        Without a login the first question connects.
+        """
         async with self._context.logging_in():
             await self._create_client()
             if "sasl.mechanism" in self.settings:
@@ -127,6 +135,7 @@ class Cluster:
         await asyncio.to_thread(self._admins.clear)  # the end of a client waits for its threads
 
     async def log_in(self) -> None:
+        """Asks for the cluster's brokers, which proves the login, and checks them against `[bus] egress`."""
         asked = self._admins[0].describe_cluster(request_timeout=self._timeout_s)
         [found] = await self._answers([asked], "the cluster")
         _check_announced(found.nodes)
@@ -138,7 +147,10 @@ class Cluster:
         return Topic(name, str(found.topic_id), len(found.partitions))
 
     async def topics_matching(self, pattern: str) -> list[str]:
-        """Kafka's own topics match only a pattern that begins like them."""
+        """Returns the sorted names of the topics that match a glob pattern.
+
+        Kafka's own topics, which begin with `_`, match only a pattern that begins like them.
+        """
         await self.log_in()
         try:
             found = await asyncio.to_thread(self._admins[0].list_topics, timeout=self._timeout_s)
@@ -150,8 +162,10 @@ class Cluster:
     async def offsets(
         self, topic: str, partitions: Iterable[int], at: Literal["earliest", "latest", "written"] | float
     ) -> dict[int, int]:
-        """The first offset of each partition at a place or a time. "latest" is the end of the records that can be read,
-        "written" lies also behind open transactions."""
+        """Returns for each partition its offset at the beginning, at the end, or at a time in seconds since the epoch.
+
+        "latest" is the end of the records that can be read, and "written" lies also behind open transactions.
+        """
         if isinstance(at, str):
             spec = OffsetSpec.earliest() if at == "earliest" else OffsetSpec.latest()  # type: ignore[no-untyped-call]
         else:
@@ -167,7 +181,7 @@ class Cluster:
         return {number: ends.get(number, 0) if offset < 0 else offset for number, offset in offsets.items()}
 
     async def commits(self, group: str, topic: Topic) -> dict[int, Commit]:
-        """The offsets of the group, for the partitions that have one."""
+        """Returns the committed offsets of a consumer group, for the partitions that have one."""
         wanted = [TopicPartition(topic.name, number) for number in range(topic.partitions)]
         try:
             found = await asyncio.to_thread(self._ask_coordinator, group, wanted)
@@ -177,8 +191,11 @@ class Cluster:
         return {item.partition: Commit(item.offset, item.metadata or "") for item in found if item.offset >= 0}
 
     def _ask_coordinator(self, group: str, wanted: list[TopicPartition]) -> list[TopicPartition]:
-        """Asks by a consumer that does not join the group. The admin client crashes the process when the group's
-        coordinator has just moved (librdkafka, issue 5040). Blocks. Raises KafkaException."""
+        """Fetches a group's committed offsets by a consumer that does not join the group. Blocks. Raises
+        KafkaException.
+
+        The admin client would crash the process when the group's coordinator has just moved (librdkafka, issue 5040).
+        """
         deadline = time.monotonic() + self._timeout_s
         own: dict[str, Any] = {"group.id": group, "enable.auto.commit": False, "error_cb": self._faults.add}
         with closing(Consumer({**self.settings, **own, "isolation.level": "read_uncommitted"})) as consumer:
@@ -202,7 +219,10 @@ class Cluster:
         self._check_partitions(answer.topic_partitions, group)
 
     def error_of(self, error: KafkaError, subject: str) -> DeliveryError:
-        """The meaning of an error after which nothing was written. `subject` is the topic or the group."""
+        """Maps a Kafka error after which nothing was written to a delivery error.
+
+        `subject` is the topic or the group.
+        """
         if error.code() in _FORBIDDEN:
             return Unauthorized(
                 f"{self.brokers} refuses the use of {subject}: {error.str()}", code="D910"
@@ -224,6 +244,7 @@ class Cluster:
                 raise self.error_of(item.error, f'group "{group}"')
 
     async def _answers(self, futures: Iterable[Future[Any]], subject: str) -> list[Any]:
+        """Awaits the results of admin requests. Raises early for a refused login, or when all brokers are down."""
         answers = asyncio.gather(*map(asyncio.wrap_future, futures), return_exceptions=True)
         waited_s = 0.0
         step_s = 0.05
@@ -251,7 +272,10 @@ class Cluster:
         return answers.result()
 
     async def _use_tokens(self) -> None:
-        """The clients ask for the token in any thread, and cannot wait for the event loop. So it is kept at hand."""
+        """Fetches an OAuth 2 token for the clients, and starts a task that keeps it current.
+
+        The clients ask for the token in any thread, and cannot wait for the event loop. So it is kept at hand.
+        """
         context = self._context
         tls = self._options.tls if isinstance(self._options.tls, Tls) else None
         token = await access_token(context, tls)
@@ -273,8 +297,11 @@ class Cluster:
 
 
 def _check_announced(nodes: Iterable[Any]) -> None:
-    """The library connects by itself to the brokers that the cluster names, so they are checked before any record is
-    sent or read. A broker that is down has no host."""
+    """Raises Unavailable unless `[bus] egress` allows each broker that the cluster names.
+
+    The library connects to them by itself, so they are checked before any record is sent or read. A broker that is down
+    has no host.
+    """
     for host, port in {(node.host, node.port) for node in nodes if node is not None and node.host}:
         check_egress(host, port)
 

@@ -21,7 +21,10 @@ LEAVE_TIMEOUT_S: Final = 10
 
 
 async def read_facts(cluster: Cluster, options: KafkaSource, context: Context, topic: Topic) -> Facts:
-    """Asks for the offsets of the group before the ends, which are then never behind them."""
+    """Reads what the broker and the store know about a topic: committed offsets, partition limits, and the checkpoint.
+
+    Asks for the offsets of the group before the ends, which are then never behind them.
+    """
     commits = await cluster.commits(options.group, topic)
     numbers = range(topic.partitions)
     positions = {int(name): offset for name, offset in (await context.positions()).items() if name.isdecimal()}
@@ -38,7 +41,7 @@ async def read_facts(cluster: Cluster, options: KafkaSource, context: Context, t
 async def find_starts(
     cluster: Cluster, options: KafkaSource, facts: Facts, numbers: Collection[int]
 ) -> dict[int, Start]:
-    """The starts of these partitions, each with its offset."""
+    """Decides where each of these partitions is read, and asks the broker for the offset of "latest" or of a time."""
     generation = secrets.token_hex(6)
     starts = {number: choose_start(number, facts, options.begin, generation) for number in numbers}
     for place in {start.place for start in starts.values() if start.place is not None}:
@@ -49,7 +52,9 @@ async def find_starts(
 
 
 async def save_beginnings(context: Context, facts: Facts, starts: Mapping[int, Start]) -> None:
-    """Saves the starts and their notices in the checkpoint. Raises StoreError."""
+    """Saves in the checkpoint where each partition begins, and logs and saves new notices, such as gaps. Raises
+    StoreError.
+    """
     marks: dict[int, Mark] = {number: start.mark for number, start in starts.items()}
     # Another worker may have saved its partitions since the facts were read.
     memory = read_checkpoint(await context.checkpoint(), Memory).of(facts.memory.group, facts.topic, facts.positions)
@@ -63,6 +68,9 @@ async def save_beginnings(context: Context, facts: Facts, starts: Mapping[int, S
 
 
 async def lag(options: KafkaSource, context: Context) -> Lag:
+    """Returns how many records wait for the source's group in each partition, and the offsets from which it would
+    read.
+    """
     async with open_cluster(options, context) as cluster:
         topic = await cluster.describe(options.topic)
         numbers = range(topic.partitions)
@@ -74,6 +82,7 @@ async def lag(options: KafkaSource, context: Context) -> Lag:
 
 
 async def seek(options: KafkaSource, context: Context, wanted: Seek) -> dict[str, int]:
+    """Moves the group's offsets to the position that an operator asks for, and returns them by partition."""
     async with open_cluster(options, context) as cluster:
         topic = await cluster.describe(options.topic)
         numbers = [number for number in range(topic.partitions) if wanted.partition in (None, str(number))]
@@ -99,6 +108,7 @@ async def _check_offset(cluster: Cluster, topic: str, numbers: list[int], offset
 
 
 async def _set_when_empty(cluster: Cluster, options: KafkaSource, offsets: Mapping[int, int]) -> None:
+    """Sets the offsets of the group, and tries again for a while as long as it still has a member."""
     for _ in range(LEAVE_TIMEOUT_S * 2):
         try:
             return await cluster.set_offsets(options.group, options.topic, offsets)

@@ -58,7 +58,7 @@ class WriteKey:
 
 
 def _about_the_key(step: str, error: MessageError) -> MessageError:
-    """The error of a codec names places in a body."""
+    """Returns a codec's error with its place in `source.key_fields`, because the codec names places in a body."""
     field = error.place.removeprefix("body")
     return MessageError(f"{step}: {error} ({error.code})", code="M550", place=f"source.key_fields{field}")
 

@@ -64,14 +64,20 @@ Flush = Callable[[Callable[[Message], bool]], Awaitable[None]]
 
 
 class ClientThread:
-    """Runs calls in turn. It is a daemon: a call that waits for an absent broker does not delay the process's exit."""
+    """A thread that runs the blocking calls of a Kafka client one after the other.
+
+    It is a daemon: a call that waits for an absent broker does not delay the process's exit.
+    """
 
     def __init__(self, name: str) -> None:
         self._calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
         threading.Thread(target=self._serve, name=name, daemon=True).start()
 
     async def run(self, call: Callable[[], T]) -> T:
-        """A cancellation ends the wait. The call is made all the same."""
+        """Runs a call in the thread, and returns its result.
+
+        A cancellation ends the wait, but the call is still made.
+        """
         future: Future[T] = Future()
         future.set_running_or_notify_cancel()
         self._calls.put((call, future))
@@ -90,8 +96,11 @@ class ClientThread:
 
 
 class Member(BrokerSession[Message]):
-    """`_granted` are the partitions that the group has given to this member, and that are not yet in `_owned`.
-    `prefix` begins the names of their positions."""
+    """A broker session as one member of a Kafka consumer group: polls records, and commits the offsets of stored ones.
+
+    `_granted` are the partitions that the group has given to this member, and that are not yet in `_owned`.
+    `prefix` begins the names of their positions.
+    """
 
     in_order = True
     expects_items = False  # the lag includes the partitions of other members; `Watch` shows a silent broker
@@ -119,6 +128,7 @@ class Member(BrokerSession[Message]):
         self._failure: BaseException | None = None
 
     async def join(self, topic: Topic) -> None:
+        """Subscribes to the topic, and starts the tasks that poll, release offsets, and watch the health."""
         await self._thread.run(self._subscribe)
         for work in (self._read(topic), self._release_offsets(), self._watch.run(self._cluster, topic, self._owned)):
             self._tasks.append(asyncio.ensure_future(work))
@@ -152,7 +162,7 @@ class Member(BrokerSession[Message]):
         return len(item)
 
     async def acknowledge(self, items: Sequence[Message], /) -> None:
-        """Only notes the offsets. They are committed between two polls."""
+        """Notes the offsets of stored records. They are committed later, between two polls."""
         for number, last in {item.partition(): item for item in items}.items():
             self._owned[number].note_stored(last.offset() or 0, last.timestamp()[1] / 1000)
 
@@ -161,6 +171,7 @@ class Member(BrokerSession[Message]):
         return self._failure if isinstance(self._failure, DeliveryError) else None
 
     def _end(self, task: asyncio.Task[None]) -> None:
+        """Keeps the error of a background task that has failed, so that `fetch` raises it."""
         if task.cancelled():
             return
         error = task.exception()
@@ -191,8 +202,10 @@ class Member(BrokerSession[Message]):
             await self._commit({item.number: item.released for item in self._owned.values() if item.is_due})
 
     async def _take_over(self, topic: Topic) -> None:
-        """Commits the start of each granted partition before its first record is read: the next owner must give the
-        records the same ids."""
+        """Finds where each newly assigned partition begins, and commits that before its first record is read.
+
+        The next owner must give the records the same ids.
+        """
         options = self._options
         context = self._context
         cluster = self._cluster
@@ -208,7 +221,11 @@ class Member(BrokerSession[Message]):
             self._is_held = True
 
     async def _hold_while_full(self) -> None:
-        """Pauses by an empty assignment: the library's own pause outlives a rebalance, and can lose the offset."""
+        """Pauses all partitions while the bus does not take the polled records (backpressure), and resumes them
+        afterwards.
+
+        It pauses by an empty assignment: the library's own pause outlives a rebalance, and can lose the offset.
+        """
         if self._records and not self._is_held:
             self._is_taken.clear()
             with suppress(TimeoutError):
@@ -250,7 +267,10 @@ class Member(BrokerSession[Message]):
             await self._release()
 
     async def _release(self) -> None:
-        """Lets the offsets of the stored records be committed, when their next reader cannot overtake them."""
+        """Frees the offsets of stored records for a commit, once their ordered deliveries have ended.
+
+        The next reader of a partition can then not overtake them.
+        """
         marks = [(item, item.mark) for item in self._owned.values() if item.mark.offset > item.released.offset]
         if marks:
             await self._context.ordered_deliveries_ended()
@@ -258,13 +278,19 @@ class Member(BrokerSession[Message]):
             partition.release(mark)
 
     async def _last_marks(self) -> dict[int, Mark]:
+        """Returns the offsets to commit before the partitions are given up, after a short wait for ordered
+        deliveries.
+        """
         with suppress(TimeoutError, StoreError):
             async with asyncio.timeout(HAND_OVER_TIMEOUT_S):
                 await self._release()
         return {item.number: item.released for item in self._owned.values() if item.is_due}
 
     async def _commit(self, marks: Mapping[int, Mark]) -> bool:
-        """Returns False when a rebalance or an absent coordinator has prevented the commit. It is repeated then."""
+        """Commits these offsets to the group, and returns whether it has done so.
+
+        A commit that a rebalance or an absent coordinator has prevented is repeated later.
+        """
         if not marks:
             return False
         error = await self._thread.run(partial(self._send_commit, marks))
@@ -281,7 +307,9 @@ class Member(BrokerSession[Message]):
         return error is None
 
     async def _give_up(self) -> dict[int, Mark]:
-        """Ends the assignment, and returns its last offsets."""
+        """Gives up all partitions for a rebalance: finishes the storing that has begun, and returns the offsets to
+        commit.
+        """
         self._take_records()
         await self._flush(lambda record: True)
         marks = await self._last_marks()
@@ -303,7 +331,9 @@ class Member(BrokerSession[Message]):
         self._consumer.subscribe([self._options.topic], on_assign=self._on_assign, on_revoke=self._on_revoke)
 
     def _poll(self) -> list[Message]:
-        """`consume` with a timeout would wait for a full batch."""
+        """Returns the records that have come, or waits briefly for the first. `consume` with a timeout would wait for a
+        batch.
+        """
         if records := self._consumer.consume(MAX_RECORDS, 0):
             return records
         first = self._consumer.poll(POLL_S)
@@ -314,7 +344,10 @@ class Member(BrokerSession[Message]):
         self._granted = [item.partition for item in partitions]
 
     def _on_revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
-        """Is also called when the group has excluded this member. The broker then refuses the commit."""
+        """Commits the last offsets, and gives up all partitions, when a rebalance revokes them.
+
+        Is also called when the group has excluded this member. The broker then refuses the commit.
+        """
         if not self._is_leaving:
             self._send_commit(asyncio.run_coroutine_threadsafe(self._give_up(), self._loop).result())
         consumer.unassign()
@@ -339,7 +372,7 @@ class Member(BrokerSession[Message]):
 async def open_member(
     options: KafkaSource, context: Context, watch: Watch, flush: Flush, prefix: str = ""
 ) -> AsyncIterator[Member]:
-    """Raises Unavailable or Unauthorized."""
+    """Joins the consumer group for the block, and leaves it afterwards. Raises Unavailable or Unauthorized."""
     async with open_cluster(options, context) as cluster:
         topic = await cluster.describe(options.topic)
         member = Member(options, context, cluster, watch, flush, prefix)
@@ -351,7 +384,7 @@ async def open_member(
 
 
 def make_consumer(options: KafkaSource, context: Context, prefix: str = "") -> SourceLoop[Message]:
-    """The source for one topic."""
+    """Builds the source that reads one topic, and joins its group again after each failure."""
     watch = Watch(context)
     consumer: SourceLoop[Message] = SourceLoop(
         context, lambda: open_member(options, context, watch, consumer.flush, prefix), options.topic

@@ -24,7 +24,7 @@ Place = Literal["earliest", "latest"] | float
 
 
 class Topic(Struct, frozen=True):
-    """A topic that is deleted and made again has another `id`."""
+    """A topic with its number of partitions. One that is deleted and made again has another `id`."""
 
     name: str
     id: str
@@ -32,7 +32,7 @@ class Topic(Struct, frozen=True):
 
 
 class Commit(Struct, frozen=True):
-    """An offset of a group, as the broker has it."""
+    """A committed offset of a consumer group with its metadata, as the broker has it."""
 
     offset: int
     metadata: str = ""
@@ -53,14 +53,20 @@ class Mark(Struct, frozen=True, tag="esb", array_like=True):
 
 
 class Beginning(Struct, frozen=True):
-    """The `mark` at which a partition was last taken. Positions of the store up to `stale` are of other generations."""
+    """The saved `mark` at which the source last began to read a partition.
+
+    Positions of the store up to `stale` are of other generations.
+    """
 
     mark: Mark | None = None
     stale: int = -1
 
 
 class Memory(Struct, frozen=True):
-    """The checkpoint of the source. `is_remade`: it has read an earlier topic of this name."""
+    """The checkpoint of the source: its group and topic, where it began each partition, and its recent notices.
+
+    With `is_remade` it has read an earlier topic of this name.
+    """
 
     group: str = ""
     topic: str = ""
@@ -70,7 +76,9 @@ class Memory(Struct, frozen=True):
     notices: list[tuple[float, str]] = []
 
     def of(self, group: str, topic: Topic, positions: Mapping[int, int]) -> Memory:
-        """The memory for this group and topic. The positions of any other do not count."""
+        """Returns this checkpoint if it belongs to this group and topic, and else a new one for which old positions are
+        stale.
+        """
         is_same_name = (self.group, self.topic) == (group, topic.name)
         if is_same_name and self.topic_id == topic.id:
             return self
@@ -84,6 +92,10 @@ class Memory(Struct, frozen=True):
         return positions[number] + 1 if is_same and positions.get(number, -1) > known.stale else 0
 
     def with_marks(self, marks: Mapping[int, Mark], positions: Mapping[int, int]) -> Memory:
+        """Returns the checkpoint with these beginnings.
+
+        A new generation makes the partition's stored position stale.
+        """
         beginnings = dict(self.beginnings)
         for number, mark in marks.items():
             known = beginnings.get(number, Beginning())
@@ -99,7 +111,10 @@ class Memory(Struct, frozen=True):
 
 
 class Facts(Struct, frozen=True, kw_only=True):
-    """The knowledge of broker and store about a topic. `first` and `end` are the limits of each partition."""
+    """All that the broker and the store know about a topic, from which the start of each partition is chosen.
+
+    `first` and `end` are the limits of each partition.
+    """
 
     topic: Topic
     commits: Mapping[int, Commit]
@@ -118,13 +133,18 @@ class Start(Struct, frozen=True):
 
 
 def decode_mark(commit: Commit) -> Mark | None:
-    """None for an offset that another program has set."""
+    """Returns the mark that esb has put into the metadata of a committed offset, or None if another program set the
+    offset.
+    """
     mark = _any_mark(commit)
     return mark if mark is not None and mark.offset == commit.offset else None
 
 
 def _any_mark(commit: Commit) -> Mark | None:
-    """MirrorMaker copies the metadata, also beside an offset that it has translated."""
+    """Decodes the mark in a commit's metadata, even if it is for another offset, or returns None.
+
+    MirrorMaker copies the metadata, also beside an offset that it has translated.
+    """
     try:
         return msgspec.json.decode(commit.metadata, type=Mark)
     except msgspec.DecodeError:
@@ -132,7 +152,10 @@ def _any_mark(commit: Commit) -> Mark | None:
 
 
 def choose_start(number: int, facts: Facts, begin: Place, new_generation: str) -> Start:
-    """The start of a partition. `begin` is used only where nothing is known of an earlier reading."""
+    """Decides at which offset and in which generation a partition is read, from the group's commit and the checkpoint.
+
+    `begin` is used only where nothing is known of an earlier reading.
+    """
     topic = facts.topic
     commit = facts.commits.get(number)
     memory = facts.memory
@@ -164,6 +187,9 @@ def _other_topic(topic: Topic, where: str) -> str:
 
 
 def _within_limits(number: int, mark: Mark, facts: Facts, new_generation: str) -> Start:
+    """Returns the start at a mark, moved into the offsets that the partition still has, with a notice of lost
+    records.
+    """
     first = facts.first[number]
     end = facts.end[number]
     name = f"partition {number} of {facts.topic.name}"

@@ -21,8 +21,11 @@ STALL_CHECKS: Final = 6
 
 
 class Partition:
-    """Offsets in the order in which they pass a record: `fetched` from the broker, `mark` on disk, `released` for a
-    commit, `committed`. Each is the offset behind the record."""
+    """The progress of one owned partition, as the offsets that a record passes in turn.
+
+    They are `fetched` from the broker, `mark` on disk, `released` for a commit, and `committed`. Each is the offset
+    behind the record.
+    """
 
     def __init__(self, options: KafkaSource, number: int, mark: Mark, prefix: str = "") -> None:
         self.number = number
@@ -33,11 +36,15 @@ class Partition:
 
     @property
     def mark(self) -> Mark:
-        """When all records are stored, it lies behind the markers of transactions and the aborted records too."""
+        """The offset, with its metadata, up to which the records are on disk.
+
+        When all records are stored, it lies behind the markers of transactions and the aborted records too.
+        """
         return replace(self._stored, offset=self.fetched) if self._stored.offset == self._read else self._stored
 
     @property
     def is_due(self) -> bool:
+        """Whether a released offset still has to be committed."""
         return self.released.offset > self.committed
 
     def note_read(self, offset: int) -> None:
@@ -64,7 +71,10 @@ class Watch:
         self._commit_failure = self._outage = ""
 
     async def run(self, cluster: Cluster, topic: Topic, owned: Mapping[int | None, Partition]) -> None:
-        """Raises DeliveryError when a new membership is needed."""
+        """Checks the topic and the progress of the owned partitions at an interval, and reports the health.
+
+        Raises DeliveryError when a new membership is needed, as for a stalled partition.
+        """
         behind: dict[int, int] = {}
         checks = Counter[int]()
         self._commit_failure = self._outage = ""
@@ -84,7 +94,7 @@ class Watch:
                 raise Unavailable("; ".join(self._stalls()), code="D915")
 
     async def same_topic(self, cluster: Cluster, topic: Topic) -> Topic:
-        """The topic as it is now. Raises Unavailable when it is not the one that was opened."""
+        """Describes the topic anew, and raises Unavailable if it was deleted and made again since it was opened."""
         found = await cluster.describe(topic.name)
         if found.id != topic.id:
             raise Unavailable("the topic was deleted and made again; it is read from its start", code="D911")
@@ -108,7 +118,9 @@ class Watch:
         return [f"D915 partition {number} is stalled at offset {offset}" for number, offset in self._stalled.items()]
 
     async def _ask_for_ends(self, cluster: Cluster, topic: Topic, numbers: list[int]) -> dict[int, int] | None:
-        """None during an outage, after which the library connects again by itself."""
+        """Returns the end offset of each partition, or None during an outage, after which the library reconnects by
+        itself.
+        """
         try:
             await self.same_topic(cluster, topic)
             ends = await cluster.offsets(topic.name, numbers, "latest")

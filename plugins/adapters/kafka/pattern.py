@@ -26,7 +26,10 @@ State = Literal["up", "down", "degraded"]
 
 
 class Memories(Struct, frozen=True):
-    """The checkpoint: that of each topic. `first` are the topics that `pattern` matched when the source began."""
+    """The checkpoint of a source with a topic pattern, which holds the checkpoint of each topic.
+
+    `first` are the topics that `pattern` matched when the source began.
+    """
 
     pattern: str = ""
     first: list[str] = []
@@ -34,7 +37,7 @@ class Memories(Struct, frozen=True):
 
 
 class Topics:
-    """The topics of one source."""
+    """The source for a topic pattern: runs a consumer for each matching topic, as topics come and go."""
 
     def __init__(self, options: KafkaSource, context: Context) -> None:
         self._options = options
@@ -69,7 +72,10 @@ class Topics:
         )
 
     async def seek(self, wanted: Seek) -> dict[str, int]:
-        """A partition is named `TOPIC/NUMBER`, and all of a topic `TOPIC`."""
+        """Moves the group's offsets in the matching topics to an operator's position, and returns them by partition.
+
+        A partition is named `TOPIC/NUMBER`, and all of a topic `TOPIC`.
+        """
         topic, _, number = (wanted.partition or "").partition("/")
         if not (names := [name for name in await self._names() if topic in ("", name)]):
             raise OptionError("partition", f'the source reads no topic "{topic}"', "write TOPIC/NUMBER, or TOPIC")
@@ -91,7 +97,10 @@ class Topics:
             await self._context.save_checkpoint(msgspec.json.encode(changed))
 
     def report(self, topic: str, state: State, reason: str = "", *, code: str = "") -> None:
-        """The source has the worst health of its topics. The topic "" is their list."""
+        """Records the health of one topic, and reports the worst health of all as that of the source.
+
+        The topic "" stands for the list of topics.
+        """
         self._healths[topic] = state, reason, code
         states = {state for state, _, _ in self._healths.values()}
         reasons = [reason for _, reason, _ in self._healths.values() if reason]
@@ -104,6 +113,7 @@ class Topics:
             return await cluster.topics_matching(self._options.topic)
 
     async def _follow(self, names: list[str], readers: dict[str, asyncio.Task[None]], accept: Accept) -> None:
+        """Starts a reader for each new topic in `names`, and stops the readers of topics that are gone."""
         pattern = self._options.topic
         if len(names) > MAX_TOPICS:
             raise Unavailable(f"D553 {len(names)} topics match, and a source reads {MAX_TOPICS} at most", code="D553")
@@ -121,7 +131,10 @@ class Topics:
         self.report("", "up" if names else "degraded", "" if names else f'D911 no topic matches "{pattern}"')
 
     async def _source_of(self, topic: str) -> tuple[KafkaSource, Context]:
-        """A topic that was made after the source began is read from its first record."""
+        """Returns the options and the context with which one topic is read as if it were the only one.
+
+        A topic that was made after the source began is read from its first record.
+        """
         known = await self.memories()
         options = self._options
         is_added = known.pattern == options.topic and topic not in known.first

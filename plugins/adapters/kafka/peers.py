@@ -73,6 +73,8 @@ _CONSTANT_ANSWERS: Final = {
 
 
 class _Request(BytesIO):
+    """A request of the Kafka protocol, with methods that read its fields."""
+
     def number(self, size: int) -> int:
         return int.from_bytes(self.read(size), signed=True)
 
@@ -103,7 +105,10 @@ class _Request(BytesIO):
 
 
 class _Broker:
-    """`log` has the values for the source. `script` decides on those of the target."""
+    """A mock Kafka broker with one topic and one partition.
+
+    `log` has the values for the source. `script` decides on those of the target.
+    """
 
     def __init__(self, script: Script) -> None:
         self.log: list[bytes] = []
@@ -171,14 +176,16 @@ class _Broker:
 
 @asynccontextmanager
 async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
-    """Confirms each record as the script says."""
+    """Runs a mock broker that answers each record as the script says, and yields the options of a target for it."""
     async with serve_stand_in(_Broker(script).serve) as script.server:
         yield {"kafka": script.server.address}
 
 
 @asynccontextmanager
 async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
-    """Appends each message to the partition, and waits until its offset is committed."""
+    """Yields a test peer that appends each message to a mock broker's partition, and waits until its offset is
+    committed.
+    """
     broker = _Broker(Script(folder))
 
     async def send(body: bytes) -> Verdict:

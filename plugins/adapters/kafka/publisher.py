@@ -81,6 +81,8 @@ Results = dict[int, Receipt | Exception]
 
 
 class Record(Struct, frozen=True):
+    """A Kafka record that is ready to be sent. A `value` of None is a tombstone."""
+
     topic: str
     value: bytes | None
     key: bytes | None
@@ -116,6 +118,7 @@ class Producer:
         self._pause_s = FIRST_POLL_S
 
     def send(self, records: Mapping[int, Record]) -> Reports:
+        """Queues records for sending, and returns the `Reports` that collects their outcomes."""
         reports = Reports(len(records))
         add = reports.add
         [client] = self._clients
@@ -142,7 +145,7 @@ class Producer:
         return reports
 
     async def close(self) -> None:
-        """Gives each record without an outcome an error."""
+        """Ends the producer, and gives each record without an outcome an error."""
         if self._timer is not None:
             self._timer.cancel()
         if self._clients:
@@ -193,7 +196,9 @@ class Link:
         self._lock = asyncio.Lock()
 
     async def producer(self, *, is_single: bool) -> Producer:
-        """With `is_single` each record is a batch of its own."""
+        """Returns the producer, which is created at its first use. With `is_single` it is one that sends each record
+        alone.
+        """
         async with self._lock:
             if is_single not in self._producers:
                 settings = {**self.cluster.settings, **self._own, "batch.num.messages": 1 if is_single else 10_000}
@@ -205,8 +210,11 @@ class Link:
 
 
 class Publisher:
-    """After an unknown outcome or a refused login the next delivery gets new clients: an idempotent producer does not
-    recover from every error, and a password may have changed."""
+    """The target `kafka`: sends each delivery as a record, and waits for the broker's confirmation.
+
+    After an unknown outcome or a refused login the next delivery gets new clients: an idempotent producer does not
+    recover from every error, and a password may have changed.
+    """
 
     def __init__(self, options: KafkaTarget, context: Context) -> None:
         self._options = options
@@ -221,7 +229,10 @@ class Publisher:
         self._lock = asyncio.Lock()
 
     async def deliver(self, delivery: Delivery) -> Receipt:
-        """Returns when the record is confirmed. Raises Unavailable, Unauthorized, Rejected or MaybeSent."""
+        """Sends one record, and returns when it is confirmed.
+
+        Raises Unavailable, Unauthorized, Rejected or MaybeSent.
+        """
         if delivery.size > MAX_RECORD_BYTES:
             raise Rejected(f"the body has {delivery.size} bytes; the limit is {MAX_RECORD_BYTES}", code="D916")
         delivery.exchange.is_unsent = True
@@ -247,7 +258,7 @@ class Publisher:
             await link.close()
 
     def _to_record(self, delivery: Delivery, body: bytes) -> Record:
-        """Records the request. Raises Rejected."""
+        """Builds the Kafka record of a delivery, and notes its address and headers in the exchange. Raises Rejected."""
         attributes: dict[str, str] = {}
         if self._options.cloudevents:
             delivery, attributes = to_binary(delivery, body, KAFKA)
@@ -280,6 +291,9 @@ class Publisher:
         return Record(topic, None if is_tombstone else body, key_bytes(key), encoded, partition, time_ms)
 
     def _passed(self, delivery: Delivery, own: Mapping[str, str]) -> PassedHeaders:
+        """Selects the headers of `pass_headers`, with their original names if the format of the configuration restores
+        them.
+        """
         config_format = self._context.config_format
         passed = self._restoring.select(delivery, own)
         if config_format.applies("passed_names") or "esb-header-forms" not in delivery.headers:
@@ -299,6 +313,11 @@ class Publisher:
         return headers
 
     async def _send(self, records: dict[int, Record], deliveries: Mapping[int, Delivery], results: Results) -> None:
+        """Sends records, and puts each outcome into `results`. Refused records are sent again, each in a batch of its
+        own.
+
+        The broker refuses a whole batch when only one record is at fault.
+        """
         link = await self._open_link()
         link.users += 1
         try:
@@ -333,7 +352,7 @@ class Publisher:
             return self._link
 
     def _retire(self, link: Link) -> None:
-        """Its last user closes it."""
+        """Takes these clients out of use, so that the next delivery gets new ones. Their last user closes them."""
         if link is self._link:
             self._link = None
 
@@ -387,7 +406,10 @@ class Publisher:
 
 
 def _partition(text: str) -> int:
-    """An empty text names no partition. Raises Rejected."""
+    """Parses the number of a partition.
+
+    An empty text leaves the choice to the library. Raises Rejected for any other.
+    """
     if text and not (text.isdecimal() and len(text) <= 9):
         raise Rejected(f"partition is {quoted(text)}, and not the number of a partition", code="D551")
     return int(text) if text else BY_KEY

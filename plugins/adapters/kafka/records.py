@@ -43,7 +43,7 @@ _BYTES: Final = HeaderType("bytes", "kafka")
 
 
 def to_text(data: bytes) -> str:
-    """The text of a key or a header, from which `to_bytes` makes the same bytes."""
+    """Converts the bytes of a key or a header to a text that `to_bytes` reverses: plain UTF-8, or else `base64:...`."""
     try:
         text = data.decode()
     except UnicodeDecodeError:
@@ -53,7 +53,7 @@ def to_text(data: bytes) -> str:
 
 
 def to_bytes(text: str) -> bytes:
-    """A text is decoded only if `to_text` could have made it."""
+    """Converts the text of a key or a header to bytes. `base64:...` is decoded only if `to_text` could have made it."""
     if text.startswith(BINARY):
         try:
             data = b64decode(text[len(BINARY) :], validate=True)
@@ -65,14 +65,19 @@ def to_bytes(text: str) -> bytes:
 
 
 def key_bytes(text: str) -> bytes | None:
+    """Converts a text to a record's key: None for "", and an empty key for `base64:` alone."""
     return None if not text else b"" if text == BINARY else to_bytes(text)
 
 
 def header_bytes(text: str) -> bytes | None:
+    """Converts a text to a header's value, which is None for `base64:` alone."""
     return None if text == BINARY else to_bytes(text)
 
 
 def passed_bytes(header: PassedHeader) -> bytes | None:
+    """Returns the value of a passed header for a record: its raw bytes if another protocol gave bytes, else by its
+    text.
+    """
     return header.data if "bytes" in header.kind and header.native != _BYTES.native else header_bytes(header.text)
 
 
@@ -116,8 +121,10 @@ def to_incoming(record: Message, topic: str, partition: str, id_prefix: str) -> 
 
 
 def message_headers(pairs: Sequence[tuple[str, bytes | None]]) -> dict[str, str]:
-    """The headers of a message. The last one of a name wins, as in Kafka's clients; the earlier ones become `NAME#1`,
-    `NAME#2`."""
+    """Converts the headers of a record to those of a message, with names in lower case and values as texts.
+
+    The last one of a name wins, as in Kafka's clients; the earlier ones become `NAME#1`, `NAME#2`.
+    """
     headers = {name.lower(): BINARY if value is None else to_text(value) for name, value in pairs}
     if len(headers) == len(pairs) and all(name in headers and name.isprintable() for name, _ in pairs):
         return headers

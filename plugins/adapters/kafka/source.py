@@ -48,6 +48,7 @@ def _locations(options: KafkaSource) -> list[Location]:
 
 
 def _leftovers(options: KafkaSource) -> list[Leftover]:
+    """Describes what stays at the brokers when the source is removed: the offsets of its group."""
     brokers = ",".join(sorted(broker.strip().lower() for broker in options.brokers.split(",")))
     position = f'the position of the group "{options.group}" in "{options.topic}"'
     note = f"{position} stays until it expires, and its lag grows; kafka-consumer-groups --delete-offsets removes it"
