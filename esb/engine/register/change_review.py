@@ -48,7 +48,9 @@ def log_left_behind(found: Iterable[LeftBehind]) -> None:
 
 
 class _Run(NamedTuple):
-    """The last change of a store."""
+    """The last change of the configuration in one store: its time, the saved configuration, and the routes that it has
+    paused.
+    """
 
     at: float
     definition: bytes | None
@@ -56,7 +58,11 @@ class _Run(NamedTuple):
 
 
 class ChangeReview:
-    """Each worker and node pauses for itself. Only the first worker counts, in all stores of its machine."""
+    """Reviews a start or a change of the configuration: logs the stored state that it leaves unused, and pauses strict
+    routes that would read their input again.
+
+    Each worker and node pauses for itself. Only the first worker counts that state, in all stores of its machine.
+    """
 
     def __init__(self, running: RunningConfig, store: Store, pauses: Pauses, workers: Workers, clock: Clock) -> None:
         self._store = store
@@ -68,7 +74,9 @@ class ChangeReview:
         """The configuration before this start, until the sources open; None if it is unknown."""
 
     async def log_start(self, register: Register, config: Config) -> None:
-        """Call it before the groups and deliveries of removed parts are ended."""
+        """Logs the stored state that this start leaves unused, compared with the configuration that ran last. Call it
+        before the groups and deliveries of removed routes and targets are ended.
+        """
         last = await self._load_last(config)
         if last is None:
             log_left_behind(await self._count_unused(register, config))
@@ -79,7 +87,9 @@ class ChangeReview:
             log_left_behind(await self.count(before, after))
 
     async def _load_last(self, config: Config) -> Config | None:
-        """None for a new store, and for a configuration that needs a plugin or a file that is gone."""
+        """Returns the configuration that ran last in this store. Returns None for a new store, or if that configuration
+        needs a plugin or a file that is gone.
+        """
         with suppress(EsbError, OSError, DecodeError):
             changes = await self._store.query(read_history, 1)
             last_hash = changes[0].plan.after if changes else ""
@@ -101,6 +111,9 @@ class ChangeReview:
         return await asyncio.to_thread(count_losses, losses, self._find_folders(), self._clock.now())
 
     async def count(self, before: Config, after: Config, moved: Mapping[str, str] = {}) -> list[LeftBehind]:
+        """Counts the stored state that a change from `before` to `after` leaves unused. Only the first worker counts
+        it.
+        """
         if self._workers.number > 1 or not (moved or list_losses(before, after)):
             return []
         return await asyncio.to_thread(find_left_behind, before, after, self._find_folders(), self._clock.now(), moved)
@@ -109,7 +122,9 @@ class ChangeReview:
         return list(find_stores(self._workers.folder).values())
 
     async def pause_at_start(self, register: Register, config: Config) -> None:
-        """Call it after `log_start`, when the sources have their numbers."""
+        """Pauses the strict routes that would read their input again because the configuration has changed since the
+        last run. Call it after `log_start`, when the sources have their numbers.
+        """
         last = self._last
         self._last = None
         is_changed = last is None or last.hash != config.hash
@@ -118,7 +133,9 @@ class ChangeReview:
         await self.end_unused_pauses(register, config)
 
     async def _pause_changed(self, register: Register, own_last: Config | None, config: Config) -> None:
-        """Follows the store that has changed last: a new worker has no history, and one that has rested an old one."""
+        """Pauses the strict routes that would read again, judged by the store that has changed last, whose pauses it
+        also takes over. A new worker has no history of its own, and one that has rested has an old one.
+        """
         last = own_last
         if own_last is None or len(self._find_folders()) > 1:
             latest, paused = await asyncio.to_thread(self._read_latest_run, config)
@@ -129,9 +146,11 @@ class ChangeReview:
         await self.pause_rereading(register, last, config, self._running.registry, trusts_stores=own_last is None)
 
     def _read_latest_run(self, config: Config) -> tuple[Config | None, dict[str, str]]:
-        """The configuration of the store that has changed last, and the result of `read_paused` there.
+        """Returns the configuration of the store that has changed last, and the reasons of the routes that its change
+        has paused.
 
-        A worker that starts at the same time saves its pauses before its history, so the history is read first."""
+        A worker that starts at the same time saves its pauses before its history, so the history is read first.
+        """
         runs = []
         for folder in self._find_folders():
             with suppress(EsbError, OSError, DecodeError), open_any_format(folder) as db:
@@ -150,7 +169,9 @@ class ChangeReview:
     async def pause_rereading(
         self, register: Register, before: Config | None, after: Config, registry: Registry, *, trusts_stores: bool
     ) -> None:
-        """Call it before the sources of `after` open. `forecast_sources` explains the arguments."""
+        """Pauses each strict route of `after` that has a source which would read its input again. Call it before these
+        sources open. `forecast_sources` explains the arguments.
+        """
         strict = {name for name in after.routes if after.is_strict(name)}
         running = set() if before is None else set(before.routes)
         strict -= self._find_accepted(register, after) - running  # a running route may have been resumed long ago
@@ -170,12 +191,16 @@ class ChangeReview:
         await self._pauses.pause_changed_route(route, reason, LEFT_BEHIND)
 
     def _find_accepted(self, register: Register, config: Config) -> set[str]:
-        """The routes that were resumed at a node that changed earlier. After a late `was`, a resume may be older."""
+        """Returns the routes that an operator has resumed at a node that changed earlier, so that they need no new
+        pause. A route with a late `was` is left out, because its resume may be older.
+        """
         with_late_was = {naming.displaced_by for naming in register.routes.values()}
         return {name for name in config.routes if self._pauses.is_resumed_in_group("route", name)} - with_late_was
 
     async def end_unused_pauses(self, register: Register, config: Config) -> None:
-        """Deletes such pauses of routes that do not run any more, as after `was`. The next change tries again."""
+        """Deletes the pauses against rereading of routes that do not run any more, as after `was`. If the store fails,
+        the next change tries again.
+        """
         removed = register.sources.keys() - config.routes.keys() - config.stopped_routes.keys()
         if not removed:
             return

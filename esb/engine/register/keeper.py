@@ -59,7 +59,11 @@ async def name_parts(config: Config, read_group: Callable[[], Awaitable[Register
 
 
 class RegisterKeeper:
-    """Each worker matches for itself. They agree, because a second match of one configuration changes nothing."""
+    """Matches each configuration of a running bus with the register of stored names and source numbers, and saves the
+    result.
+
+    Each worker matches for itself. They agree, because a second match of one configuration changes nothing.
+    """
 
     def __init__(self, running: RunningConfig, store: Store, planners: PlanRegistry, cluster: Cluster) -> None:
         self.is_clustered = cluster.node.is_clustered
@@ -182,7 +186,9 @@ class RegisterKeeper:
         return decode_register(await self._running.services.checkpoint(REGISTER_OWNER, ""))
 
     async def _derive_from_history(self, config: Config) -> Register:
-        """A store from before 0.9 has no register. Its numbers are the places in the configuration that ran last."""
+        """Builds the register for a store from before 0.9, which has none. Each source gets the number of its position
+        in the configuration that ran last.
+        """
         changes = await self._store.query(read_history, 1)
         for folder in self._find_other_stores():  # a new worker has no history of its own
             with suppress(StoreError):  # that worker is still creating its store

@@ -1,4 +1,7 @@
-"""Counts the memory that a change of the configuration leaves without an owner. All configurations are bound."""
+"""Counts the stored state, such as positions and keys, that a change of the configuration leaves without an owner.
+
+All configurations here are bound: they have their stored names.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,10 @@ from esb.message.part_names import PartKind
 
 
 class LeftBehind(Struct, frozen=True):
-    """`name` is a written name. `counts` has the keys of `MEMORY_KINDS`, and is None if a store cannot be read."""
+    """The counts of the stored state that a change leaves unused for one route or target, with a hint for the user.
+
+    `name` is a written name. `counts` has the keys of `MEMORY_KINDS`, and is None if a store cannot be read.
+    """
 
     kind: PartKind
     name: str
@@ -40,7 +46,9 @@ class LeftBehind(Struct, frozen=True):
 
 
 class LeftStore(Struct, frozen=True):
-    """A route or target goes to another store, and these of `MEMORY_KINDS` stay in the one in `folder`."""
+    """Describes a route or target that moves to another worker's store, while these `kinds` of its state
+    (`MEMORY_KINDS`) stay in the store in `folder`.
+    """
 
     folder: Path
     kind: PartKind
@@ -57,8 +65,12 @@ def find_left_behind(
     moved: Mapping[str, str] = {},
     left_stores: Sequence[LeftStore] = (),
 ) -> list[LeftBehind]:
-    """Sums over the stores in `folders`. Each of `left_stores` is in the result, also without memory. It blocks, and
-    raises no StoreError: a warning must not stop a change."""
+    """Returns the stored state that a change from `before` to `after` leaves unused, summed over the stores in
+    `folders`.
+
+    Each of `left_stores` is in the result, also if it has no such state. It blocks, and raises no StoreError, because a
+    warning must not stop a change.
+    """
     found = count_losses(list_losses(before, after, moved), folders, now)
     found += _find_ended_pauses(before, after, folders, now, moved)
     for item in left_stores:
@@ -69,7 +81,7 @@ def find_left_behind(
 
 
 def count_losses(losses: Sequence[Loss], folders: Sequence[Path], now: float) -> list[LeftBehind]:
-    """The losses for which the stores have memory."""
+    """Counts the stored state of each loss in the stores in `folders`, and leaves out the losses that have none."""
     found = [LeftBehind(loss.kind, loss.name, _count(loss, folders, now), loss.hint) for loss in losses]
     return [item for item in found if item.counts != {}]
 
@@ -77,7 +89,9 @@ def count_losses(losses: Sequence[Loss], folders: Sequence[Path], now: float) ->
 def _find_ended_pauses(
     before: Config, after: Config, folders: Sequence[Path], now: float, moved: Mapping[str, str]
 ) -> Iterator[LeftBehind]:
-    """All memory of a target follows its deliveries, except for its pause."""
+    """Yields a warning for each paused target whose deliveries are moved to a target that is not paused. All other
+    state of a target follows its deliveries.
+    """
 
     def count(memory: str, target: str) -> int:
         counts = _count(Loss("target", target, target, {memory: None}), folders, now)

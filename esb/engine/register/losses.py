@@ -1,4 +1,4 @@
-"""Finds the memory that one bound configuration uses and the next one does not. Pure."""
+"""Finds the kinds of stored state that one configuration uses and the next one does not. Both are bound. Pure."""
 
 from __future__ import annotations
 
@@ -35,7 +35,9 @@ _MOVED_LATE: Final = "messages that wait there keep the target {} until they are
 
 
 class Loss(Struct, frozen=True):
-    """The memory of a route or target that loses its owner, if the stores have any. `name` is the written name."""
+    """Names the stored state of a route or target that a change leaves without an owner, if the stores have any. `name`
+    is the written name.
+    """
 
     kind: PartKind
     stored: str
@@ -47,7 +49,9 @@ class Loss(Struct, frozen=True):
 
 
 def list_losses(before: Config, after: Config, moved: Collection[str] = ()) -> list[Loss]:
-    """A part that this machine cannot run keeps its memory, and so does a target whose deliveries are `moved`."""
+    """Lists the stored state of routes and targets that `before` uses and `after` does not. One that this machine
+    cannot run keeps its state, and so does a target whose deliveries are `moved`.
+    """
     losses: list[Loss] = []
     for name in before.routes:
         if name not in after.stopped_routes:
@@ -68,7 +72,9 @@ def _list_of_changed_names(before: Config, after: Config) -> Iterator[Loss]:
 
 
 def list_unused(register: Register, config: Config) -> list[Loss]:
-    """All parts of the register that a configuration lacks, for a start that does not know the one before."""
+    """Lists a loss for each route and target of the register that the configuration lacks. It serves a start that does
+    not know the configuration before it.
+    """
     losses = []
     for stored in sorted(register.routes.keys() - config.routes.keys() - config.stopped_routes.keys()):
         sources = [source_name(stored, number) for number in register.sources.get(stored, RouteSources()).numbers]
@@ -100,7 +106,9 @@ def _list_of_route(before: Config, after: Config, route: str) -> Iterator[Loss]:
 
 
 def _list_groups_without_target(before: Config, after: Config, route: str, moved: Collection[str]) -> Iterator[Loss]:
-    """A message leaves its group with the configuration that accepted it, which can have a removed target."""
+    """Yields a loss for each removed target that messages in the route's open groups may still go to. A message leaves
+    its group with the configuration that accepted it.
+    """
     steps = set(_name_stateful_steps(before.routes[route]))
     if not steps:
         return
@@ -129,6 +137,7 @@ def _find_removed_subscriptions(before: Config, after: Config, route: RouteSpec)
 
 
 def _list_users(config: Config, name: str) -> dict[str, set[str]]:
+    """Returns, for each kind of stored state, the sources, key scopes, steps or lines of a route that use it."""
     route = config.routes[name]
     sources = set(config.named_sources(name))
     keys = {name: route.once or any(source.once for source in route.sources), f"{name}/part": part_once(route)}
@@ -143,7 +152,9 @@ def _list_users(config: Config, name: str) -> dict[str, set[str]]:
 
 
 def _name_stateful_steps(route: RouteSpec) -> Iterator[str]:
-    """The names of `CompiledRoute.step_name`."""
+    """Yields the names under which the store has the route's stateful steps, as `CompiledRoute.step_name` gives
+    them.
+    """
     for name, count in Counter(step.component.name for step in route.do if step.component.stateful).items():
         yield name
         yield from (f"{name} {number}" for number in range(2, count + 1))
@@ -161,7 +172,9 @@ def _query_of(source: SourceSpec) -> object:
 
 
 def _suggest_was(kind: PartKind, stored: str, before: Config, after: Config) -> str:
-    """Names the new part with the address of the removed one, or the only new part."""
+    """Returns the hint to write `was` if a removed route or target may have been renamed, else "". It names the new one
+    with the same address, or the only new one.
+    """
     old = _parts_of(kind, before)
     new = [spec for name, spec in _parts_of(kind, after).items() if name not in old and spec.was is None]
     candidates = [spec for spec in new if _addresses_of(spec) & _addresses_of(old[stored])] or new

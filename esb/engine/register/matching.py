@@ -21,8 +21,11 @@ REGISTER_OWNER: Final = "register"
 
 
 class Marks(Struct, frozen=True):
-    """The facts by which a source is recognised. All but `kind` are digests. `settings` covers all that is written,
-    `options` the component's own part of that, and `other_options` that part without the address."""
+    """The fingerprints by which a source is recognised after a change of the configuration.
+
+    All but `kind` are digests. `settings` covers all that is written, `options` the component's own part of that, and
+    `other_options` that part without the address.
+    """
 
     kind: str
     settings: str
@@ -32,6 +35,8 @@ class Marks(Struct, frozen=True):
 
 
 class Entry(Struct, frozen=True):
+    """One source in the register: its permanent number within its route, and its fingerprints."""
+
     number: int
     marks: Marks
 
@@ -41,7 +46,9 @@ Rule = Literal["settings", "options", "address", "place"]
 
 
 class Match(NamedTuple):
-    """The entry that a source takes over, as it was before the change."""
+    """The entry of the register that a source takes over, as it was before the change, and the rule that has matched
+    them.
+    """
 
     entry: Entry
     rule: Rule
@@ -67,7 +74,10 @@ _Search = Callable[[RouteSources, Sequence[Marks], int], list[Entry]]
 
 
 class Register(Struct, frozen=True):
-    """All keys are stored names. A removed route stays in it, as its positions stay in the store."""
+    """The saved record of all routes, targets and sources that have run, with their stored names and numbers.
+
+    All keys are stored names. A removed route stays in it, as its positions stay in the store.
+    """
 
     sources: dict[str, RouteSources] = {}
     routes: dict[str, Naming] = {}
@@ -88,7 +98,9 @@ def decode_register(saved: bytes | None) -> Register:
 
 
 def match(register: Register, wanted: Mapping[str, Sequence[Marks]]) -> Register:
-    """Returns the register for a configuration with these sources, by route."""
+    """Returns the register updated for a configuration: each source in `wanted`, by route, gets its earlier number or a
+    new one.
+    """
     routes = dict(register.sources)
     for route, marks in wanted.items():
         routes[route] = match_sources(routes.get(route, RouteSources()), marks)
@@ -96,8 +108,10 @@ def match(register: Register, wanted: Mapping[str, Sequence[Marks]]) -> Register
 
 
 def merge(own: Register, group: Register) -> Register:
-    """Returns the newer record of each route. Where the numbers agree, a node keeps its own marks, because its
-    addresses may differ from those of other nodes."""
+    """Merges this node's register with that of its group, and keeps the newer record of each route and target.
+
+    Where the numbers agree, a node keeps its own marks, because its addresses may differ from those of other nodes.
+    """
     routes = dict(own.sources)
     for route, theirs in group.sources.items():
         ours = routes.get(route, RouteSources())
@@ -141,7 +155,9 @@ def match_sources(before: RouteSources, wanted: Sequence[Marks]) -> RouteSources
 
 
 def find_matches(before: RouteSources, wanted: Sequence[Marks]) -> dict[int, Match]:
-    """The match of each wanted source that is not new, by its place. A rule serves all places before the next does."""
+    """Matches the wanted sources with the known ones, and returns the matches by position in `from`. A new source has
+    none. Each rule is tried for all sources before the next, weaker one.
+    """
     rules: Sequence[tuple[Rule, _Search]] = (
         ("settings", _with_equal_settings),
         ("options", _with_equal_options),
@@ -173,7 +189,9 @@ def _with_equal_options(before: RouteSources, wanted: Sequence[Marks], place: in
 
 
 def _with_sole_address(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
-    """An address names a source only if no other source has it, before or after the change."""
+    """Returns the known source with the address of the wanted one, if no other source has that address, before or after
+    the change.
+    """
     address = wanted[place].address
     found = [entry for entry in before.present if entry.marks.address == address]
     is_sole = len(found) == 1 and [marks.address for marks in wanted].count(address) == 1
@@ -181,8 +199,11 @@ def _with_sole_address(before: RouteSources, wanted: Sequence[Marks], place: int
 
 
 def _edited_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
-    """A source with a new address continues, as after the move of a server. Its place names it only if the list has
-    kept its length, or the places of all sources of this kind."""
+    """Returns the known source at the same position in `from`, so that a source with a new address continues, as after
+    the move of a server.
+
+    That holds only if the list has kept its length, or the positions of all sources of this kind.
+    """
     earlier = [entry.marks.kind for entry in before.present]
     later = [marks.kind for marks in wanted]
     kind = later[place]
@@ -191,8 +212,9 @@ def _edited_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) 
 
 
 def _moved_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
-    """In a list of another shape, a source continues at its place if only its address has changed, and if its other
-    options tell it from all other sources."""
+    """Returns the known source at the same position in `from`, if only its address has changed and its other options
+    tell it from all other sources. It serves a list of another shape.
+    """
     earlier = [entry.marks.other_options for entry in before.present]
     later = [marks.other_options for marks in wanted]
     options = later[place]

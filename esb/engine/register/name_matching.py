@@ -16,7 +16,9 @@ MAX_NAME_LETTERS: Final = 48
 
 
 class Naming(Struct, frozen=True, omit_defaults=True):
-    """The written names of one route or target. `name` is the last one, and no other part of its kind has it."""
+    """The present and former names of one route or target in the configuration file. `name` is the last one, and no
+    other part of its kind has it.
+    """
 
     name: str
     former: tuple[str, ...] = ()
@@ -39,7 +41,9 @@ Wanted = Mapping[str, str | None]
 
 
 def match_names(known: Namings, wanted: Wanted, earlier: Mapping[str, str] = {}) -> dict[str, Naming]:
-    """Returns the record for a configuration. `earlier` has the stored names by written name, if it has run before."""
+    """Gives each wanted route or target its stored name, following `was`, and returns the updated names by stored name.
+    `earlier` has the stored names by written name, if this configuration has run before.
+    """
     found = _Search(known, wanted, earlier).find_all()
     after = dict(known)
     for name, was in wanted.items():
@@ -56,7 +60,7 @@ def match_names(known: Namings, wanted: Wanted, earlier: Mapping[str, str] = {})
 
 
 def with_unrenamed(known: Namings, names: Iterable[str]) -> dict[str, Naming]:
-    """Adds a part for each name that the record has never seen."""
+    """Returns the known names with an entry added for each of `names` that they have never had."""
     seen = list_names(known)
     return {**known, **{name: Naming(name) for name in names if name not in seen}}
 
@@ -67,8 +71,11 @@ def list_names(known: Namings) -> set[str]:
 
 
 def merge_names(own: Namings, group: Namings) -> dict[str, Naming]:
-    """Returns the newer record of each part. Of two parts with one name, the one with more renames keeps it: a node
-    has made the other one without knowing of them."""
+    """Merges this node's names of routes or targets with those of its group, and keeps the newer record of each.
+
+    Of two parts with one name, the one with more renames keeps it: a node has made the other one without knowing of
+    them.
+    """
     newer = {stored: ours for stored, ours in own.items() if ours.revision > group.get(stored, ours).revision}
     unknown = {stored: ours for stored, ours in own.items() if stored not in group}
     merged = {**group, **newer, **unknown}
@@ -88,7 +95,9 @@ def find_misnamed(own: Namings, group: Namings) -> list[str]:
 
 
 class _Search:
-    """Each rule returns the stored names that a written name may have, the best one first."""
+    """Finds the stored name for each written name of a configuration, by a series of rules. Each rule returns the
+    stored names that a written name may have, the best one first.
+    """
 
     def __init__(self, known: Namings, wanted: Wanted, earlier: Mapping[str, str]) -> None:
         self._known = known
@@ -99,7 +108,9 @@ class _Search:
         self._renamed = {stored: naming for stored, naming in sorted(known.items()) if naming.former}
 
     def find_all(self) -> dict[str, str]:
-        """The stored names by written name, without new parts. A rule serves all names before the next one does."""
+        """Returns the stored name for each written name that is not new. Each rule is tried for all names before the
+        next.
+        """
         rules = (
             self._as_it_ran_unless_displaced,
             self._renamed_already,
@@ -123,11 +134,17 @@ class _Search:
         return [self._earlier[name]] if self._earlier.get(name) in self._known else []
 
     def _as_it_ran_unless_displaced(self, name: str) -> list[str]:
-        """Removing a `was` that came late gives the file of the time before it. That must not undo the rename."""
+        """Returns the stored name that this name had when this configuration last ran, unless another part has
+        displaced it since.
+
+        Removing a `was` that came late gives the file of the time before it. That must not undo the rename.
+        """
         return [stored for stored in self._as_it_ran(name) if not self._known[stored].is_displaced]
 
     def _renamed_already(self, name: str) -> list[str]:
-        """A `was` that stays in the file takes nothing from a new part with the old name."""
+        """Returns the part that already has this name, if its `was` has been applied before. So a `was` that stays in
+        the file takes nothing from a new part with the old name.
+        """
         successor = self._successors.get(name)
         if successor and not self._renamed_already(successor):
             return []  # the part with this name is renamed now
@@ -137,7 +154,9 @@ class _Search:
         return self._with_same_name(self._wanted[name] or "")
 
     def _formerly_named_by_was(self, name: str) -> list[str]:
-        """An outdated `was` takes nothing from a part that still runs."""
+        """Returns the parts that formerly had the name in `was`, and do not run any more. An outdated `was` takes
+        nothing from a part that still runs.
+        """
         candidates = self._with_former_name(self._wanted[name] or "")
         return [stored for stored in candidates if self._known[stored].name not in self._wanted]
 
@@ -145,7 +164,9 @@ class _Search:
         return [self._holders[name]] if name in self._holders else []
 
     def _with_former_name(self, name: str) -> list[str]:
-        """The old file is back. A name that is in use again leads only to a part that had to give it up."""
+        """Returns the parts that had this name before a rename, as when the old file is back. A name that is in use
+        again leads only to a part that had to give it up.
+        """
         is_free = name not in self._holders
         return [
             stored
@@ -161,7 +182,9 @@ def _with_name(naming: Naming, name: str, was: str | None = None) -> Naming:
 
 
 def _set_aside(naming: Naming, known: Namings, displaced_by: str) -> Naming:
-    """Gives a part a made name, under which its messages can still be found."""
+    """Gives a part that has lost its name a generated one, such as `orders--2`, under which its messages can still be
+    found.
+    """
     others = {stored: other for stored, other in known.items() if other is not naming}
     renamed = _with_name(naming, _make_name(naming.name, others))
     return replace(renamed, is_set_aside=True, displaced_by=displaced_by)

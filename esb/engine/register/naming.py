@@ -49,7 +49,9 @@ def match_offline(config: Config, origin: str = "") -> Register:
 
 
 def with_names(config: Config, register: Register) -> Config:
-    """Returns the bound configuration. `register` is the result of `match_parts`."""
+    """Returns the configuration with its routes and targets under their stored names. `register` is the result of
+    `match_parts`.
+    """
     names = Names(routes=_list_renamed(register.routes), targets=_list_renamed(register.targets))
     return config if names == config.names else bind(config, names)
 
@@ -79,7 +81,9 @@ def _match_kind(kind: PartKind, known: Namings, config: Config, earlier: Names |
 
 
 def _list_wanted(kind: PartKind, config: Config) -> Wanted:
-    """Includes the parts that this machine cannot run, which may have no spec."""
+    """Returns the `was` of each route, or each target, by its written name. It includes those that this machine cannot
+    run, which may have no spec.
+    """
     written = config.written
     specs = written.routes if kind == "route" else written.targets
     unusable = written.stopped_routes if kind == "route" else written.absent_targets
@@ -89,7 +93,9 @@ def _list_wanted(kind: PartKind, config: Config) -> Wanted:
 
 
 def _trust_was(known: Register, config: Config) -> Register:
-    """Adds the part that each new part names in `was`, where the register cannot know all that have run."""
+    """Adds to the register each unknown name that a new route or target gives in `was`. It is for a register that
+    cannot know all that have run.
+    """
 
     def add_former(parts: Namings, wanted: Wanted) -> dict[str, Naming]:
         seen = list_names(parts)
@@ -101,7 +107,9 @@ def _trust_was(known: Register, config: Config) -> Register:
 
 
 def read_known(config: Config) -> Register:
-    """The saved register. Stores from before 0.9 have no names in it, and get those that their rows have."""
+    """Reads the saved register of a bus. Stores from before 0.9 have no names in it, so it gets the names that their
+    rows have.
+    """
     data = bus_data_folder(config.data_folder)
     register = read_register(data)
     if register.routes or register.targets:
@@ -126,7 +134,9 @@ def read_register(data: Path) -> Register:
 
 
 def _read_used_names(db: sqlite3.Connection) -> list[tuple[str, str]] | None:
-    """Each name with its kind; None for a store that has never run."""
+    """Returns the kind and the name of each route and target that has rows in the store, or None for a store that has
+    never run.
+    """
     used = db.execute(_USED_NAMES).fetchall()
     return used if used or read_history(db, 1) else None
 
@@ -140,7 +150,9 @@ def _read_names(config: Config, config_hash: str) -> Names | None:
 
 
 def _query_readable(data: Path, query: Callable[[sqlite3.Connection], T | None]) -> Iterator[T]:
-    """The results of all stores but None. A store that is just being created, or is damaged, stops no other worker."""
+    """Runs a query on each store of the bus, and yields the results that are not None. A store that is just being
+    created, or is damaged, is skipped, so that it stops no other worker.
+    """
     for folder in find_stores(data).values():
         try:
             with open_any_format(folder) as db:

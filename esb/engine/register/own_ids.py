@@ -56,16 +56,20 @@ def _hash_file(path: Path) -> bytes:
 
 
 async def hash_body(body: Body) -> bytes:
-    """Empty for a stream, which can be read only once."""
+    """Returns the SHA-256 of a body in memory or in a file. It is empty for a stream, which can be read only once, and
+    for an unreadable file.
+    """
     if isinstance(body, Path):
         return await asyncio.to_thread(_hash_file, body)
     return hashlib.sha256(body).digest() if isinstance(body, bytes) else b""
 
 
 class OwnIdsAccept:
-    """Sets `id_seed` and `twins`, and notes a message that two sources send.
+    """Wraps the `accept` of a source, so that its message ids do not collide with those of the route's other sources.
 
-    A source stays open while its route gains or loses other sources."""
+    It sets `id_seed` and `twins`, and gives a notice for a message that two sources send. A source stays open while its
+    route gains or loses other sources.
+    """
 
     def __init__(
         self, accept: ClosableAccept, state: SourceState, running: RunningConfig, register: RegisterKeeper
@@ -102,6 +106,7 @@ class OwnIdsAccept:
         return results
 
     async def _set_apart(self, messages: Sequence[Incoming]) -> Sequence[Incoming]:
+        """Returns the messages with the `id_seed` and `twins` that keep them apart from those of other sources."""
         route = self._state.route
         is_alone = len(route.sources) == 1 and not self._register.removed_sources(route.name)
         if self._is_first and is_alone and not self._register.had_common_ids(route.name):
@@ -144,7 +149,9 @@ class OwnIdsAccept:
                 return
 
     def _note_copy(self, uid: str) -> None:
-        """A plugin may call from a thread of its own, so the running work need not be that of the source."""
+        """Reports the notice that two sources have brought this message. It sets its own `WORK`, because a plugin may
+        call from a thread of its own.
+        """
         route = self._state.route.name
         work = Work(self._running.services.format.report, place=("route", route, "from"), route=route, uid=uid)
         call_with(WORK, work, work.report, _COPY_GUESS)
@@ -160,7 +167,9 @@ class OwnIdsAccept:
         return not self._running.registry.is_shipped(source.component) and "subscription" not in source.traits
 
     def _may_collide(self, message: Incoming) -> bool:
-        """Without `may_differ`, the id of a shipped source is unique, or has a digest of the body."""
+        """Whether another source could use this message's source message id for another message. Without `may_differ`,
+        the id of a shipped source is unique, or has a digest of the body.
+        """
         return message.source_id is not None and (message.may_differ or not self._has_ids_of_esb)
 
     async def _with_own_id(self, message: Incoming, taken: set[str], twins: Sequence[str]) -> Incoming:
@@ -175,7 +184,9 @@ class OwnIdsAccept:
         return replace(message, id_seed=seed, twins=twins if message.position is None else ())
 
     def _is_named_by_body(self, message: Incoming) -> bool:
-        """With `may_differ` the body would give a source's own repeat another id."""
+        """Whether the message's id must include the digest of its body, because no store compares it with those of
+        other sources. Never with `may_differ`: the body would give a source's own repeat another id.
+        """
         state = self._state
         if state.share.has_checkpoint or message.position is not None or message.may_differ:
             return False
@@ -185,6 +196,9 @@ class OwnIdsAccept:
         return sum(map(self._is_of_plugin, state.route.sources)) > 1 or state.spec.component.name in removed_kinds
 
     def _find_twins(self) -> list[str]:
+        """Returns the names of the route's other sources, also removed ones, that may bring the same messages as this
+        one.
+        """
         state = self._state
         config = self._running.config
         others = config.named_sources(state.route.name) if state.route.name in config.routes else {}

@@ -36,7 +36,9 @@ def source_message_owner(source_id: str, count: int) -> int:
 
 
 class Place(Struct, frozen=True):
-    """The stores of a route's messages: either the one `store`, or those of the workers 1 to `count`."""
+    """Says which stores of a machine have a route's messages: either the one `store`, or those of the workers 1 to
+    `count`.
+    """
 
     store: int | None = None
     count: int = 0
@@ -47,7 +49,9 @@ class Place(Struct, frozen=True):
         return range(1, self.count + 1) if self.store is None else (self.store,)
 
     def find_store(self, route: str, caller: str, key: str | None, source_id: str | None) -> int | None:
-        """The store of a message. None if any worker may have it."""
+        """Returns the number of the store that gets a message, by its idempotency key or source message id. Returns
+        None if any worker may have it.
+        """
         if self.store is not None:
             return self.store
         if key is not None:
@@ -58,7 +62,9 @@ class Place(Struct, frozen=True):
 
 
 class FormerPlace(Struct, frozen=True):
-    """A place that a route has left, with the times at which its last idempotency key and source ID there expire."""
+    """The stores that a route has used before, with the times at which its last idempotency key and source ID there
+    expire.
+    """
 
     place: Place
     keys_until: float
@@ -66,7 +72,7 @@ class FormerPlace(Struct, frozen=True):
 
 
 class RoutePlaces(Struct, frozen=True):
-    """The present and the former places of a route."""
+    """The stores that have a route's messages now, and those that had them before."""
 
     place: Place
     key_lifetime_s: float
@@ -75,7 +81,9 @@ class RoutePlaces(Struct, frozen=True):
 
 
 class Owners(Struct, frozen=True):
-    """The places of all routes. Removed routes and resources stay in it, for a rollback."""
+    """The record of which workers' stores have the messages of each route. Removed routes and resources stay in it, for
+    a rollback.
+    """
 
     routes: dict[str, RoutePlaces] = {}
     resources: dict[str, int] = {}
@@ -84,6 +92,8 @@ class Owners(Struct, frozen=True):
     """The digests of the groups that an earlier release has divided among stores."""
 
     def find_stores(self, routes: Iterable[str]) -> dict[str, int]:
-        """The store of each of these routes that is not spread."""
+        """Returns the number of the one store of each of these routes. Routes that are spread over all workers are left
+        out.
+        """
         stores = {name: self.routes[name].place.store for name in routes if name in self.routes}
         return {name: store for name, store in stores.items() if store is not None}

@@ -29,7 +29,9 @@ def list_groups(config: Config) -> list[RouteGroup]:
 
 
 def place_routes(owners: Owners, config: Config, count: int, now: float) -> Owners:
-    """Returns the record for a configuration that runs with `count` workers. A second call changes nothing."""
+    """Assigns each route of a configuration to one store or to all `count` workers, and returns the updated record. A
+    second call changes nothing.
+    """
     places = dict.fromkeys(config.routes, Place(count=count))
     resources = dict(owners.resources)
     apart = []
@@ -61,7 +63,9 @@ def _digest(config: Config, group: RouteGroup) -> str:
 
 
 def _choose_store(owners: Owners, group: RouteGroup, count: int) -> int:
-    """Of several stores, that with the state of most routes wins: open groups cannot be finished elsewhere."""
+    """Chooses the store for a group of routes: one that it has used before, or else one by a hash. Of several, that
+    with the state of most routes wins, because open groups cannot be finished elsewhere.
+    """
     known = {name: owners.resources[name] for name in group.resources if name in owners.resources}
     candidates = {*known.values(), *owners.find_stores(group.routes).values()}
 
@@ -80,7 +84,9 @@ def _move(route: RoutePlaces, place: Place, now: float) -> RoutePlaces:
 
 
 def merge_places(own: RoutePlaces, other: RoutePlaces, now: float) -> RoutePlaces:
-    """Returns `own` with all further places of `other` as former ones, each with its latest times."""
+    """Merges two records of a route's stores: `own` gets all further places of `other` as former ones, each with its
+    latest times.
+    """
     heard = _move(other, own.place, now).former
     by_time = sorted((*own.former, *heard), key=lambda item: item.keys_until)
     return replace(own, former=tuple({item.place: item for item in by_time}.values()))
@@ -112,8 +118,9 @@ def keep_stores(owners: Owners, stores: Collection[int]) -> Owners:
 
 
 def derive_from_single_store(configs: Iterable[Config], earlier_routes: Iterable[str]) -> Owners:
-    """The record of a bus that has run without workers: store 0 has everything of these configurations, and the keys of
-    the `earlier_routes`, which may come back."""
+    """Builds the record of owners for a bus that has run without workers. Store 0 has everything of these
+    configurations, and the keys of the `earlier_routes`, which may come back.
+    """
     in_first_store = RoutePlaces(Place(0), key_lifetime_s=0.0)
     routes = dict.fromkeys(earlier_routes, in_first_store)
     resources: dict[str, int] = {}
@@ -126,7 +133,9 @@ def derive_from_single_store(configs: Iterable[Config], earlier_routes: Iterable
 
 
 def derive_from_hashes(config: Config, count: int, *, has_mark: bool) -> Owners:
-    """The record of `count` workers that have run this configuration before 0.9, when each start computed it."""
+    """Builds the record of owners for `count` workers that have run this configuration before 0.9, when each start
+    computed it from hashes.
+    """
     places = dict.fromkeys(config.routes, Place(count=count))
     resources: dict[str, int] = {}
     for name, group in earlier_worker_groups(config, has_mark).items():

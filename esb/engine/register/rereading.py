@@ -56,7 +56,9 @@ _OF_FOLDERS: Final[Mapping[FolderChange, Outcome]] = {
 
 
 class Forecast(Struct, frozen=True):
-    """The outcome of a change for one source. `other` is the source that has read its input so far."""
+    """What a change of the configuration means for one source: whether it continues, begins or reads again. `other` is
+    the source that has read its input so far.
+    """
 
     source: Source
     outcome: Outcome
@@ -72,10 +74,12 @@ class Forecast(Struct, frozen=True):
 def forecast_sources(
     register: Register, before: Config | None, after: Config, registry: Registry, *, trusts_stores: bool = False
 ) -> list[Forecast]:
-    """The forecast for each source of `after`, in the order of the file. It blocks.
+    """Predicts for each source of `after` whether it continues or reads its input again, in the order of the file. It
+    blocks.
 
     Both configurations are bound, and `before` is None if it is unknown. `register` has the names of `after`, and the
-    sources of either side. `SavedPositions` explains `trusts_stores`."""
+    sources of either side. `SavedPositions` explains `trusts_stores`.
+    """
     saved = SavedPositions(after, trusts_stores=trusts_stores)
     change = _Change(register, before, after, saved, Inputs(after, registry))
     return [forecast for route in after.routes for forecast in change.forecast_route(route)]
@@ -87,7 +91,7 @@ def _list_sources(config: Config, route: str) -> list[Source]:
 
 
 class _Change:
-    """The sources before and after a change."""
+    """Compares the sources before and after a change of the configuration, and makes the forecast for each."""
 
     def __init__(
         self, register: Register, before: Config | None, after: Config, saved: SavedPositions, inputs: Inputs
@@ -105,7 +109,9 @@ class _Change:
         self._new = {item.name: item for route in after.routes for item in _list_sources(self._after, route)}
 
     def forecast_route(self, route: str) -> Iterator[Forecast]:
-        """A route that this machine cannot run may lack some sources, so only a new one has a forecast."""
+        """Yields the forecast for each source of a route. A route that this machine cannot run may lack some sources,
+        so it gets forecasts only if it is new.
+        """
         is_stopped = route in self._after.stopped_routes
         if is_stopped and self._has_run(route):
             return
@@ -133,7 +139,9 @@ class _Change:
         return self._forecast_redirected(source, old)
 
     def _forecast_without_position(self, source: Source, old: Source) -> Forecast:
-        """A source that begins to remove or mark what it reads."""
+        """Returns the forecast for a source that has left its input in place so far, and now removes or marks what it
+        reads.
+        """
         if not self._saved.may_have_read(old, old.spec):
             return Forecast(source, "continues")
         if leaves_files(old.spec):
@@ -143,7 +151,9 @@ class _Change:
         return Forecast(source, "drops position" if is_same else "continues")
 
     def _forecast_joining(self, source: Source, match: Match | None) -> Forecast:
-        """A source that has not run just before. It may have a position from an earlier time."""
+        """Returns the forecast for a source that has not run just before the change. It may have a position from an
+        earlier time.
+        """
         saved = self._saved
         others = list(self._list_predecessors(source))
         for other in others:
@@ -166,7 +176,7 @@ class _Change:
         return self._ask_component(source, "foreign position" if match.rule == "place" else "continues")
 
     def _forecast_redirected(self, source: Source, old: Source) -> Forecast:
-        """A source that keeps its name and its memory, but may get another input."""
+        """Returns the forecast for a source that keeps its name and its position, but may get another input."""
         for other in self._list_predecessors(source):
             is_taken_over = other.name in self._old and not self._inputs.is_same(other, old)
             if is_taken_over and self._has_read(other, source):
@@ -179,7 +189,9 @@ class _Change:
         return self._ask_component(source, "foreign position")
 
     def _ask_component(self, source: Source, outcome: Outcome) -> Forecast:
-        """Returns the outcome, unless the component refuses the saved checkpoint, or finds no position in it."""
+        """Checks the saved checkpoint with the source's component, and returns a forecast with this `outcome`. It is
+        "void position" if the component refuses the checkpoint, and "continues" if there is no position.
+        """
         spec = source.spec
         if not needs_position(spec):
             return Forecast(source, "continues")
@@ -198,9 +210,11 @@ class _Change:
         return Forecast(source, "continues" if is_at_start else outcome)
 
     def _list_predecessors(self, source: Source) -> Iterator[Reader]:
-        """The other sources with the same input, if they give it up or have given their route's name to this one.
+        """Yields the other sources that have read the same input, and give it up or have given their route's name to
+        this one.
 
-        A source that continues under its own name has no successor: a second reader beside it is a new one."""
+        A source that continues under its own name has no successor: a second reader beside it is a new one.
+        """
         is_subscription = "subscription" in source.spec.traits
         if not (_replays_topic(source.spec) if is_subscription else needs_position(source.spec)):
             return

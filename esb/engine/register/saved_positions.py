@@ -29,9 +29,11 @@ LEFT_BEHIND: Final = "left-behind"
 
 
 class SavedPositions:
-    """The positions in all stores. A store that is damaged, or is just being created, stops no change.
+    """Looks up the saved positions of sources in all stores of this machine.
 
-    A node takes for granted that another node has a position, unless it `trusts_stores`."""
+    A store that is damaged, or is just being created, stops no change. A node takes for granted that another node has a
+    position, unless it `trusts_stores`.
+    """
 
     def __init__(self, config: Config, *, trusts_stores: bool) -> None:
         self._counts_on_nodes = config.bus.broker != "embedded" and not trusts_stores
@@ -66,7 +68,7 @@ class SavedPositions:
         return next(filter(None, saved), None)
 
     def is_paused(self, route: str) -> bool:
-        """Whether a route has a pause of the cause `LEFT_BEHIND`."""
+        """Whether a route is paused because a change would make it read its input again (the cause `LEFT_BEHIND`)."""
         return any(route in paused for paused in self._query(read_paused))
 
     def _query(self, query: Callable[[sqlite3.Connection], T]) -> list[T]:
@@ -78,11 +80,15 @@ class SavedPositions:
 
 
 def _has_read(db: sqlite3.Connection, source: Reader, spec: SourceSpec) -> bool:
-    """A source that leaves its files in place has their IDs instead of a position."""
+    """Whether this store shows that the source has read something: a position, or the IDs of the files that it leaves
+    in place.
+    """
     kinds = ("positions", "source IDs") if spec.rereads else ("positions",)
     return any(source.name in count_by_user(db, memory, "route", source.route, 0.0) for memory in kinds)
 
 
 def read_paused(db: sqlite3.Connection) -> dict[str, str]:
-    """The reason of each pause of the cause `LEFT_BEHIND`, by route."""
+    """Returns the reason, by route, of each pause that keeps a route from reading its input again (the cause
+    `LEFT_BEHIND`).
+    """
     return {pause.name: pause.reason for pause in read_pauses(db) if pause.cause == LEFT_BEHIND}

@@ -55,7 +55,9 @@ def leaves_files(spec: SourceSpec) -> bool:
 
 
 class Inputs:
-    """Compares sources with the logins and the folder of the new configuration. It blocks."""
+    """Finds out whether two sources read the same input. It may ask their server, with the logins and the folder of the
+    new configuration, and so it blocks.
+    """
 
     def __init__(self, config: Config, registry: Registry) -> None:
         self._config = config
@@ -63,7 +65,9 @@ class Inputs:
         self._real_folders: dict[tuple[str, Marks], Location | None] = {}
 
     def is_same(self, old: Reader, new: Source, rule: Rule | None = None) -> bool:
-        """Whether `new` finds what `old` has read. `rule` is the one that has matched them, if they have one name."""
+        """Whether the source `new` reads the input that `old` has read. `rule` is the one that has matched them, if
+        they have one name.
+        """
         rule = rule or find_rule(old.marks, new.marks)
         if rule in ("settings", "options"):
             return True
@@ -76,7 +80,9 @@ class Inputs:
         return shares_names and self.compare_folders(old, new) == "none"
 
     def compare_folders(self, old: Source, new: Source) -> FolderChange:
-        """Asks a server only if both sources name it, so that no login goes to a server for which it was not meant."""
+        """Returns what differs between the folders of two sources: "none", "server", "folder" or "unknown". It asks a
+        server only if both sources name it, so that no login goes to a server for which it was not meant.
+        """
         if old.marks.kind != new.marks.kind:
             return "folder"
         written = _written_folder(old.spec)

@@ -16,7 +16,9 @@ from esb.engine.register.matching import Marks, Register, match
 
 
 def match_config(register: Register, config: Config) -> Register:
-    """Returns the register for this configuration. A stopped route is left as it is: it may lack some sources."""
+    """Returns the register updated with the sources of this configuration. A stopped route is left as it is, because it
+    may lack some sources.
+    """
     wanted = {
         name: [marks_of(source) for source in route.sources]
         for name, route in config.routes.items()
@@ -43,6 +45,7 @@ def number_both(register: Register, before: Config, after: Config) -> tuple[Conf
 
 
 def marks_of(source: SourceSpec) -> Marks:
+    """Computes the fingerprints by which the register recognises a source."""
     kind = source.component.name
     address = (kind, source.name or (source.main_value, source.locations))
     options = (kind, source.name, source.options, source.auth)
@@ -63,7 +66,7 @@ def _digest(value: object) -> str:
 
 
 def _as_texts(value: object) -> object:
-    """Returns nested lists of texts that are the same in each process."""
+    """Converts a value into nested lists of texts that are the same in each process, for hashing."""
     if isinstance(value, Struct):
         return _as_texts(_stated_fields(value))
     if isinstance(value, Mapping):
@@ -77,12 +80,14 @@ def _as_texts(value: object) -> object:
 
 @lru_cache(256)
 def _fields_of(kind: type[Struct]) -> tuple[FieldInfo, ...]:
-    """Cached, because msgspec evaluates the annotations of the class at each call."""
+    """Returns the fields of a Struct class. It is cached, because msgspec evaluates the annotations of the class at
+    each call.
+    """
     return fields(kind)
 
 
 def _stated_fields(options: Struct) -> dict[str, object]:
-    """Leaves out the defaults, so that a release with a further option keeps the digest."""
+    """Returns the options that differ from their defaults, so that a release with a further option keeps the digest."""
     stated = {}
     for field in _fields_of(type(options)):
         default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
