@@ -1,1 +1,6 @@
-"""Notices folders that were on a mounted share, and no longer are. Begin with guard.py."""
+"""Notices when a folder's network share is no longer mounted, so that sources and targets do not use the empty mount
+point.
+
+Begin with `guard.py`. `mount_table.py` reads the mounts of the system, and `known_mounts.py` remembers them over a
+restart.
+"""

@@ -31,14 +31,16 @@ MAX_VERIFIED_FOLDERS: Final = 10_000
 
 
 class Loss(Struct, frozen=True):
-    """The mount on which a folder is in the place of its share, and the reason for the status."""
+    """Describes a folder that has lost its share: the mount that it is on `now`, and the reason for the status."""
 
     now: Mount
     reason: str
 
 
 class BusMounts:
-    """The guards of one bus. `wake` tells the lanes of targets that deliveries are due."""
+    """Makes the mount guards of one bus's components, and holds the state that they share. `wake` tells the lanes of
+    targets that deliveries are due.
+    """
 
     def __init__(self, store: Store, services: BusServices, wake: Callable[[Sequence[str]], None]) -> None:
         self.known = KnownMounts(store, services.clock)
@@ -50,7 +52,7 @@ class BusMounts:
         self.loop = asyncio.get_running_loop()
 
     def make_guard(self, component: str) -> Mounts:
-        """The `Context.mounts` of a component."""
+        """Returns a new guard for the folders of a component, which becomes its `Context.mounts`."""
         return MountGuard(component, self)
 
     async def release(self, target: str) -> None:
@@ -60,14 +62,18 @@ class BusMounts:
             self._wake([target])
 
     def accept_moves(self, scope: str, name: str) -> None:
-        """Lets a target or a route use its folders where they are now."""
+        """Lets a target or a route go on using the folders that have lost their share, on the mounts that they are on
+        now.
+        """
         for guard in self.open_guards:
             if guard.owner == (scope, name):
                 guard.accept_moves()
 
 
 class MountGuard(Mounts):
-    """Compares the mounts of one component's folders with the known ones."""
+    """Checks that the folders of one component are still on the shares that they were on before, and raises Unmounted
+    if not.
+    """
 
     def __init__(self, component: str, bus: BusMounts) -> None:
         self._component = component
@@ -81,7 +87,7 @@ class MountGuard(Mounts):
 
     @property
     def owner(self) -> tuple[str, str]:
-        """The arguments of `esb resume` for this component."""
+        """The scope and the name of the route or target that this component belongs to, as `esb resume` takes them."""
         scope, name, *_ = self._component.split(".")
         return scope, name
 
@@ -159,7 +165,9 @@ class MountGuard(Mounts):
         self._bus.loop.call_soon_threadsafe(self._changed.set)
 
     def _note_shares_below(self, folder: Path) -> None:
-        """Another worker may be the only one that has written to a subfolder before its share goes."""
+        """Remembers the shares that are mounted on subfolders of this folder. Another worker may be the only one that
+        has written to a subfolder before its share goes.
+        """
         real = os.path.realpath(folder)
         prefix = real.rstrip("/") + "/"
         for point, mount in read_mounts().mounts.items():

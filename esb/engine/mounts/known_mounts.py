@@ -24,7 +24,7 @@ from esb.errors import StoreError
 
 
 class FolderMount(Struct, frozen=True):
-    """A row of the table `folder_mount`."""
+    """The mount on which a component has seen a folder, and when. It is a row of the table `folder_mount`."""
 
     component: str
     folder: Path
@@ -33,7 +33,9 @@ class FolderMount(Struct, frozen=True):
 
 
 class KnownMounts:
-    """The last mount of each folder, by component. Any thread may call the methods that are not async."""
+    """Remembers the last mount of each folder, by component, in memory and in the store. Any thread may call the
+    methods that are not async.
+    """
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
@@ -43,7 +45,9 @@ class KnownMounts:
         self._unsaved: set[FolderMount] = set()
 
     async def load(self) -> None:
-        """Reads the stores of all workers: after a restart another one may run a source."""
+        """Loads the saved mounts from the stores of all workers, because after a restart another worker may run a
+        source.
+        """
         rows = await self._store.read(_read_rows)
         stores = find_stores(bus_data_folder(self._store.folder))
         for folder in set(stores.values()) - {self._store.folder}:

@@ -29,7 +29,7 @@ class Mount(Struct, frozen=True):
 
 
 class MountTable(Struct, frozen=True):
-    """The topmost mount at each mount point."""
+    """The mounts of this process, with the topmost one at each mount point."""
 
     mounts: Mapping[Path, Mount]
 
@@ -84,7 +84,9 @@ def parse_mounts(text: str) -> MountTable:
 
 
 def _count_parents(line: _Line, lines: Mapping[str, _Line]) -> int:
-    """A mount is the child of the one that it covers. The order of the lines does not show that."""
+    """Returns the depth of a mount in the tree of mounts. A mount is the child of the one that it covers, and the order
+    of the lines does not show that.
+    """
     seen = {line.id}
     while line.parent in lines and line.parent not in seen:
         line = lines[line.parent]
