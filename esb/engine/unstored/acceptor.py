@@ -18,7 +18,9 @@ MAX_HELD_BYTES: Final = 32_000_000
 
 
 class UnstoredAcceptor:
-    """Wraps an `Acceptor`, and has its methods. Only single messages that are no files stay in memory."""
+    """The `accept` of a source whose requests are answered in memory, without being stored. It passes batches and files
+    on to the wrapped `Acceptor`.
+    """
 
     def __init__(self, acceptor: Acceptor, responder: Responder) -> None:
         self.close = acceptor.close

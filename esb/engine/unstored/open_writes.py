@@ -22,8 +22,11 @@ _PARKED_WITHIN_S: Final = 60.0
 
 
 class OpenWrite(Struct, frozen=True):
-    """`line` has the method and the path. Caller and target know the request as `sent_uid`. Requests with one
-    idempotency key share that, and each may need a record, so the record has its own `uid`."""
+    """The stored note that an unstored request is about to write to a target, so that a crash leaves a record of it.
+
+    `line` has the method and the path. Caller and target know the request as `sent_uid`. Requests with one idempotency
+    key share that, and each may need a record, so the record has its own `uid`.
+    """
 
     uid: str
     route: str
@@ -42,7 +45,9 @@ class OpenWrite(Struct, frozen=True):
         await store.write(lambda transaction: cursor_table.delete(transaction.db, _OWNER, self.uid))
 
     async def park(self, store: Store, attempts: int = 1) -> None:
-        """Replaces the note by a parked delivery. Its mark keeps a release or replay from sending an empty request."""
+        """Replaces the note by a parked delivery without a body, which tells the operator that the outcome is unknown.
+        Its mark keeps a release or replay from sending an empty request.
+        """
         sent_id = delivery_id(self.sent_uid, self.target, 1, 0)
         reason = (
             f"outcome unknown: {self.line} is not stored and cannot be released; check the target, then discard; "
@@ -74,6 +79,6 @@ def describe_write(uid: str, message: NewMessage, target: str) -> OpenWrite:
 
 
 async def park_interrupted(store: Store) -> None:
-    """Records the writes that were open when the last run ended."""
+    """Parks a record of each unstored write that was still open when the last run ended."""
     for note in (await store.read(cursor_table.read_all, _OWNER)).values():
         await msgspec.msgpack.decode(note, type=OpenWrite).park(store)

@@ -20,7 +20,7 @@ from esb.plugin.targets import Reply
 
 
 class Undelivered(Struct, frozen=True):
-    """A delivery as `read_undelivered` gives a stored one."""
+    """A delivery in memory that has not succeeded, with the fields that `read_undelivered` gives for a stored one."""
 
     id: int
     target: str
@@ -33,8 +33,11 @@ class Undelivered(Struct, frozen=True):
 
 
 class UnstoredDelivery(Struct, eq=False):
-    """A delivery on its way to the lane of its target and back. `name` and `about` are the name and the fingerprint of
-    a step's request. `lane` has the delivery now. `kind` and `code` are those of its last failure."""
+    """The state of one delivery that is not stored, which passes it to the lane of its target and takes the outcome.
+
+    `name` and `about` are the name and the fingerprint of a step's request. `lane` has the delivery now. `kind` and
+    `code` are those of its last failure.
+    """
 
     row: StoredDelivery
     changed: asyncio.Event
@@ -62,7 +65,9 @@ class UnstoredDelivery(Struct, eq=False):
         return self.row.expires is not None and self.row.expires <= now
 
     def _is_due(self, now: float) -> bool:
-        """A reload may have replaced the lane in which it waits."""
+        """Whether the delivery must be passed to a lane now: it is due, and its target's present lane does not have it.
+        A reload may have replaced the lane in which it waits.
+        """
         has_new_lane = self.lanes.get(self.row.target) not in (None, self.lane)
         return self.state == "due" and self.row.due <= now and has_new_lane and not self.is_under_way
 
@@ -74,14 +79,18 @@ class UnstoredDelivery(Struct, eq=False):
             self.lane.queue.add_local(self.row)
 
     def end(self, state: str) -> None:
-        """Allows no further attempt. One that is under way still reports its outcome."""
+        """Ends a waiting delivery in this state, so that it gets no further attempt. An attempt in flight still reports
+        its outcome.
+        """
         if self.state in WAITING_STATES:
             self.state = state
             if not self.is_under_way:
                 self._leave_lane()
 
     def _leave_lane(self) -> None:
-        """A worker that waits for its rate limit keeps the row, so the row is marked too."""
+        """Takes the delivery out of its lane's queue. Its row is also marked as withdrawn, because a worker that waits
+        for its rate limit keeps it.
+        """
         if self.lane is not None:
             left, self.row = self.row, replace(self.row, on_outcome=None)
             left.is_withdrawn = True
@@ -108,8 +117,11 @@ class UnstoredDelivery(Struct, eq=False):
 
 
 class UnstoredRequest(Struct, eq=False):
-    """`message` has the plan so far. `failure` is the status and the reason with which the wait has ended. `stuck`
-    were the targets that held it up at the last check."""
+    """The state of one request that is answered in memory, with its deliveries.
+
+    `message` has the plan so far. `failure` is the status and the reason with which the wait has ended. `stuck` were
+    the targets that held it up at the last check.
+    """
 
     message: NewMessage
     planner: Planner
@@ -121,7 +133,7 @@ class UnstoredRequest(Struct, eq=False):
     stuck: Mapping[int, str] = {}
 
     async def wait(self) -> None:
-        """Returns when a delivery has an outcome, or time has passed."""
+        """Waits until a delivery has an outcome, or the responder finds that one is due or the request has failed."""
         await self.changed.wait()
         self.changed.clear()
 
@@ -134,7 +146,9 @@ class UnstoredRequest(Struct, eq=False):
         ]
 
     def step_state(self, stop: int, known: Mapping[str, Answer], now: float) -> RequestState | SequenceState:
-        """The requests of a step, as the store would give them. `known` are the answers of its earlier turns."""
+        """Returns the state of the requests of the step at index `stop`, as the store would give it. `known` are the
+        answers of its earlier turns.
+        """
         own = [item for item in self.deliveries if step_of_request(item.row.nr) == stop]
         answers = dict(known)
         failed = dict[str, Answer]()

@@ -53,7 +53,10 @@ class Responder:
         self._is_watching = self._is_counting = False
 
     async def answer(self, acceptance: Acceptance, spec: ReplySpec, is_abandoned: Callable[[], bool] | None) -> Reply:
-        """Raises Closing or StoreError when nothing was written to a target."""
+        """Runs a planned request through its steps and its target in memory, and returns the reply for its caller.
+
+        Raises Closing or StoreError when nothing was written to a target.
+        """
         message = acceptance.message
         planner = await self._staged.context.find_planner(message.route, message.config_hash)
         if planner is None or not planner.route.is_unstored or self._store.is_draining:
@@ -103,7 +106,9 @@ class Responder:
         return Progress(message=row)
 
     async def _deliver(self, request: UnstoredRequest, plan: NewMessage | Progress, spec: ReplySpec) -> Reply | None:
-        """The reply of the plan or of its delivery; None when there will be none."""
+        """Sends the plan's delivery and waits for the target's reply, or returns the reply that the plan itself gives.
+        Returns None when there will be none.
+        """
         uid = request.message.uid
         if request.failure is not None:
             return None
@@ -139,6 +144,9 @@ class Responder:
         await request.wait()
 
     async def _watch(self) -> None:
+        """Checks all waiting requests at intervals, and wakes those that have failed or have a delivery to send or give
+        up.
+        """
         while self._waiting:
             await self._clock.sleep(CHECK_INTERVAL_S)
             for request in self._waiting:
@@ -148,7 +156,9 @@ class Responder:
         self._is_watching = False
 
     def _find_failure(self, request: UnstoredRequest) -> tuple[int, str] | None:
-        """The status and the reason, if the wait has no purpose any more."""
+        """Returns the status and the reason with which a request ends if it has timed out, its caller is gone, or it
+        only reads and its target is stuck. Otherwise it returns None.
+        """
         message = request.message
         reading = request.planner.route.reading
         if self._clock.now() >= message.accepted_at + reading.timeout_s:
@@ -161,7 +171,9 @@ class Responder:
         return None
 
     def _conclude(self, request: UnstoredRequest, reply: Reply | None) -> Reply:
-        """Reports a request without a result, since it leaves nothing else for the operator."""
+        """Returns the final reply to a request, or an error reply if it has none. It reports a request without a
+        result, since that leaves nothing else for the operator.
+        """
         message = request.message
         failure = None if reply else request.failure or self._find_failure(request)
         if request.only_reads and (reply is None or reply.status == 502):
@@ -176,7 +188,9 @@ class Responder:
         return reply
 
     def _fail(self, request: UnstoredRequest, status: int, reason: str) -> Reply:
-        """The caller of a write is not invited to retry, because the target may have it."""
+        """Marks a request as expired, and returns its error reply. The caller of a write is not invited to retry,
+        because the target may have it.
+        """
         request.message = replace(request.message, state="expired")
         is_unsent = not any(item.row.maybe_sent or item.is_under_way for item in request.deliveries if not item.name)
         if request.only_reads or is_unsent:
@@ -188,7 +202,9 @@ class Responder:
         return replace(replies.gateway_timeout_reply(request.message.uid, is_unsent=is_unsent), headers={})
 
     async def _end(self, request: UnstoredRequest, write: OpenWrite | None) -> None:
-        """The caller does not wait for a write that is still under way."""
+        """Ends the deliveries of a finished request, and counts it or closes the record of its write. The caller does
+        not wait for a write that is still in flight.
+        """
         for item in request.deliveries:
             item.end("expired")
         if write is None:
@@ -200,6 +216,9 @@ class Responder:
             await asyncio.shield(closing)
 
     async def _close_write(self, request: UnstoredRequest, write: OpenWrite) -> None:
+        """Waits until a write is no longer in flight. Then it parks its record if the outcome is unknown, and otherwise
+        deletes it.
+        """
         sent = [item for item in request.deliveries if not item.name]
         while any(item.is_under_way for item in sent):
             await request.wait()
@@ -216,7 +235,9 @@ class Responder:
         self._waiting.discard(request)
 
     def _count(self, request: UnstoredRequest) -> None:
-        """Nothing is held for an operator, so such work counts as expired."""
+        """Adds an ended request to the counts for the accounting. Nothing is held for an operator, so work that would
+        be held counts as expired.
+        """
         message = request.message
         state = "done" if message.state == "open" else "expired" if message.state in HELD_STATES else message.state
         ends = [(item.row.target, "expired" if item.state == "dead" else item.state) for item in request.deliveries]
