@@ -26,7 +26,7 @@ class ArrivalOrder:
         self._tickets: deque[_Ticket] = deque()
 
     async def keep(self, work: Awaitable[T]) -> T:
-        """Returns the result of the work, but not before all earlier calls have ended."""
+        """Awaits the work, and returns its result only after all earlier calls have ended."""
         ticket = _Ticket(asyncio.get_running_loop().create_future())
         self._tickets.append(ticket)
         self.under_way += 1

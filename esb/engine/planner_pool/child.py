@@ -28,7 +28,9 @@ MAX_DELAY_S: Final = 0.08
 
 
 class Setups:
-    """The open setups by key. The methods are the requests of the bus."""
+    """The configurations that a pool process has loaded, by key. Its methods `load`, `drop` and `ask` serve the
+    requests of the bus.
+    """
 
     def __init__(self) -> None:
         self._handlers: dict[str, Callable[[Any], object]] = {}
@@ -76,7 +78,9 @@ class Line:
         self._unsent.clear()
 
     def _read(self, size: int) -> bytes:
-        """Reads without a buffer, which would hide the next request from `select`. A signal can end a read early."""
+        """Reads `size` bytes from the socket, or fewer at its end. It uses no buffer, which would hide the next request
+        from `select`, and loops because a signal can end a read early.
+        """
         received = b""
         while piece := self._socket.recv(size - len(received), socket.MSG_WAITALL):
             received += piece
@@ -90,7 +94,9 @@ class Line:
 
 
 async def _respond(setups: Setups, request: bytes, line: Line) -> bytes:
-    """A failure and a result. The text of an error stays here, because it may quote a body or a secret."""
+    """Runs one request of the bus, and returns the pickled pair of a failure text and a result. The text of an error
+    stays here, because it may quote a body or a secret.
+    """
     try:
         verb, *arguments = pickle.loads(request)
         if verb != "ask":
@@ -110,7 +116,9 @@ async def _serve(line: Line, code: CodeCheck) -> None:
 
 
 def _forbid_core_dumps() -> None:
-    """A dump would put bodies and secrets on the disk. A program that collects dumps may ignore the limit."""
+    """Turns core dumps off for this process, because a dump would put bodies and secrets on the disk. A program that
+    collects dumps may ignore the limit.
+    """
     with suppress(OSError, ValueError):
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     with suppress(OSError):

@@ -16,7 +16,9 @@ CODE_VERSION: Final = (time.time_ns(), _OWN_FILE.stat().st_ino)
 
 
 class CodeCheck:
-    """Compares the modules of this process with the `CODE_VERSION` of the bus."""
+    """Detects whether the code that this pool process has imported differs from that of its bus (`CODE_VERSION`), as
+    after an upgrade.
+    """
 
     def __init__(self, imported_ns: int, inode: int) -> None:
         self._imported_ns = imported_ns
@@ -24,7 +26,9 @@ class CodeCheck:
         self._checked_modules = 0
 
     def has_other_code(self) -> bool:
-        """Reads the disk only after an import."""
+        """Whether an imported file has changed since the bus started. It reads the disk only after a new import, and
+        otherwise returns False.
+        """
         if len(sys.modules) == self._checked_modules:
             return False
         self._checked_modules = len(sys.modules)
@@ -36,8 +40,11 @@ class CodeCheck:
 
 
 def _read_change_time(file: Path) -> int:
-    """Installers can keep the `mtime` of a file, but not its `ctime`. That also moves when another environment gets a
-    hard link to the file, as with uv. So a shared file has changed only if it was written, or its folder has too."""
+    """Returns the time at which an installed file last changed, in nanoseconds.
+
+    Installers can keep the `mtime` of a file, but not its `ctime`. That also moves when another environment gets a hard
+    link to the file, as with uv. So a shared file has changed only if it was written, or its folder has too.
+    """
     status = file.stat()
     if status.st_nlink == 1:
         return status.st_ctime_ns

@@ -1,4 +1,4 @@
-"""Copies the running configuration to a process of the pool: from memory, and without any code of others."""
+"""Copies the running configuration to a process of the pool: from memory, and without third-party components."""
 
 from __future__ import annotations
 
@@ -31,9 +31,11 @@ class ConfigCopy(Struct, frozen=True, kw_only=True):
 
 
 def without_code_of_others(config: Config, registry: Registry) -> Config:
-    """Leaves out the routes and targets with components of others, and all routes that are connected with them.
+    """Returns the configuration without the routes and targets that use third-party components, and without all routes
+    that are connected with them.
 
-    No route is left if that would change how the others are planned."""
+    No route is left if that would change how the others are planned.
+    """
     shipped = registry.shipped_components()
 
     def are_shipped(*specs: ComponentSpec) -> bool:
@@ -65,7 +67,9 @@ def _shared_facts(config: Config) -> tuple[object, ...]:
 
 
 def encode_copy(config: Config, registry: Registry, routes: Collection[str]) -> bytes:
-    """Encodes a result of `without_code_of_others`. Its secrets keep only their names."""
+    """Pickles a configuration from `without_code_of_others` for a process of the pool. Its secrets keep only their
+    names.
+    """
     for_planning = replace(
         config,
         secrets=dict.fromkeys(config.secrets, ""),

@@ -24,7 +24,9 @@ MAX_SURPLUS_S: Final = 6.0
 
 
 class PoolDemand:
-    """The demand of all routes of a bus. It reads no clock: `now` is in seconds of a monotonic one."""
+    """Tracks the processor time of costly plans in all routes of a bus, to decide whether the pool's processes are
+    needed. It reads no clock: `now` is in seconds of a monotonic one.
+    """
 
     def __init__(self) -> None:
         self._has_started = False
@@ -40,11 +42,13 @@ class PoolDemand:
         return self._alone_in_a_row < ALONE_IN_A_ROW
 
     def is_lasting(self, now: float) -> bool:
-        """Whether the load is worth processes."""
+        """Whether the load has been high for long enough to run the pool's processes, and still is."""
         return self._has_started and self._surplus_at(now) > 0
 
     def enter(self, count: int, now: float) -> None:
-        """Counts costly messages until `leave`, and decides whether the load lasts."""
+        """Records that the planning of `count` costly messages begins, and decides whether the load lasts. Call `leave`
+        when it has ended.
+        """
         self._under_way += count
         self._alone_in_a_row = 0 if self._under_way > 1 else self._alone_in_a_row + 1
         self.add_work(0.0, now)

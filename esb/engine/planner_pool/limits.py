@@ -40,7 +40,9 @@ class Room(Struct, frozen=True, kw_only=True):
 
 
 class Limits:
-    """The limits of this process, with cgroups of version 1, 2 or both."""
+    """Reads the limits on cores, memory and tasks of this process, from the machine and from cgroups of version 1, 2 or
+    both.
+    """
 
     def __init__(self, proc: Path = Path("/proc")) -> None:
         self._proc = proc
@@ -51,7 +53,9 @@ class Limits:
         return int(min([allowed, *map(_read_quota, self._groups["cpu"])]))
 
     def read_room(self) -> Room:
-        """A process may get as large as the bus, and the bus as large as it has ever been."""
+        """Returns the memory and the tasks that are free for further processes. It assumes that a process may get as
+        large as the bus, and the bus as large as it has ever been.
+        """
         own_kb = _read_figures(self._proc / "self/status")
         resident_bytes = own_kb.get("VmRSS", 0) * 1024
         regrowth_bytes = own_kb.get("VmHWM", 0) * 1024 - resident_bytes
@@ -79,7 +83,9 @@ class Limits:
 
 
 def _find_folders(mounts: str, controller: str, group: Path) -> Iterator[Path]:
-    """A container may have only its own part of the hierarchy mounted, while `group` is the path on its host."""
+    """Yields the folders of a cgroup and of those above it, for one controller. A container may have only its own part
+    of the hierarchy mounted, while `group` is the path on its host.
+    """
     found = re.findall(r"^\S+ \S+ \S+ (\S+) (\S+) .* - (cgroup2?) \S* (\S+)", mounts, re.MULTILINE)
     for escaped_root, mount_point, kind, options in found:
         controllers = options.split(",") if kind == "cgroup" else [""]
@@ -94,14 +100,17 @@ def _unescape(path: str) -> Path:
 
 
 def _read_quota(group: Path) -> float:
-    """The processor time of a cgroup in cores."""
+    """Returns the CPU quota of a cgroup in cores, or infinity if it has none."""
     text = _read(group / "cpu.max") or f"{_read(group / 'cpu.cfs_quota_us')} {_read(group / 'cpu.cfs_period_us')}"
     times = re.fullmatch(r"(\d+) ([1-9]\d*)", text)
     return int(times[1]) / int(times[2]) if times else inf
 
 
 def _read_free_bytes(group: Path) -> float:
-    """Cached files count as free: they fill each cgroup that has a store, and the kernel drops them on demand."""
+    """Returns the memory that a cgroup may still use, or infinity if it has no limit.
+
+    Cached files count as free: they fill each cgroup that has a store, and the kernel drops them on demand.
+    """
     limit = min(_read_number(group / name, inf) for name in ("memory.max", "memory.high", "memory.limit_in_bytes"))
     if limit == inf:
         return inf

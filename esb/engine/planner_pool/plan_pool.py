@@ -35,7 +35,9 @@ _setup_numbers: Final = count(1)
 
 
 class PooledConfig:
-    """One configuration in the pool. The processes open only the routes that have had a load."""
+    """Has the pool's processes plan messages with one configuration, and adopts their plans. The processes open only
+    the routes that have had a load.
+    """
 
     def __init__(self, planners: Mapping[str, Planner], services: BusServices, pool: PlanPool) -> None:
         self.planners = planners
@@ -102,9 +104,11 @@ class PooledConfig:
         return answers
 
     def adopt(self, planner: Planner, body: NewBody, answer: PooledPlan | Returned) -> Plan | None:
-        """Gives a plan its effects in the bus, and returns it. None: the bus must plan the message itself.
+        """Takes over a plan from a process: applies its counts and notices in the bus, and returns it with its body.
 
-        Call it at the moment at which the bus would plan the message."""
+        Returns None if the bus must plan the message itself. Call it at the moment at which the bus would plan the
+        message.
+        """
         tallies = self._tallies[planner.spec.name]
         if isinstance(answer, Returned):
             for logger, text in answer.faults:
@@ -131,7 +135,9 @@ class PooledConfig:
 
 
 class PlanPool:
-    """The pool of one bus. Only the running configuration uses it: one on trial and older ones plan in the bus."""
+    """Decides when the messages of a bus are planned in its pool of processes. Only the running configuration uses the
+    pool: one on trial and older ones plan in the bus.
+    """
 
     def __init__(self, processes: ProcessPool) -> None:
         self.processes = processes
@@ -144,15 +150,15 @@ class PlanPool:
         self._running: PooledConfig | None = None
 
     def activate(self, planners: Mapping[str, Planner], services: BusServices) -> None:
-        """Makes these the planners that the pool stands in for."""
+        """Makes the pool plan for these planners from now on, in place of those of the earlier configuration."""
         if self._running is not None:
             self._running.close()
         self._running = PooledConfig(planners, services, self)
 
     def reopen(self) -> None:
-        """Lets the processes begin anew, after the bus has left an answer unused.
-
-        That message may have used up a warning that a process gives only once."""
+        """Makes the processes load the running configuration anew, after the bus has left an answer unused. That
+        message may have used up a warning that a process gives only once.
+        """
         if self._running is not None:
             self.activate(self._running.planners, self._running.services)
 
@@ -168,7 +174,9 @@ class PlanPool:
         return self.processes.is_forced or (self.demand.is_crowded and self.demand.is_lasting(time.monotonic()))
 
     def find_ready(self, planner: Planner) -> PooledConfig | None:
-        """The configuration that takes the candidates of this planner now, if any. A lasting load starts processes."""
+        """Returns the pool's configuration if a process can plan for this planner now and the load needs it, else None.
+        Under a lasting load it starts the processes.
+        """
         running = self._running
         route = planner.spec.name
         if running is None or running.planners.get(route) is not planner or planner.listener is not None:

@@ -26,7 +26,7 @@ _EXIT_POLLS: Final = 200
 
 
 class NoAnswer(Exception):
-    """The pool has no answer, so the bus must do the work itself."""
+    """Raised when the pool gives no answer, so that the bus must do the work itself."""
 
 
 class _Request(NamedTuple):
@@ -35,7 +35,9 @@ class _Request(NamedTuple):
 
 
 class Process(asyncio.Protocol):
-    """The line to a process. `keys` are the setups that it has loaded."""
+    """The bus's connection to one process of the pool: sends its requests and matches their responses. `keys` are the
+    setups that it has loaded.
+    """
 
     def __init__(self, child: ChildProcess, on_end: Callable[[], None]) -> None:
         self.child = child
@@ -55,7 +57,7 @@ class Process(asyncio.Protocol):
         return key in self.keys and not self.is_loading and not self.has_ended
 
     async def request(self, verb: Literal["load", "drop", "ask"], *arguments: object) -> Any:
-        """Calls a method of `child.Setups`. Raises NoAnswer."""
+        """Calls the method `verb` of `child.Setups` in the process, and returns its result. Raises NoAnswer."""
         try:
             payload = pickle.dumps((verb, *arguments))
             failure, result = pickle.loads(await self._send(payload, ANSWER_S if verb == "ask" else LOAD_S))
@@ -74,7 +76,9 @@ class Process(asyncio.Protocol):
         return response
 
     async def watch(self) -> None:
-        """Ends the process when it hangs. It counts turns, because a bus that was blocked has read no responses."""
+        """Kills the process when it takes too long for a request. It counts its own sleeps, not the clock's time,
+        because a bus that was blocked has read no responses.
+        """
         while not self._has_hung:
             await asyncio.sleep(_WATCH_S)
             if self.waiting:
@@ -101,7 +105,7 @@ class Process(asyncio.Protocol):
         await self.wait_for_exit()
 
     async def wait_for_exit(self) -> None:
-        """Does not wait for long, because the process may be stuck in the kernel."""
+        """Waits about two seconds at most for the process to exit, because it may be stuck in the kernel."""
         for _ in range(_EXIT_POLLS):
             await asyncio.sleep(_EXIT_POLL_S)
             if self.child.poll() is not None:
@@ -158,6 +162,8 @@ async def open_process(on_end: Callable[[], None]) -> AsyncIterator[Process]:
 
 
 def _widen(line: socket.socket) -> None:
-    """Lets a process go on with its next question while the bus is busy."""
+    """Enlarges the send buffer of a socket, so that a process can go on with its next question while the bus is
+    busy.
+    """
     with suppress(OSError):
         line.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SOCKET_BUFFER_BYTES)

@@ -37,7 +37,9 @@ class _Setup(NamedTuple):
 
 
 class Backoff:
-    """The pause before the next start. It doubles while failures follow each other."""
+    """Computes the pause before the pool starts a process again after a failure. It doubles while failures follow each
+    other.
+    """
 
     def __init__(self) -> None:
         self.until = 0.0
@@ -53,9 +55,11 @@ class Backoff:
 
 
 class ProcessPool:
-    """Starts processes on demand. `wanted_size` gives their number, or None for one on each core.
+    """Starts the pool's processes on demand, passes questions to them, and ends them when they are idle.
 
-    `failure` says why fewer of them run than the load asks for."""
+    `wanted_size` gives their number, or None for one on each core. `failure` says why fewer of them run than the load
+    asks for.
+    """
 
     def __init__(self, wanted_size: Callable[[], int | None], limits: Limits | None = None) -> None:
         self._wanted_size = wanted_size
@@ -92,8 +96,11 @@ class ProcessPool:
         return [process.child.pid for process in self._processes if process.keys]
 
     def add_setup(self, key: str, program: str, make_argument: Callable[[], object]) -> None:
-        """Declares a setup. `program` is `MODULE:FUNCTION`, an async context manager that yields the function which
-        answers. A process enters it with the result of `make_argument`, which the bus calls in a thread."""
+        """Declares a setup: a state that the processes load under `key` to answer questions.
+
+        `program` is `MODULE:FUNCTION`, an async context manager that yields the function which answers. A process
+        enters it with the result of `make_argument`, which the bus calls in a thread.
+        """
         self._setups[key] = _Setup(program, make_argument)
 
     def drop_setup(self, key: str) -> None:
@@ -121,7 +128,7 @@ class ProcessPool:
             await self._changed.wait()
 
     async def ask(self, key: str, question: object) -> Any:
-        """The answer of the process that has the least to do. Raises NoAnswer."""
+        """Sends a question to the ready process that has the least to do, and returns its answer. Raises NoAnswer."""
         ready = self._find_ready(key)
         if not ready:
             raise NoAnswer("no process is ready")
@@ -153,7 +160,9 @@ class ProcessPool:
         self._changed.clear()
 
     async def _supervise(self) -> None:
-        """Runs only under load. The need for a dropped setup counts too, so that the processes survive a reload."""
+        """Adjusts the number of processes for as long as a setup is needed, and then ends them all. The need for a
+        dropped setup counts too, so that the processes survive a reload.
+        """
         try:
             while self._needed_at and self.size:
                 await self._adjust()
@@ -185,6 +194,7 @@ class ProcessPool:
         self._grow()
 
     def _give_way(self, room: Room) -> None:
+        """Kills all processes if the bus lacks memory or tasks."""
         lack = room.find_lack(0)
         if lack and self._runners:
             self._shrink(0)
@@ -244,7 +254,9 @@ class ProcessPool:
             self._processes.remove(process)
 
     async def _update(self, process: Process) -> None:
-        """Drops before it loads, so that a reload needs no memory for two configurations."""
+        """Makes a process drop or load one setup, or waits until that is needed. It drops before it loads, so that a
+        reload needs no memory for two configurations.
+        """
         needed = self._find_needed()
         process.is_loading = process.keys != needed
         if dropped := process.keys - needed:

@@ -54,11 +54,15 @@ _NO_BODY: Final = NewBody()
 
 
 class ChangedFiles(Exception):
-    """No folder has the contracts and other files with which the bus has loaded its configuration."""
+    """Raised when the contracts or other files of the configuration have changed since the bus loaded it, and no saved
+    copy matches.
+    """
 
 
 class PoolServices(BusServices):
-    """Refuses the components and files that may give another result here than in the bus."""
+    """The services of a pool process. They raise NeedsBus for the components and files that may give another result
+    here than in the bus.
+    """
 
     def context(self, spec: ComponentSpec, name: str) -> Context:
         if "pure" not in spec.traits:
@@ -100,7 +104,7 @@ class Effects(logging.Handler):
 
 
 class PoolPlanners:
-    """Answers the questions about one configuration."""
+    """Plans messages with one configuration in a pool process, and leaves those with an unusual outcome to the bus."""
 
     def __init__(self, planners: Mapping[str, Planner], services: BusServices, effects: Effects) -> None:
         self._planners = planners

@@ -63,14 +63,16 @@ class PooledPlan(Struct, frozen=True):
 
 
 class Returned(Struct, frozen=True):
-    """Leaves a message to the bus."""
+    """The answer of a process that gives a message back, so that the bus plans it itself."""
 
     faults: Sequence[tuple[str, str]] = ()
     """The logger and the text of each error that is about no message. The bus would not meet it again."""
 
 
 def find_tallies(planner: Planner, services: BusServices) -> dict[str, Tally[Any]]:
-    """Everything that may count the messages of a route, by names that are the same in each process."""
+    """Returns the counters that planning a message of this route may change, by names that are the same in each
+    process.
+    """
     tallies: dict[str, Tally[Any]] = {
         "watch": WatchTally(planner.steps.watch),
         "cases": planner.route.router.uses,
