@@ -98,8 +98,11 @@ class Consumer(Generic[Item]):
             pause = min(pause * 2, MAX_RECONNECT_DELAY_S)
 
     async def flush(self, is_revoked: Callable[[Item], bool], /) -> None:
-        """Before a rebalance: finishes and acknowledges the commits that have begun, and drops the revoked items that
-        are not stored, which their next owner reads. Must not be called from `acknowledge`."""
+        """Prepares a rebalance: finishes and acknowledges the commits that have begun, and drops the unstored revoked
+        items.
+
+        Their next owner reads them. It must not be called from `acknowledge`.
+        """
         if self._flow is not None:
             await self._flow.flush(is_revoked)
 

@@ -13,7 +13,7 @@ from esb import Codec, Component, Context, Expression, Message, MessageError, Pr
 
 
 class ReadKeyOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`codec_options` are the step's other keys: the options of the codec."""
+    """The options of the step `read_key`. `codec_options` are the step's other keys: the options of the codec."""
 
     format: str
     codec_options: dict[str, Any] = {}

@@ -28,7 +28,10 @@ _TOPIC: Final = re.compile(r"(?!\.\.?$)[A-Za-z0-9._-]{1,249}")
 
 
 class Connection(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`brokers` are addresses with commas between them. With `auth` the mechanism is OAUTHBEARER."""
+    """The options for the connection to a Kafka cluster.
+
+    `brokers` are addresses with commas between them. With `auth` the mechanism is OAUTHBEARER.
+    """
 
     brokers: str
     tls: Tls | bool = False

@@ -58,7 +58,7 @@ def encodings_of(label: str) -> tuple[str, ...]:
 
 
 def decode_text(raw: bytes, label: str) -> str:
-    """Raises ValueError for an unknown label, and for bytes that are not in the charset."""
+    """Decodes bytes by a charset label. Raises ValueError for an unknown label, or for bytes not in the charset."""
     for encoding in encodings_of(label):
         with suppress(UnicodeError):
             # Windows writes signs such as ① in rows that only JIS X 0213 has.

@@ -129,8 +129,11 @@ class Attachment(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class SmtpTarget(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The body is the `attachment` of that name. Without `attachment`, `text` and `html` it is the text of the mail.
-    `address_lists` allows a value of a message to be several addresses."""
+    """The options of the target `smtp`.
+
+    The body is the `attachment` of that name. Without `attachment`, `text` and `html` it is the text of the mail.
+    `address_lists` allows a value of a message to be several addresses.
+    """
 
     smtp: str
     from_: HeaderTemplate = field(name="from")
@@ -245,8 +248,11 @@ class MailContent(Struct, frozen=True):
 
 
 class SmtpSource(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`smtp` is the address to listen at. With `tls` a sender must use STARTTLS, unless the address begins with
-    `smtps://` or `require_tls` is false. `recipients` are patterns; empty means all."""
+    """The options of the source `smtp`.
+
+    `smtp` is the address to listen at. With `tls` a sender must use STARTTLS, unless the address begins with
+    `smtps://` or `require_tls` is false. `recipients` are patterns; empty means all.
+    """
 
     smtp: str
     take: Literal["attachments", "text", "mail"] = "attachments"
@@ -289,8 +295,11 @@ class SmtpSource(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class ImapSource(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The path of `imap` is the folder. `after` decides about a mail when its messages are stored: it is moved to the
-    folder `done`, gets the `flag`, or is deleted. A mail that gives no message is moved to the folder `bad`."""
+    """The options of the source `imap`.
+
+    The path of `imap` is the folder. `after` decides about a mail when its messages are stored: it is moved to the
+    folder `done`, gets the `flag`, or is deleted. A mail that gives no message is moved to the folder `bad`.
+    """
 
     imap: str
     user: str

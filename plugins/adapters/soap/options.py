@@ -78,11 +78,14 @@ class SoapOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 
 
 class SoapTarget(SoapOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`url` replaces the address in the WSDL. `faults` gives a fault its meaning, by the name of its detail or its
+    """The options of the target `soap`.
+
+    `url` replaces the address in the WSDL. `faults` gives a fault its meaning, by the name of its detail or its
     code. `addressing` is as the WSDL says, unless it is given. `blocks` are header blocks for each request, and
     `secrets` fills their elements and attributes by name, and with `body.` those of the request by their path.
     `pass_blocks` names the blocks that are passed on in both directions.
-    With `envelope` the reply is an envelope with the header blocks of the response."""
+    With `envelope` the reply is an envelope with the header blocks of the response.
+    """
 
     operation: str
     addressing: bool | None = None
@@ -135,9 +138,12 @@ class SoapTarget(SoapOptions, frozen=True, forbid_unknown_fields=True, kw_only=T
 
 
 class SoapSource(SoapOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Without `operation` the route takes all operations that no other route of the path names. `url` is the address
+    """The options of the source `soap`.
+
+    Without `operation` the route takes all operations that no other route of the path names. `url` is the address
     that the served WSDL gives. `users` has the password of each user of a UsernameToken. `responses` are files with
-    fixed responses. A caller needs all `scopes`."""
+    fixed responses. A caller needs all `scopes`.
+    """
 
     operation: str | None = None
     path: str | None = None
@@ -148,7 +154,7 @@ class SoapSource(SoapOptions, frozen=True, forbid_unknown_fields=True, kw_only=T
 
     @property
     def served_path(self) -> str:
-        """`path`, or the name of the WSDL without its extension."""
+        """The URL path that the source serves: `path`, or else the name of the WSDL without its extension."""
         return self.path or f"/{quote(PurePath(self.soap).stem)}"
 
     @property

@@ -46,7 +46,7 @@ class SqlOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class SqlSource(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """One of `growing`, `mark` and `delete` says which rows are new."""
+    """The options of the source `sql`. One of `growing`, `mark` and `delete` says which rows are new."""
 
     query: str | None = None
     where: str | None = None
@@ -63,7 +63,7 @@ class SqlSource(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 
 
 class SqlTarget(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """One of `table`, `procedure` and `statement` decides how a row is written."""
+    """The options of the target `sql`. One of `table`, `procedure` and `statement` decides how a row is written."""
 
     upsert: str | tuple[str, ...] = ()
     replace: str | tuple[str, ...] | None = None

@@ -101,7 +101,7 @@ class LateRows:
         return ledger
 
     async def _recall(self, keys: Pages, ledger: Ledger) -> None:
-        """After a restart, takes the watched rows as submitted already if they match the ledger's checksum.
+        """Takes the watched rows as submitted already after a restart, if they match the ledger's checksum.
 
         Otherwise the store tells which are new. Rows that change leave all the time, and their ids change with each new
         column, so a smaller number of them is trusted too.
