@@ -346,5 +346,5 @@ class Login:
 
 
 def _copy_refusal(error: Unauthorized) -> Unauthorized:
-    """The copy has no traceback, which would keep the refused client alive."""
+    """Returns a copy of the error without its traceback, which would keep the refused client alive."""
     return Unauthorized(str(error), code=error.code, evidence=error.evidence)

@@ -129,7 +129,9 @@ class MountGuard(Mounts):
             self._note(folder, loss.now)
 
     def _compare(self, folder: Path, table: MountTable) -> None:
-        """Raises Unmounted if exactly this folder is known, and has lost its share."""
+        """Compares the present mount of exactly this folder with the known one, if there is any. Raises Unmounted if it
+        has lost its share.
+        """
         before = self._known.find(self._component, folder)
         if before is None:
             return

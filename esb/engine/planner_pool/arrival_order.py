@@ -13,6 +13,8 @@ T = TypeVar("T")
 
 
 class _Ticket(Struct):
+    """One task's place in the order. `turn` is resolved when the task may go on."""
+
     turn: asyncio.Future[None]
     is_ready: bool = False
 

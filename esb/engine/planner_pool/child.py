@@ -53,8 +53,11 @@ class Setups:
 
 
 class Line:
-    """The socket to the bus. While further questions wait, several responses go out together: the bus then saves and
-    delivers their messages together too, which costs it much less."""
+    """A pool process's socket to the bus, on which it receives requests and sends responses.
+
+    While further questions wait, several responses go out together. The bus then saves and delivers their messages
+    together too, which costs it much less.
+    """
 
     def __init__(self, connection: socket.socket) -> None:
         self._socket = connection

@@ -20,7 +20,7 @@ from esb.plugin.registry import PluginFile, Registry
 
 
 class ConfigCopy(Struct, frozen=True, kw_only=True):
-    """A configuration, and the `routes` of it that a process plans for."""
+    """The configuration as it is sent to a process of the pool, with the `routes` that the process plans for."""
 
     config: Config
     routes: Collection[str]
@@ -93,6 +93,8 @@ def decode_copy(encoded: bytes, registry: Registry) -> ConfigCopy:
 
 
 class _Pickler(pickle.Pickler):
+    """Pickles a configuration, with only the kind and the name of each component."""
+
     def persistent_id(self, value: Any) -> tuple[str, str] | None:
         if type(value) is object:
             raise pickle.PicklingError("the copy of a sentinel would be another value")
@@ -100,6 +102,8 @@ class _Pickler(pickle.Pickler):
 
 
 class _Unpickler(pickle.Unpickler):
+    """Unpickles a configuration, and takes its components from a registry."""
+
     def __init__(self, encoded: bytes, registry: Registry) -> None:
         super().__init__(io.BytesIO(encoded))
         self._registry = registry

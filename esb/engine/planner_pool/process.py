@@ -30,6 +30,8 @@ class NoAnswer(Exception):
 
 
 class _Request(NamedTuple):
+    """A request that waits for its response, with its time limit."""
+
     response: asyncio.Future[bytes]
     limit_s: float
 

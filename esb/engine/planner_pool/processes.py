@@ -32,6 +32,8 @@ MAX_PAUSE_S: Final = 300.0
 
 
 class _Setup(NamedTuple):
+    """The program that a process runs for one setup, and the function that makes its argument."""
+
     program: str
     make_argument: Callable[[], object]
 

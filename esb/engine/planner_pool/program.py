@@ -121,6 +121,7 @@ class PoolPlanners:
         return [self._answer_one(request) for request in question.requests]
 
     def _answer_one(self, request: Request) -> PooledPlan | Returned:
+        """Plans one message, and returns its plan with its effects, or `Returned` if anything unusual has happened."""
         route = request.message.route
         if route not in self._planners:
             return Returned()

@@ -21,7 +21,7 @@ from esb.plugin.miss_log import MissLog
 
 
 class PlanRequest(Struct, frozen=True):
-    """The arguments of `Planner.plan` for a message of a source."""
+    """Asks a pool process to plan a message of a source. The fields are the arguments of `Planner.plan`."""
 
     message: Message
     body: NewBody
@@ -30,7 +30,9 @@ class PlanRequest(Struct, frozen=True):
 
 
 class PartRequest(Struct, frozen=True):
-    """The arguments of `Planner.begin_part` for a part of a split. Its message has not been read."""
+    """Asks a pool process to plan a part of a split. The fields are the arguments of `Planner.begin_part`, but the
+    message is not parsed yet.
+    """
 
     message: Message
     body: NewBody

@@ -87,6 +87,9 @@ def list_unused(register: Register, config: Config) -> list[Loss]:
 
 
 def _list_of_route(before: Config, after: Config, route: str) -> Iterator[Loss]:
+    """Yields the losses of one route: all its state if it is removed, else that of its removed sources, steps and keys,
+    and of changed queries.
+    """
     subscriptions = _find_removed_subscriptions(before, after, before.routes[route])
     if route not in after.routes:
         name = before.names.shown("route", route)

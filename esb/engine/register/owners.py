@@ -26,7 +26,9 @@ def once_key_owner(route: str, caller: str, key: str, count: int) -> int:
 
 
 def group_owner(group: str, count: int) -> int:
-    """The worker out of `count` that gets a new group of routes."""
+    """Returns the number of the worker, out of `count`, whose store gets a new group of routes, by a hash of its
+    name.
+    """
     return key_owner(f"group {group}", count)
 
 

@@ -14,7 +14,9 @@ from esb.redaction import mask_login
 
 
 def explain_forecast(config: Config, forecast: Forecast) -> str:
-    """The reason of a warning or a pause. `config` is the bound configuration after the change."""
+    """Returns the text that tells the user what a change means for a source, for a warning or a pause. `config` is the
+    bound configuration after the change.
+    """
     sentences = list(_list_sentences(config, forecast))
     if forecast.was_paused:
         sentences.append("If this change only undoes the one that has paused the route, nothing is read again.")

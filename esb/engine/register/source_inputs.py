@@ -35,7 +35,7 @@ class Reader(Struct, frozen=True):
 
 
 class Source(Reader, frozen=True):
-    """A source of the configuration before or after a change."""
+    """A source of the configuration before or after a change, with its spec in addition to what the register knows."""
 
     spec: SourceSpec
 

@@ -38,7 +38,9 @@ Trees = Iterator[Sequence[Any]]
 
 
 class Carried(NamedTuple):
-    """The values that a part carries, also as JSON; or the error of an expression."""
+    """The values that one part inherits from its split message through `carry`, also as JSON, or the error of an
+    expression.
+    """
 
     values: Mapping[str, Any] = {}
     json: bytes = b""
@@ -204,7 +206,9 @@ class Carry:
 
 
 def branches(tree: Any, keys: Keys) -> Iterator[Any]:
-    """The tree once for each item of the lists at and above this path, with that item in the place of its list."""
+    """Yields a copy of the tree for each item of the lists at and above the path `keys`, with that item in the place of
+    its list.
+    """
     if isinstance(tree, list):
         for item in tree:
             yield from branches(item, keys)

@@ -42,8 +42,9 @@ class _CachedReply(Struct, frozen=True):
 
 
 class ReplyCache:
-    """Replies that are reused for the same request of other messages. The cache is in memory, so it is empty after a
-    restart."""
+    """A cache of replies, which are reused when other messages make the same request. It is in memory, so it is empty
+    after a restart.
+    """
 
     def __init__(self) -> None:
         self._replies: SizedCache[str, _CachedReply] = SizedCache(

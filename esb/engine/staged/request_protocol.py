@@ -26,7 +26,9 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 class UnknownReplies(Struct, frozen=True):
-    """The targets of requests that were never sent, so that their replies are not recorded."""
+    """The result of a replay that lacks replies. `targets` are those of the requests that were never sent, so that no
+    reply is recorded.
+    """
 
     targets: tuple[str, ...]
 

@@ -74,7 +74,7 @@ def is_reformatted(before: list[Cell], after: list[Cell]) -> bool:
 
 
 def as_numbers(digests: bytes) -> memoryview:
-    """The digest of each row as a number, without a copy."""
+    """Returns a view of joined 8-byte row digests as one integer for each row, without a copy."""
     return memoryview(digests).cast("Q")
 
 

@@ -259,7 +259,9 @@ def _join_deliveries(first: NewMessage, rows: Sequence[Row], places: DeliveryRow
 
 
 def join_keys(of_rows: Sequence[BusinessKeys]) -> BusinessKeys:
-    """The business keys of a part: each is a list with the values of its rows."""
+    """Merges the business keys of several rows into those of their part, in which each key has a list of the rows'
+    values.
+    """
     joined: dict[str, list[str]] = {}
     for keys in of_rows:
         for name, value in keys.items():

@@ -138,5 +138,5 @@ def _plan_request(
 
 
 def unsent_reply(reason: str) -> Answer:
-    """The reply to a request that cannot be sent."""
+    """Returns the failed answer that stands for a request which cannot be sent."""
     return Answer(reason=f"the request cannot be sent: {reason}")

@@ -163,7 +163,7 @@ def is_temporary(error: Exception) -> bool:
 
 
 def failure_reason(error: Exception) -> str:
-    """Why a message is quarantined whose planning raised an unexpected error."""
+    """Returns the reason for quarantining a message whose planning has raised this unexpected error."""
     if isinstance(error, BodyDamaged):
         return f"{error.code} {error}"
     return f"planning the message failed: {type(error).__name__}: {describe(error)}"

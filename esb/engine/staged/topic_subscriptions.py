@@ -113,8 +113,11 @@ def event_fields(topic: str, uid: str, published: float) -> dict[str, str | date
 
 
 def incoming_event(event: Event, state: SubscriptionState) -> Incoming:
-    """The event as the subscriber's message. Its source message id makes it one message, however often it is read; a
-    subscription that was set back gets a new id."""
+    """Converts an event of a topic into an incoming message for one subscriber.
+
+    Its source message id makes it one message, however often it is read. A subscription that was set back gets a new
+    id.
+    """
     damage = why_unreadable(event.headers, event.source)
     return Incoming(
         body=StoredBody(event.body) if isinstance(event.body, BodyFile) else event.body,
@@ -138,7 +141,7 @@ class RemoteTopics(Protocol):
 
     @property
     def waiting(self) -> Mapping[str, int]:
-        """The number of their events that wait for each subscription of this bus."""
+        """The number of events of other buses that wait for each subscription of this bus."""
 
     def start(self, subscriptions: Subscriptions, tasks: Tasks, /) -> None:
         """Starts to publish and to count, once the subscriptions are saved."""

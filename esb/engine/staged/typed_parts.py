@@ -12,7 +12,9 @@ from esb.plugin.members import CodecMembers
 
 
 def types_of_parts(types: TreeTypes | None, codec: Any, path: str) -> TreeTypes | None:
-    """The types of the parts at the path of a split. A part of a body that is divided is a whole message again."""
+    """Narrows the types that a read has declared for the whole body to those of the parts at the split's `path`. If the
+    codec divides the body, each part is a whole message again and keeps all types.
+    """
     if types is None or not path:
         return types
     divides = CodecMembers.of(codec).divides

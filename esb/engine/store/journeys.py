@@ -221,6 +221,7 @@ def list_deliveries(
 
 
 def delivery_row(db: sqlite3.Connection, cells: Row, *, with_attempts: bool = False) -> DeliveryRow:
+    """Builds a DeliveryRow from a row of the delivery query, with its failed attempts if they are asked for."""
     row = _OF_DELIVERY.read(cells)
     return DeliveryRow(
         row=row.id,

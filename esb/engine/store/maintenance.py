@@ -328,6 +328,7 @@ class StoreMaintenance:
         before: float,
         until: float,
     ) -> Pruned:
+        """Repeats a pruning transaction for a route until nothing is left or the deadline `until` has passed."""
         pruned = Pruned()
         while True:
             chunk: Pruned = await self._write(

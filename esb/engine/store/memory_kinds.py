@@ -155,7 +155,9 @@ NO_MEMORY: Final[Mapping[str, tuple[str, ...]]] = {
 
 
 def count_memory(db: sqlite3.Connection, kind: PartKind, stored: str, now: float) -> dict[str, int]:
-    """The count of each of `MEMORY_KINDS` that a route or a target has in this store. None of them is 0."""
+    """Counts each kind of state (`MEMORY_KINDS`) that a route or a target has in this store, and leaves out the kinds
+    that it lacks.
+    """
     sums = {name: sum(count_by_user(db, name, kind, stored, now).values()) for name in MEMORY_KINDS}
     return {name: count for name, count in sums.items() if count}
 

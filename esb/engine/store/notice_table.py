@@ -66,7 +66,9 @@ class NoticeRow(Struct, frozen=True, kw_only=True):
 
 
 class Occurrence(Struct, frozen=True):
-    """A notice with one of its messages; `uid` is "" where that is not known. A part has the uid of its `whole`."""
+    """One occurrence of a notice, with the message that has caused it. `uid` is "" where that is not known. For a part,
+    `whole` is the uid of its split message.
+    """
 
     notice: NoticeRow
     uid: str

@@ -70,8 +70,11 @@ class PartKey(Struct, frozen=True):
 
 
 class Turn(Struct, frozen=True):
-    """A message's claim to a place among those with the same `key`. `line` is the name of its route, or that of the
-    route's parts. `mode` is the route's `when_stuck`, or "split" for a turn that ends when the parts are made."""
+    """A message's request for a place in the order of the messages with the same `order_by` key.
+
+    `line` is the name of its route, or that of the route's parts. `mode` is the route's `when_stuck`, or "split" for a
+    turn that ends when the parts are made.
+    """
 
     line: str
     key: str
@@ -338,8 +341,11 @@ class StoredDelivery(Struct):
 
 
 class Stored(Struct, frozen=True, kw_only=True):
-    """The result of an Acceptance. A duplicate has the uid, the state and the stored reply of the first message, unless
-    it `is_own_message` as a message of its own. `deliveries` are the rows that are due now, in planned order."""
+    """The result of committing an accepted message.
+
+    A duplicate has the uid, the state and the stored reply of the first message, unless it is kept as a message of its
+    own (`is_own_message`). `deliveries` are the rows that are due now, in planned order.
+    """
 
     uid: str
     duplicate: bool = False

@@ -65,7 +65,7 @@ def mark_copy(db: sqlite3.Connection, at: float) -> None:
 
 
 def read_copy_mark(db: sqlite3.Connection) -> CopyMark | None:
-    """The contents of a restored copy that was not started yet; None for any other store."""
+    """Returns the description of this store if it is a restored copy that was not started yet, else None."""
     found = select_value(db, "SELECT reason FROM pause WHERE scope = ?", (_COPY,))
     if found is None:
         return None

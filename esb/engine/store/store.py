@@ -49,7 +49,7 @@ _is_unsaved = attrgetter("delivery.is_unsaved")
 
 
 class SourceState:
-    """The checkpoints and positions of sources, and the status of a message for its sender."""
+    """Reads and saves the checkpoints and positions of sources, and reads the status of a message for its sender."""
 
     def __init__(self, writer: Writer, readers: Readers) -> None:
         self._writer = writer

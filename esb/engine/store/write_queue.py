@@ -33,7 +33,9 @@ LARGE_BATCH_DRAFTS = 16
 
 
 class Outcomes(NamedTuple):
-    """Outcomes that are committed together. The future gets all results, or with `is_single` the only one."""
+    """Queued outcomes of deliveries that are committed together. The future gets all results, or with `is_single` the
+    only one.
+    """
 
     items: Sequence[Settlement]
     future: asyncio.Future[Any]

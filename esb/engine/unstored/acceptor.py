@@ -31,6 +31,7 @@ class UnstoredAcceptor:
         self._held_bytes: dict[int, int] = {}
 
     async def __call__(self, message: Incoming, /) -> Accepted:
+        """Plans and answers one request in memory, and returns its reply. A file is accepted as usual."""
         if isinstance(message.body, Path):
             return await self._acceptor(message)
         acceptor = self._acceptor

@@ -99,6 +99,7 @@ class UnstoredDelivery(Struct, eq=False):
             self.lane = None
 
     def _note_outcome(self, outcome: Settlement, reply: Reply | None) -> None:
+        """Takes over the outcome of an attempt from the lane, and wakes the request."""
         row = self.row
         self.lane = row.on_outcome = None
         self.reason = outcome.reason

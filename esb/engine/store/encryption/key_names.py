@@ -55,7 +55,7 @@ def read_names(db: sqlite3.Connection, query: str, parameters: Mapping[str, Any]
 
 
 def scope_forms(db: sqlite3.Connection, scope: str) -> list[str]:
-    """All forms in which a scope may be stored."""
+    """Returns each form in which a scope of the ledger may be stored: plain, or encrypted with one of the keys."""
     return _tail_forms(cipher_of(db), scope)
 
 

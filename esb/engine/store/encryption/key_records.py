@@ -43,7 +43,9 @@ def read_keys(db: sqlite3.Connection) -> StoreKeys:
 
 
 def read_current_cipher(db: sqlite3.Connection, cipher: Cipher) -> Cipher:
-    """The cipher with which a migration seals. A new key of the configuration is recorded only afterwards."""
+    """Returns a cipher with only the key that the store names as its current one, with which a migration encrypts. A
+    new key of the configuration is recorded only afterwards.
+    """
     key = cipher.keys.find(read_keys(db).current)
     return NO_CIPHER if key is None else KeyedCipher(Keys((key,)))
 

@@ -100,7 +100,9 @@ def index_of(db: sqlite3.Connection, text: str) -> str:
 
 
 def key_forms(db: sqlite3.Connection, text: str) -> list[str]:
-    """The forms that a business key can have in `keyed`, for the writing connection."""
+    """Returns each stored form, plain or encrypted, that a business key can have in the table `keyed`. It is for the
+    writing connection.
+    """
     if not isinstance(db, SealingConnection):
         return [text]
     return db.cipher.index_forms(text, fold_key(text)) if db.is_converting else [business_key(db.cipher, text)]
@@ -112,7 +114,7 @@ def _list_forms(cipher: Cipher, text: str | None) -> str:
 
 
 def open_cell(cipher: Cipher, cell: Any) -> Any:
-    """The plain value of a cell of any type."""
+    """Decrypts a cell of text or bytes. A cell of any other type is returned as it is."""
     if type(cell) is bytes:
         return cipher.open(cell)
     return cipher.open_text(cell) if type(cell) is str else cell

@@ -23,7 +23,7 @@ _EMPTY: Final = frozenset(("NULL", "''", "x''"))
 
 
 def opened(column: str) -> str:
-    """SQL for the plain value of a sealed column, for LIKE, `instr` and the like. It uses no index."""
+    """Returns SQL that decrypts a sealed column, for LIKE, `instr` and the like. It uses no index."""
     return f"{_OPEN}({column})"
 
 

@@ -81,6 +81,7 @@ class OtherValues:
                 yield write, Verdict("unknown", doubt=doubt)
 
     def _ask_stores(self, db: sqlite3.Connection, writes: Sequence[Write], known_until: float) -> Findings:
+        """Yields a verdict for each write that a value in another worker's store has, or may have, overtaken."""
         if self._indexes is None:
             stores = list_other_stores(db, self._records.config)
             self._indexes = {store: ValueIndex(self._records, self._depth) for store in stores}

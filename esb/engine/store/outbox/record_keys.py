@@ -53,7 +53,9 @@ _decode_table: Final = msgspec.json.Decoder(dict[str, list[msgspec.Raw]]).decode
 
 
 class Write(NamedTuple):
-    """One write to a target. Two writes with the same `key` may change one record, and with the same `detail` do."""
+    """Describes what a delivery changes in one record at its target, such as a table row. Two writes with the same
+    `key` may change one record, and with the same `detail` they do.
+    """
 
     target: str
     key: str
@@ -139,7 +141,7 @@ class TargetRecords:
 
     @cached_property
     def stamp(self) -> int:
-        """A number that changes with the definition of the records."""
+        """A checksum of how this target's records are identified. It changes with that part of the configuration."""
         fields = [getattr(self._key, name, ()) for name in ("fields", "scope")]
         facts = (fields, self._names, self.is_certain, self.has_record_lines, self._spec.is_unordered)
         return zlib.crc32(repr(facts).encode())
@@ -255,6 +257,7 @@ class TargetRecords:
         return [write if counts[write.key, write.age] == 1 else write._replace(content="") for write in writes]
 
     def _of_row(self, blank: Write, placeholders: str, key: str | None, row: bytes, age: Age) -> Write:
+        """Returns the write of one row of a body, with its key, columns and digest."""
         scopes = self.list_key.read_scopes([row]) if self.list_key else ()
         scope = f"={min(scopes)}" if scopes else ANY_KEY
         if key is None or f"={key}" == ANY_KEY:

@@ -140,6 +140,7 @@ class IndexFilling:
         return max(last - mark.last, 0) + len(self._searched)
 
     def _read_page(self, db: sqlite3.Connection, parameters: Mapping[str, object]) -> _Page:
+        """Reads the next page of delivered deliveries that wait to be indexed, and computes their entries."""
         page = _Page(last=0, with_key=[], small=[], large={}, entries=[])
         room = PAGE_BYTES
         last = 0

@@ -192,7 +192,7 @@ class BodyFiles:
                     yield piece
 
     def mark_referenced(self, names: Collection[str]) -> None:
-        """Notes that rows name these files now."""
+        """Records that committed rows refer to these files now, so that they are not removed as orphans."""
         for name in names:
             self._unreferenced.pop(name, None)
 

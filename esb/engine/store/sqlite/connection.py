@@ -49,7 +49,9 @@ async def run_in_thread(connection: aiosqlite.Connection, call: Callable[..., T]
 
 
 async def _connect(file: Path | str, **options: Any) -> aiosqlite.Connection:
-    """Like `aiosqlite.connect`, which would leave the file open when its caller is cancelled."""
+    """Opens an aiosqlite connection. Unlike `aiosqlite.connect`, it does not leave the file open when its caller is
+    cancelled.
+    """
     opening = asyncio.ensure_future(aiosqlite.connect(file, **options))
     try:
         return await asyncio.shield(opening)
@@ -91,6 +93,7 @@ class Connection:
         self._open = connection
 
     def _prepare(self, db: sqlite3.Connection) -> None:
+        """Checks the version and the keys of a new connection, configures it, and migrates the store if needed."""
         migrations.check_version(db, self._file)
         key_records.check_keys(key_records.read_keys(db), self._cipher, self._file)
         configure(db, durable=self._durable)

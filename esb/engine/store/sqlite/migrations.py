@@ -299,7 +299,9 @@ def _add_functions(db: sqlite3.Connection, cipher: Cipher) -> None:
 
 
 def _facts_of(cipher: Cipher, kind: RecordKind, state: str, cell: str | bytes) -> Facts:
-    """The facts in a stored text, or in the parameters of an attempt."""
+    """Derives the cause and the link of an older record from its stored reason, or from the parameters of an
+    attempt.
+    """
     try:
         text = cipher.open_text(cell) if isinstance(cell, str) else unpack_values(cipher.open(cell)).get("text", "")
     except StoreCorrupt:  # one damaged row must not keep the bus from starting; each query of it reports the damage

@@ -60,8 +60,9 @@ def lock_folder(folder: Path, make_room: Callable[[], None] = lambda: None) -> I
 
 
 def _lock_exclusively(descriptor: int) -> None:
-    """Raises OSError at once when a process has the store open. The brief shared lock of `find_lock_holder` is waited
-    for, up to five seconds."""
+    """Takes the exclusive lock of a store. Raises OSError at once when a process has the store open. The brief shared
+    lock of `find_lock_holder` is waited for, up to five seconds.
+    """
     for _ in range(500):
         with contextlib.suppress(BlockingIOError):
             return fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -231,7 +232,9 @@ def find_store_cipher(folder: Path) -> tuple[Cipher, str]:
 
 
 def check_store_keys(file: Path, cipher: Cipher, cause: str = "") -> None:
-    """Raises StoreKeyMissing without touching a file. Any other fault is left to the opening that follows."""
+    """Checks that the cipher has all keys of a store, without changing any file. Raises StoreKeyMissing. Any other
+    fault is left to the opening that follows.
+    """
     uri = f"{read_only_uri(file)}&immutable={int(is_closed(file))}"  # otherwise SQLite would create a -wal file
     with contextlib.suppress(sqlite3.Error), contextlib.closing(sqlite3.connect(uri, uri=True, timeout=0)) as db:
         key_records.check_keys(key_records.read_keys(db), cipher, file, cause)

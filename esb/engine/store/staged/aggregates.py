@@ -184,7 +184,9 @@ def read_groups(db: sqlite3.Connection, names: Sequence[GroupKey]) -> dict[Group
 
 
 def read_due_groups(db: sqlite3.Connection, now: float, limit: int, size: int) -> list[AggregationGroup]:
-    """Groups whose time has come, in that order: `size` bytes of items at most, or one larger group."""
+    """Returns the groups whose time has come, the earliest first. Together they have at most `size` bytes of items,
+    unless the first alone is larger.
+    """
     found: list[AggregationGroup] = []
     for group in map(_group, db.execute(_READ_DUE, (now, limit)).fetchall()):
         size -= read_size(db, group)

@@ -251,7 +251,7 @@ def _park_as_corrected(transaction: Transaction, row: int, file: SplitFile) -> N
 
 
 def describe_correction(name: str) -> str:
-    """The reason of an item that the later file of this name seems to correct."""
+    """Returns the reason for parking a bad row that the later file of this name seems to correct."""
     return f"the later file {name!r} seems to correct it; compare the two files"
 
 
@@ -450,7 +450,9 @@ def find_by_name(db: sqlite3.Connection, origin: str, name: str, now: float) -> 
 
 
 def find_by_reason(db: sqlite3.Connection, origin: str, head: bytes, now: float) -> list[str]:
-    """The uids of the newest faulty files whose first returned row has its line and reason in this head of a file."""
+    """Returns the uids of the newest faulty files that a returned file may correct: the line and reason of their first
+    bad row are in its `head`.
+    """
     letters = _letters(head)
     return _find(db, _BY_REASON, letters, origin, now) if b"reason" in letters else []
 

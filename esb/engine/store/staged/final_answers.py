@@ -129,7 +129,9 @@ def read_earlier_requests(db: sqlite3.Connection, message: int) -> list[EarlierR
 
 
 def find_conflicting(db: sqlite3.Connection, message: int) -> str:
-    """The uid of the message whose key this one has used with another body; "" if it is not stored."""
+    """Returns the uid of the earlier message whose idempotency key this message has used with another body, or "" if
+    that is not stored.
+    """
     for row in map(AnswerRow._make, db.execute(_ANSWERS, (message,)).fetchall()):
         if row.step < SENDER_STEP and not row.target:
             return select_value(db, "SELECT uid FROM message WHERE id = ?", (_stored(row).sent_by,)) or ""

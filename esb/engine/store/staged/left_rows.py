@@ -69,6 +69,7 @@ def take_out(transaction: Transaction, item: Settlement) -> tuple[Settlement, li
 
 
 def _messages_of(db: sqlite3.Connection, stored: StoredDelivery, keys: BusinessKeys) -> Iterator[NewMessage]:
+    """Yields a new message, with one delivery, for each row that has failed in the delivery of a part."""
     (part,) = stored_messages(db, [stored.message], partial(file_of, db))
     decisions: dict[str, Any] = unpack_values(part.trace)
     rows = msgspec.convert(decisions.pop("rows"), PartRows)
@@ -123,6 +124,6 @@ def keys_of_row(keys: BusinessKeys, rows: PartRows, at: int) -> BusinessKeys:
 
 
 def _share(values: str | list[str], at: int, rows: int) -> str | list[str]:
-    """The values of one row."""
+    """Returns the values of the row `at`, from a key's list with equally many values for each of the `rows`."""
     count = len(values) // rows
     return values[at] if count == 1 else values[at * count : (at + 1) * count]

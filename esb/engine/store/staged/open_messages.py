@@ -137,10 +137,10 @@ def _open_message(
 def rejected_parts(
     db: sqlite3.Connection, uid: str, read: Callable[[str, bytes | None], bytes], refused: Sequence[int] = ()
 ) -> list[tuple[int | None, bytes, str]]:
-    """The parts of a message that no target gets, in order: line, raw document, reason. `refused` are rows in
-    the store that count as refused even if their file is forgotten.
+    """Returns the line, the raw bytes and the reason of each quarantined or refused part of a message, in order.
 
-    They are held in memory, so there are MAX_REJECTED_PARTS at most; one more entry then says how many are left out.
+    `refused` are rows in the store that count as refused even if their file is forgotten. The parts are held in memory,
+    so there are MAX_REJECTED_PARTS at most. One more entry then says how many are left out.
     """
     faulty = faulty_files.read_file(db, uid)
     remembered = [] if faulty is None else [row for row in faulty.bad.values() if row not in faulty.shared]

@@ -232,8 +232,9 @@ class PartKeys:
         )
 
     def _as_stored(self, key: PartKey) -> PartKey:
-        """The key under which the other format of the configuration has stored the part. Format 1 tells `1.1` from
-        `1.10`, so there only a part with the same values counts."""
+        """Returns a part's key in the spelling of the other format of the configuration if the store has it so, else
+        unchanged. Format 1 tells `1.1` from `1.10`, so there only a part with the same values counts.
+        """
         if key.other_key is None:
             return key
         payload = stored_payload(self._transaction, (self._scope, key.other_key))

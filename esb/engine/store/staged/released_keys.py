@@ -35,7 +35,9 @@ _OWNING_NODE: Final = "SELECT node FROM keyring WHERE scope = ? AND key = ? AND 
 
 
 def allow_held_repeat(transaction: Transaction, row: int) -> None:
-    """Notes that a duplicate or a conflict is released on purpose. Up to 0.6 a conflict had only its reason."""
+    """Records that a message held as a duplicate or a conflict is released on purpose, so that its key does not hold it
+    again. Up to 0.6 a conflict had only its reason.
+    """
     for uid, state, cause, reason in marking_damage(transaction.db.execute(_HELD_FOR, (row,))).fetchall():
         if (cause or derive_facts("message", state, reason).cause) in ("duplicate", "conflict"):
             mark_held(transaction, uid, state)

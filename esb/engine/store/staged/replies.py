@@ -70,7 +70,9 @@ class Senders(Protocol):
         ...
 
     def reply_spec(self, route: str, /) -> ReplySpec | None:
-        """The reply that a route's sender waits for; None when it waits for none of a target or a route."""
+        """Returns which reply the sender of a route waits for, or None if it waits for no reply from a target or a
+        route.
+        """
         ...
 
     def encode_reply(self, uid: str, answer: Answer, /) -> bytes:
@@ -79,6 +81,8 @@ class Senders(Protocol):
 
 
 class _NoSenders:
+    """The null object for `Senders`: no sender waits for any reply."""
+
     def has_waiting(self) -> bool:
         return False
 

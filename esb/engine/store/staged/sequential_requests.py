@@ -91,7 +91,9 @@ def sequence_state(
     name: str,
     now: float,
 ) -> SequenceState:
-    """The state of one message before this step, from all its answers and the requests of this step."""
+    """Computes the state of one message's sequential requests at this step, from all its answer rows and the requests
+    of this step.
+    """
     rows = {item.nr: item for item in request_rows}
     answers: dict[str, Answer] = {}
     unsaved: dict[str, Answer] = {}
@@ -124,7 +126,7 @@ def _is_overdue(row: RequestRow, now: float) -> bool:
 
 
 def failure_of(db: sqlite3.Connection, row: RequestRow) -> Answer:
-    """The answer for a request that has no response."""
+    """Returns the failed answer for a request that got no response, which says whether the target may have acted."""
     return Answer(reason=row.error or row.state, unsure=may_have_acted(db, row), rejected=row.cause == "rejected")
 
 

@@ -68,7 +68,7 @@ class StagedMessages:
         return await self._readers.read(open_messages, limit, after, self._files.file)
 
     async def rejected_parts(self, uid: str, refused: Sequence[int] = ()) -> list[tuple[int | None, bytes, str]]:
-        """The parts of a message that no target gets, in order: line, raw document, reason."""
+        """Returns the line, the raw bytes and the reason of each quarantined or refused part of a message, in order."""
         return await self._readers.read(rejected_parts, uid, self._files.read, refused)
 
     async def find_unreturned(self, source: str, commit_count: int) -> RefusedRows | None:

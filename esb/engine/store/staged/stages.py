@@ -148,7 +148,7 @@ class KeyClaim(Struct, frozen=True, kw_only=True, tag="claim_key"):
 
 
 class KeyHolder(Struct, frozen=True):
-    """The other message that has a claimed key."""
+    """The earlier message that keeps an idempotency key which a released message has claimed."""
 
     uid: str
     state: str

@@ -83,7 +83,9 @@ class RequestDelivery(Protocol):
 
 
 class StepPlace(NamedTuple):
-    """A message before a step that makes requests; `name` is set for a step that makes them one after the other."""
+    """Identifies a message, by its row, and the step with requests at which it waits. `name` is set for a step that
+    sends them one after the other.
+    """
 
     message: int
     step: int
@@ -160,6 +162,7 @@ def _continue(db: sqlite3.Connection, place: StepPlace, known: KnownSequence, no
 
 
 def _read_whole(db: sqlite3.Connection, places: Sequence[StepPlace], now: float) -> list[StepState]:
+    """Reads all requests and answers of these messages, and returns the state of each at its step."""
     rows = (_ids([place.message for place in places]),)
     answer_rows: dict[int, list[AnswerRow]] = {}
     request_rows: dict[int, list[RequestRow]] = {}
@@ -189,6 +192,7 @@ def _release_state(rows: Sequence[AnswerRow], step: int) -> ReleaseState:
 def _request_state(
     db: sqlite3.Connection, answer_rows: Sequence[AnswerRow], request_rows: Sequence[RequestRow], step: int
 ) -> RequestState:
+    """Builds the state of a step that sends all requests at once, from a message's answer and request rows."""
     waiting: dict[str, float | None] = {}
     failed: dict[str, Answer] = {}
     for item in request_rows:
@@ -240,7 +244,9 @@ def read_sender_answer(db: sqlite3.Connection, message: int) -> Answer | None:
 
 
 def read_recorded_answers(db: sqlite3.Connection, message: int, parts: int) -> dict[bytes, Answer]:
-    """The answers to a message, its first parts and all that was made of them, by the marks of the requests."""
+    """Returns the answers to a message, its first parts and all that was made of them, by the fingerprints of the
+    requests.
+    """
     found = db.execute(_RECORDED, {"message": message, "parts": parts})
     return {about: replace(_answer_or_mark(data), about=about) for about, data in found}
 
@@ -257,7 +263,9 @@ def last_message_row(db: sqlite3.Connection) -> int:
 
 
 def read_ready(db: sqlite3.Connection, after: int, limit: int) -> list[int]:
-    """Messages that have made no request yet, or wait for no answer any more."""
+    """Returns the rows of the messages at a step with requests that have sent none yet, or wait for no answer any
+    more.
+    """
     return [row for (row,) in db.execute(_READY, (after, limit))]
 
 

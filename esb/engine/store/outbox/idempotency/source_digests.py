@@ -37,7 +37,9 @@ def find_digests(
 def _find_in_ledger(
     db: sqlite3.Connection, route: str, source: str, source_ids: Sequence[str]
 ) -> Iterator[tuple[str, bytes]]:
-    """Looks for both forms of a key, `SOURCE:ID` and `SOURCE;ROW`. They outlive the message."""
+    """Yields each source message id that the ledger has for this source, with the digest of its body. It looks for both
+    forms of a key, `SOURCE:ID` and `SOURCE;ROW`, which outlive the message.
+    """
     names = stored_names(db, [(SOURCE_ID_SCOPE, f"{source}:{source_id}") for source_id in source_ids])
     by_key = {key: source_id for (_, key), source_id in zip(names, source_ids, strict=True)}
     by_uid = {uid_of_source_id(route, source_id): source_id for source_id in source_ids}
@@ -50,7 +52,9 @@ def _find_in_ledger(
 def _find_in_messages(
     db: sqlite3.Connection, route: str, source: str, source_ids: Sequence[str]
 ) -> Iterator[tuple[str, bytes]]:
-    """Looks for the stored messages, since one with a position has no entry in the ledger."""
+    """Yields each source message id whose message is stored, with the digest of its body. A message with a position has
+    no entry in the ledger.
+    """
     seeds = source_ids
     if source_number(source, route):
         seeds = [seed_at_source(source, source_id) for source_id in source_ids]
