@@ -27,7 +27,8 @@ from esb.config.rules import find_rules
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
-from esb.engine.store.sqlite.open_checks import DATABASE_NAME, NETWORK_FILE_SYSTEMS, file_system
+from esb.engine.store.sqlite.machine_needs import file_system, list_lacks, nearest_existing
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 from esb.errors import ConfigError, EsbError, SecretMissing
 from esb.plugin.registry import Registry
 
@@ -52,9 +53,7 @@ def doctor(file: Path | None, as_json: bool) -> None:
     The exit code is 1 if a check fails. Open items of the checklist are only warnings."""
     findings, loaded = _check_config(file)
     config = None if loaded is None else loaded[0]
-    findings += _check_machine(
-        Path() if config is None else config.data_folder if config.data_folder.exists() else config.folder
-    )
+    findings += _check_machine(Path() if config is None else config.data_folder)
     if config is not None:
         findings += [*_check_rules(config), *_check_stores(config)]
         findings += [item for checks in list_doctor_checks() for item in checks.always(config)]
@@ -112,7 +111,14 @@ def _check_safety(config: Config, registry: Registry) -> list[Finding]:
     ]
 
 
-def _check_machine(folder: Path) -> list[Finding]:
+def _check_machine(data_folder: Path) -> list[Finding]:
+    """Findings about the machine. A lack that would refuse the start replaces the description of that subject."""
+    lacks = {name: make_finding(name, False, text) for name, text in list_lacks(data_folder).items()}
+    described = {item["what"]: item for item in _describe_machine(nearest_existing(data_folder))}
+    return list((described | lacks).values())
+
+
+def _describe_machine(folder: Path) -> list[Finding]:
     free = shutil.disk_usage(folder).free
     kind = file_system(folder)
     files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -120,11 +126,7 @@ def _check_machine(folder: Path) -> list[Finding]:
     year = time.gmtime().tm_year
     return [
         make_finding("disk", free > 1_000_000_000, f"{free // 1_000_000} MB free at {folder}", warn=free > 200_000_000),
-        make_finding(
-            "file system",
-            not NETWORK_FILE_SYSTEMS.fullmatch(kind),
-            f"{kind} (the store needs a local file system)",
-        )
+        make_finding("file system", True, f"{kind} (the store needs a local file system)")
         if kind
         else make_unchecked("file system", "unknown (the store needs a local file system)"),
         make_finding("open files", files >= 1024, f"limit {files}; esb needs 1024 (ulimit -n)", warn=True),

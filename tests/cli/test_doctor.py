@@ -13,6 +13,7 @@ from support.ports import free_port
 from esb.cli import esb
 from esb.clock import SystemClock
 from esb.engine.store.opening import open_store
+from esb.engine.store.sqlite import machine_needs
 
 CONFIG = """
 esb = 1
@@ -80,3 +81,20 @@ def test_the_doctor_tries_every_host_of_the_broker(tmp_path: Path) -> None:
     output, found = doctor("-f", str(tmp_path))
     assert output.exit_code == 1
     assert found[f"broker 127.0.0.1:{port}"].startswith("bad: ")
+
+
+@pytest.mark.parametrize("need", machine_needs.NEEDS, ids=lambda need: need.name)
+def test_the_doctor_fails_with_the_words_of_the_start_for_each_need(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, need: machine_needs.Need
+) -> None:
+    lacks = {
+        "SQLite": ("sqlite3.sqlite_version_info", (3, 34, 1)),
+        "file system": (f"{machine_needs.__name__}.file_system", lambda folder: "nfs4"),
+    }
+    monkeypatch.setattr(*lacks[need.name])
+    (tmp_path / "routes.toml").write_text(CONFIG)
+    output, found = doctor("-f", str(tmp_path / "routes.toml"))
+    with pytest.raises(machine_needs.UnfitMachine) as raised:
+        asyncio.run(made(tmp_path / "var"))
+    assert (output.exit_code, found[need.name]) == (1, f"bad: {raised.value}")
+    assert need.cure in found[need.name]

@@ -18,6 +18,7 @@ from esb.engine.store.outbox import accounting
 from esb.engine.store.restored_copy import CopyMark
 from esb.engine.store.sqlite import migrations, open_checks
 from esb.engine.store.sqlite.body_file import BodyFile
+from esb.engine.store.sqlite.machine_needs import require_local_disk
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, connect_read_only, disk_errors, find_store_cipher
 from esb.engine.store.store import Store
 from esb.errors import BodyDamaged, StoreCorrupt, StoreError
@@ -83,7 +84,7 @@ def restore(place: Path, folder: Path, at: float) -> Restored:
     if not (place / DATABASE_NAME).exists():
         raise StoreError(f"there is no backup in {place}: {DATABASE_NAME} is missing", code="S560")
     with _locked_source(place), open_checks.lock_folder(folder), disk_errors(folder):
-        open_checks.check_local_disk(folder)
+        require_local_disk(folder)
         refuse_store(folder)
         open_checks.check_header(place / DATABASE_NAME)
         partial_file = folder / _PARTIAL_NAME

@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.engine.store.sqlite.open_checks import NETWORK_FILE_SYSTEMS
+from esb.engine.store.sqlite.machine_needs import NETWORK_FILE_SYSTEMS
 
 MOUNTINFO: Final = Path("/proc/self/mountinfo")
 ROOT: Final = Path("/")

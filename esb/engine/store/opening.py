@@ -24,7 +24,6 @@ from esb.engine.store.sqlite.inflight_journal import InflightJournal
 from esb.engine.store.sqlite.open_checks import (
     DATABASE_NAME,
     check_integrity,
-    check_local_disk,
     check_store_keys,
     create_database,
     disk_errors,
@@ -70,7 +69,6 @@ async def open_store(
         stack.enter_context(lock_folder(folder, space.make_room))
         stack.enter_context(running_with(folder, cipher))
         stack.enter_context(running_with(bus_data_folder(folder), cipher))  # for the files that workers share
-        check_local_disk(folder)
         is_new = await asyncio.to_thread(create_database, folder, node)
         if is_new and durable:
             _log_new_store(folder)

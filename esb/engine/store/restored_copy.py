@@ -20,7 +20,8 @@ from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.pause_table import read_pauses
 from esb.engine.store.records import QUESTION_NOTES, StoredPause
-from esb.engine.store.sqlite.open_checks import DATABASE_NAME, file_system
+from esb.engine.store.sqlite.machine_needs import file_system
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 from esb.engine.store.sqlite.selects import select_value
 
 log = logging.getLogger("esb.store")

@@ -26,7 +26,7 @@ from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.delivery_batches import save_batches
 from esb.engine.store.outbox.engine_queries import message_state, read_due
 from esb.engine.store.reader import Readers, open_reader
-from esb.engine.store.sqlite import migrations, open_checks
+from esb.engine.store.sqlite import machine_needs, migrations, open_checks
 from esb.engine.store.sqlite.inflight_journal import SLOTS, InflightJournal, decode_row
 from esb.errors import StoreCorrupt, StoreError, StoreLocked
 from esb.plugin.targets import Reply
@@ -132,15 +132,15 @@ async def test_a_start_waits_for_whoever_reads_the_file_after_an_unclean_end(tmp
 
 @pytest.mark.parametrize("kind", ["nfs4", "cifs", "fuse.sshfs", "9p", "ceph"])
 async def test_a_network_file_system_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
-    monkeypatch.setattr(open_checks, "file_system", lambda folder: kind)
+    monkeypatch.setattr(machine_needs, "file_system", lambda folder: kind)
     with pytest.raises(StoreError, match=f"is on {kind}"):
         async with opened(tmp_path / "var"):
             pass
 
 
 def test_the_file_system_of_a_folder_is_known(tmp_path: Path) -> None:
-    assert open_checks.file_system(tmp_path) != ""
-    assert not open_checks.NETWORK_FILE_SYSTEMS.fullmatch(open_checks.file_system(tmp_path))
+    assert machine_needs.file_system(tmp_path) != ""
+    assert not machine_needs.NETWORK_FILE_SYSTEMS.fullmatch(machine_needs.file_system(tmp_path))
 
 
 def spoil(file: Path, how: str) -> None:

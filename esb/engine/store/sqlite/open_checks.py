@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
-import re
 import sqlite3
 import time
 from collections.abc import Callable, Iterator
@@ -17,6 +16,7 @@ from esb.config.store_key import find_cipher
 from esb.engine.store.encryption import key_records
 from esb.engine.store.encryption.sealing import connection_class
 from esb.engine.store.sqlite import migrations
+from esb.engine.store.sqlite.machine_needs import require_needs
 from esb.errors import SecretMissing, StoreCorrupt, StoreError, StoreFull, StoreLocked
 from esb.message.cipher import NO_CIPHER, Cipher
 
@@ -26,11 +26,6 @@ MAX_CHECK_BYTES = 1_000_000_000
 """A file up to this size is checked completely after an unclean end, before anything is accepted."""
 WAL_PAGES = 1000
 """Pages in the WAL after which a commit copies them into the file (8 MB). Senders wait for that."""
-MIN_SQLITE_VERSION = (3, 37, 0)
-NETWORK_FILE_SYSTEMS = re.compile(
-    "nfs4?|cifs|smb[23]?|smbfs|ncpfs|afs|9p|(fuse[.])?(ceph|cephfs|glusterfs|sshfs|s3fs|rclone|davfs)"
-    "|davfs2?|lustre|gpfs|ocfs2|gfs2|beegfs"
-)
 _HEADER_BYTES = 100
 
 
@@ -86,35 +81,12 @@ def find_lock_holder(folder: Path) -> str:
     return ""
 
 
-def check_local_disk(folder: Path) -> None:
-    """Raises StoreError for a network file system: SQLite's locks and fsync cannot be trusted there."""
-    kind = file_system(folder)
-    if NETWORK_FILE_SYSTEMS.fullmatch(kind):
-        raise StoreError(f"{folder} is on {kind}: the store needs a local disk; set [bus] data to a folder on one")
-
-
-def file_system(folder: Path) -> str:
-    """The type of the file system of a folder; "" when it cannot be found out."""
-    with contextlib.suppress(OSError, ValueError):
-        device = folder.resolve().stat().st_dev
-        wanted = f"{os.major(device)}:{os.minor(device)}"
-        for line in Path("/proc/self/mountinfo").read_text().splitlines():
-            left, _, right = line.partition(" - ")
-            if left.split(" ")[2] == wanted:
-                return right.split(" ")[0]
-    return ""
-
-
 def create_database(folder: Path, node: str) -> bool:
     """Creates the database where there is none; False when there is one.
 
     It gets its name only when it is whole, so that an empty file is never one of ours.
     """
-    check_local_disk(folder)
-    if sqlite3.sqlite_version_info < MIN_SQLITE_VERSION:
-        raise StoreError(
-            f"SQLite {sqlite3.sqlite_version} is too old: the store needs {'.'.join(map(str, MIN_SQLITE_VERSION))}"
-        )
+    require_needs(folder)
     file = folder / DATABASE_NAME
     if file.exists():
         return False

@@ -1,0 +1,90 @@
+"""What a store needs from its machine, with the cure for each need. A start refuses a machine that lacks one of them,
+and `esb doctor` shows the same list."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import sqlite3
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct
+
+from esb.errors import StoreError
+
+MIN_SQLITE_VERSION: Final = (3, 37, 0)
+NETWORK_FILE_SYSTEMS: Final = re.compile(
+    "nfs4?|cifs|smb[23]?|smbfs|ncpfs|afs|9p|(fuse[.])?(ceph|cephfs|glusterfs|sshfs|s3fs|rclone|davfs)"
+    "|davfs2?|lustre|gpfs|ocfs2|gfs2|beegfs"
+)
+
+
+class UnfitMachine(StoreError):
+    """The machine lacks something that the store needs. Another start would fail in the same way."""
+
+
+class Need(Struct, frozen=True, kw_only=True):
+    """One need of a store. `find_lack` takes the data folder, and says what is wrong; "" when the need is met."""
+
+    name: str
+    find_lack: Callable[[Path], str]
+    cure: str
+
+
+def file_system(folder: Path) -> str:
+    """The type of the file system of a folder; "" when it cannot be found out."""
+    with contextlib.suppress(OSError, ValueError):
+        device = folder.resolve().stat().st_dev
+        wanted = f"{os.major(device)}:{os.minor(device)}"
+        for line in Path("/proc/self/mountinfo").read_text().splitlines():
+            left, _, right = line.partition(" - ")
+            if left.split(" ")[2] == wanted:
+                return right.split(" ")[0]
+    return ""
+
+
+def nearest_existing(folder: Path) -> Path:
+    """The folder itself, or else the folder in which it would be created."""
+    return next(filter(os.path.exists, (folder, *folder.parents)), folder)
+
+
+def _find_network_disk(folder: Path) -> str:
+    """Names a network file system, because SQLite's locks and fsync cannot be trusted there."""
+    kind = file_system(nearest_existing(folder))
+    return f"{folder} is on {kind}: the store needs a local disk" if NETWORK_FILE_SYSTEMS.fullmatch(kind) else ""
+
+
+def _find_old_sqlite(folder: Path) -> str:
+    if sqlite3.sqlite_version_info >= MIN_SQLITE_VERSION:
+        return ""
+    return f"SQLite {sqlite3.sqlite_version} is too old: the store needs {'.'.join(map(str, MIN_SQLITE_VERSION))}"
+
+
+LOCAL_DISK: Final = Need(name="file system", find_lack=_find_network_disk, cure="Set [bus] data to a folder on one")
+NEW_SQLITE: Final = Need(
+    name="SQLite",
+    find_lack=_find_old_sqlite,
+    cure="Install esb with a Python that brings its own SQLite, or use the container: esb docs install",
+)
+NEEDS: Final = (LOCAL_DISK, NEW_SQLITE)
+
+
+def list_lacks(folder: Path) -> dict[str, str]:
+    """What is wrong and its cure, by the name of each need that a store in this folder would lack."""
+    lacks = ((need, need.find_lack(folder)) for need in NEEDS)
+    return {need.name: f"{lack}. esb cannot start. {need.cure}" for need, lack in lacks if lack}
+
+
+def require_needs(folder: Path) -> None:
+    """Raises UnfitMachine with all that a store in this folder would lack."""
+    if lacks := list_lacks(folder):
+        raise UnfitMachine("\n".join(lacks.values()))
+
+
+def require_local_disk(folder: Path) -> None:
+    """Raises UnfitMachine for a folder on a network file system."""
+    if lack := LOCAL_DISK.find_lack(folder):
+        raise UnfitMachine(f"{lack}. {LOCAL_DISK.cure}")
