@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from esb.admin.monitoring.bus_status import BusStatus
     from esb.admin.operation.backup import BackedUp
     from esb.admin.store.backup import Restored
+    from esb.cli.service_manager import ServiceManager
     from esb.config.model import Config
     from esb.engine.cluster import Workers
     from esb.engine.routing.component_services import BusServices
@@ -26,8 +27,8 @@ Finding = dict[str, str]
 class WorkerCommands(Struct, frozen=True, kw_only=True):
     """The work of `esb run`, `esb backup` and `esb restore` for a bus with workers. Each raises StoreError."""
 
-    supervise: Callable[[Config, int, Sequence[str], Callable[[], Config | None]], int]
-    """Runs so many workers with these arguments, and returns the exit code. The last argument is a `LoadLast`."""
+    supervise: Callable[[Config, int, Sequence[str], Callable[[], Config | None], ServiceManager], int]
+    """Runs so many workers with these arguments, and returns the exit code. The function is a `LoadLast`."""
     make_group: Callable[[int, int, Path], Workers]
     """Takes the number of this worker, the number of all, and the data folder."""
     adapt_config: Callable[[Config, int, int], Config]

@@ -18,14 +18,21 @@ from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 
 
+class PluginUnavailable(CommandError):
+    """The configuration is invalid while a plugin is left out that may load at another attempt."""
+
+
 def load_config(file: Path | None, *, tested: bool = False) -> tuple[Config, Registry]:
     """The configuration and its plugins, with `tested` also the files of its tests. Ends with 2 and all errors when it
     is invalid. Its `[bus] egress` holds for the rest of the command."""
+    registry = None
     try:
         path = find_config(file, os.environ)
         registry = load_config_plugins(path)
         config = load(path, registry, include_tests=tested)
     except ConfigError as error:
+        if registry is not None and any(plugin.may_load_later for plugin in registry.plugins):
+            raise PluginUnavailable(str(error), 2) from error
         raise CommandError(str(error), 2) from error
     if (command := click.get_current_context(silent=True)) is not None:
         command.with_resource(enforce_egress(config.bus.egress))

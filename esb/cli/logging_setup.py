@@ -14,6 +14,7 @@ import os
 import re
 import sys
 import time
+import traceback
 import zlib
 from collections.abc import Callable, Mapping
 from functools import lru_cache
@@ -21,7 +22,8 @@ from typing import Any, Final
 
 import msgspec
 
-from esb.cli.terminal import escape_document
+from esb.cli.log_priority import with_priority, writes_to_systemd
+from esb.cli.terminal import escape_document, print_fault
 from esb.engine.routing.purpose import is_live_record
 from esb.errors import EsbError
 from esb.message.part_names import Names, PartKind
@@ -204,6 +206,19 @@ class LossyHandler(logging.StreamHandler):  # type: ignore[type-arg]
         self.lost_lines += 1
 
 
+class SystemdHandler(LossyHandler):
+    """A handler for the systemd journal, which takes the priority from the beginning of each line."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        return with_priority(super().format(record), record.levelno)
+
+
+def prioritise_crashes() -> None:
+    """Gives the traceback of an error that ends the process the priority of an error in the systemd journal."""
+    if writes_to_systemd():
+        sys.excepthook = lambda kind, error, trace: print_fault("".join(traceback.format_exception(error)).rstrip())
+
+
 def configure_logging(form: str, service: str = "esb") -> None:
     """Logs to standard error: esb and its plugins from INFO, other libraries from WARNING. A level that a plugin has
     set stays."""
@@ -211,7 +226,7 @@ def configure_logging(form: str, service: str = "esb") -> None:
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
     logging._srcfile = None
     logging.setLogRecordFactory(SlimRecord)
-    handler = LossyHandler(sys.stderr)
+    handler = SystemdHandler(sys.stderr) if writes_to_systemd() else LossyHandler(sys.stderr)
     handler.setFormatter(JsonFormatter(service) if form == "json" else TextFormatter())
     handler.addFilter(is_live_record)
     logging.basicConfig(level=logging.WARNING, handlers=[handler], force=True)

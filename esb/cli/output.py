@@ -13,7 +13,7 @@ import click
 
 from esb.admin.messages.message_words import format_outcome
 from esb.cli.local_time import with_local_times
-from esb.cli.terminal import print_json, print_line, print_lines, print_text
+from esb.cli.terminal import print_fault, print_json, print_line, print_lines, print_text
 from esb.errors import ConfigError, SecretMissing, StoreError, counted
 from esb.redaction import printable
 
@@ -38,7 +38,7 @@ class CommandError(click.ClickException):
         self.code = code
 
     def show(self, file: Any = None) -> None:
-        print_text(self.message, err=True)
+        print_fault(self.message)
 
 
 @contextmanager

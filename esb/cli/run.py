@@ -15,13 +15,16 @@ from functools import partial, reduce
 from pathlib import Path
 
 import click
+from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.api.http_api import serve_api
+from esb.admin.api.members import Members
 from esb.admin.changes.applying import set_files_notice
 from esb.admin.changes.environment_switch import refuse_other_addresses
 from esb.admin.changes.plan_basis import load_previous_config
 from esb.admin.changes.trial_components import open_components
+from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.recent_log import RecentLog
 from esb.admin.store import config_history
@@ -30,10 +33,13 @@ from esb.admin.store.data_folder import check_path_length
 from esb.cli.cli_part import esb_cli, require_workers
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.hangup import stop_at_hangup
-from esb.cli.logging_setup import configure_logging, log_written_names
+from esb.cli.logging_setup import configure_logging, log_written_names, prioritise_crashes
 from esb.cli.options import config_option
 from esb.cli.output import CommandError, as_command_errors
-from esb.cli.terminal import print_line, print_text
+from esb.cli.service_manager import ServiceManager, take_service_manager
+from esb.cli.service_status import report_running
+from esb.cli.start_faults import reporting_faults
+from esb.cli.terminal import print_fault
 from esb.config.file_paths import LOCAL_ADMIN, data_folder, find_config
 from esb.config.locations import read_last_good, rejection_reason, save_last_good
 from esb.config.model import Config
@@ -42,6 +48,7 @@ from esb.config.tools.describe import describe_inputs
 from esb.engine import process_memory
 from esb.engine.bus import Bus, open_bus
 from esb.engine.cluster import Workers
+from esb.engine.ingress.source_runner import OPEN_TIMEOUT_S
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
@@ -52,6 +59,7 @@ from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 from esb.plugin.stragglers import GIVE_UP_S
 from esb.plugin.thread_shares import SharedThreads
+from esb.redaction import printable
 
 log = logging.getLogger("esb")
 
@@ -63,6 +71,18 @@ SWITCH_INTERVAL_S = 0.0001
 OPEN_WAIT_S = 5.0
 """The longest wait for the sources before the bus says that it runs."""
 OPEN_POLL_S = 0.02
+
+
+class RunOptions(Struct, frozen=True, kw_only=True):
+    """The options of `esb run`, except for the file."""
+
+    use_last_good: bool
+    broker: str | None
+    workers: int
+    switch_env: bool
+    worker: str | None
+    again: bool
+    as_json: bool
 
 
 @click.command(epilog="Example: esb run -f routes.toml; esb run --workers 4")
@@ -99,21 +119,38 @@ def run(
 ) -> None:
     """Run the bus until you press Ctrl-C or send SIGTERM. esb then finishes the deliveries in progress, unless a
     second signal stops it at once."""
-    remove_abandoned_folders()
+    manager = take_service_manager()
+    prioritise_crashes()
+    options = RunOptions(
+        use_last_good=use_last_good,
+        broker=broker,
+        workers=workers,
+        switch_env=switch_env,
+        worker=worker,
+        again=again,
+        as_json=as_json,
+    )
     place = _absolute_file(file)
-    select = _restore_and_select if worker is None else _select_config
-    last_good = load_last_good(place) if again else None
+    with manager.extending_start(), reporting_faults(manager, place):
+        raise SystemExit(_start(place, options, manager))
+
+
+def _start(place: Path | None, options: RunOptions, manager: ServiceManager) -> int:
+    """Selects the configuration, and runs the bus or its supervisor. Returns the exit code."""
+    remove_abandoned_folders()
+    select = _restore_and_select if options.worker is None else _select_config
+    last_good = load_last_good(place) if options.again else None
     config, registry, notice = (
-        select(place, use_last_good) if last_good is None else (*last_good, rejection_reason(last_good[0].file))
+        select(place, options.use_last_good) if last_good is None else (*last_good, rejection_reason(last_good[0].file))
     )
     changes: list[Callable[[Config], Config]] = []
-    if broker is not None:
-        changes.append(partial(_with_broker, _check_broker(broker)))
-    configure_logging("json" if as_json else config.bus.log, config.bus.name)
+    if options.broker is not None:
+        changes.append(partial(_with_broker, _check_broker(options.broker)))
+    configure_logging("json" if options.as_json else config.bus.log, config.bus.name)
     group = None
-    if worker is not None:
+    if options.worker is not None:
         commands = require_workers()
-        number, count = map(int, worker.split("/"))
+        number, count = map(int, options.worker.split("/"))
         group = commands.make_group(number, count, config.data_folder)
         changes.append(lambda loaded: commands.adapt_config(loaded, number, count))
 
@@ -127,15 +164,15 @@ def run(
 
     with as_command_errors():
         refuse_unfinished_restore(config.data_folder)
-        if group is None and not switch_env:
+        if group is None and not options.switch_env:
             refuse_other_addresses(config, registry)
         config = adapt_config(config)
-        if group is None and (workers > 1 or set(find_stores(config.data_folder)) - {0}):
-            words = ["run", *_worker_arguments(config.file, use_last_good, broker, as_json)]
-            raise SystemExit(require_workers().supervise(config, workers, words, load_last))
+        if group is None and (options.workers > 1 or set(find_stores(config.data_folder)) - {0}):
+            words = ["run", *_worker_arguments(config.file, options)]
+            return require_workers().supervise(config, options.workers, words, load_last, manager)
         if group is None and config.bus.admin in ("", LOCAL_ADMIN):
             check_path_length(config.data_folder)
-        raise SystemExit(_run_loop(config, _run_bus(config, registry, group, adapt_config, notice)))
+        return _run_loop(config, _run_bus(config, registry, group, adapt_config, notice, manager))
 
 
 def _run_loop(config: Config, main: Coroutine[object, object, int]) -> int:
@@ -169,14 +206,14 @@ def _close_or_exit(runner: asyncio.Runner, code: int) -> None:
         timer.cancel()
 
 
-def _worker_arguments(file: Path, use_last_good: bool, broker: str | None, as_json: bool) -> list[str]:
+def _worker_arguments(file: Path, options: RunOptions) -> list[str]:
     """The arguments of this command for a worker."""
     return [
         "-f",
         str(file),
-        *(["--last-good"] if use_last_good else []),
-        *(["--broker", broker] if broker else []),
-        *(["--json"] if as_json else []),
+        *(["--last-good"] if options.use_last_good else []),
+        *(["--broker", options.broker] if options.broker else []),
+        *(["--json"] if options.as_json else []),
     ]
 
 
@@ -235,13 +272,13 @@ def _select_config(file: Path | None, use_last_good: bool) -> tuple[Config, Regi
         last_good = _load_wanted_last_good(file, use_last_good)
         if last_good is None:
             raise
-        print_text(error.message, err=True)
-        print_line("THE CONFIGURATION ON DISK IS INVALID: running the last valid one", err=True)
+        print_fault(error.message)
+        print_fault("THE CONFIGURATION ON DISK IS INVALID: running the last valid one", logging.WARNING)
         return *last_good, "the configuration on disk is invalid: the last valid one is running"
 
 
 def _fall_back(last_good: tuple[Config, Registry], reason: str) -> tuple[Config, Registry, str]:
-    print_line(f"THE CONFIGURATION ON DISK IS NOT USED: {reason}", err=True)
+    print_fault(f"THE CONFIGURATION ON DISK IS NOT USED: {printable(reason)}", logging.WARNING)
     return *last_good, reason
 
 
@@ -260,7 +297,7 @@ def _select_by_rules(config: Config, registry: Registry) -> tuple[Config, Regist
             error = ConfigError(errors)
             if last_good is not None:
                 reason = f"the configuration on disk does not pass {rules.file_name}: esb check"
-                print_text(str(error), err=True)
+                print_fault(str(error))
                 return _fall_back(last_good, reason)
             if not find_stores(config.data_folder):
                 raise CommandError(str(error), 2)
@@ -304,7 +341,12 @@ def _load_wanted_last_good(file: Path | None, use_last_good: bool) -> tuple[Conf
 
 
 async def _run_bus(
-    config: Config, registry: Registry, group: Workers | None, adapt_config: Callable[[Config], Config], notice: str
+    config: Config,
+    registry: Registry,
+    group: Workers | None,
+    adapt_config: Callable[[Config], Config],
+    notice: str,
+    manager: ServiceManager,
 ) -> int:
     """Runs the bus until it is stopped, and gives the exit code."""
     metrics = Metrics()
@@ -340,7 +382,7 @@ async def _run_bus(
         address = await stack.enter_async_context(serve_api(bus, metrics))
         async with bus.change_lock:  # the configuration may have changed already
             await asyncio.to_thread(save_last_good, bus.config)
-        await _wait_for_sources(bus, stopping)
+        await _wait_for_sources(bus, stopping, OPEN_WAIT_S)
         process_memory.tune_gc()
         process_memory.release_large_blocks_at_once()
         label = f"{config.file} for {config.environment}" if config.environment else config.file
@@ -356,16 +398,31 @@ async def _run_bus(
         for part in call_hook(esb_cli):
             await part.announce(config)
         log.info("next: esb status")
+        reporting = bus.tasks.start(_report_to(manager, bus, stopping, is_worker=group is not None), "service manager")
         await stopping.wait()
+        reporting.cancel()
+        manager.report_stopping()
         log.info("stopping: sources are closed, deliveries in progress are finished (stop again to end at once)")
         drained = await bus.drain()
         log.info("drained" if drained else "not all deliveries were finished in time: they continue at the next start")
     return 0
 
 
-async def _wait_for_sources(bus: Bus, stopping: asyncio.Event) -> None:
-    """Waits a little for sources that are being opened, since a script sends as soon as the bus says that it runs."""
-    for _ in range(int(OPEN_WAIT_S / OPEN_POLL_S)):
+async def _report_to(manager: ServiceManager, bus: Bus, stopping: asyncio.Event, *, is_worker: bool) -> None:
+    """Tells the manager that the bus is ready, when its sources are open or have failed. A supervisor shows the status
+    for its workers."""
+    if not manager.is_listening:
+        return
+    await _wait_for_sources(bus, stopping, OPEN_TIMEOUT_S)
+    if is_worker:
+        manager.report_ready("running")
+    else:
+        await report_running(manager, partial(Members(create_control_bus(bus)).read, "/status"))
+
+
+async def _wait_for_sources(bus: Bus, stopping: asyncio.Event, timeout_s: float) -> None:
+    """Waits for sources that are being opened, since a script sends as soon as the bus says that it runs."""
+    for _ in range(int(timeout_s / OPEN_POLL_S)):
         if stopping.is_set() or not any(state.is_opening for state in bus.inbound.sources):
             return
         await asyncio.sleep(OPEN_POLL_S)

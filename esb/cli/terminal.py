@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import getpass
 import json
+import logging
 import os
 import re
 from collections.abc import Iterable
@@ -13,6 +14,7 @@ from typing import Final
 import click
 import msgspec
 
+from esb.cli.log_priority import with_priority, writes_to_systemd
 from esb.redaction import printable
 
 _UNSAFE_IN_DOCUMENTS: Final = re.compile(r"[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
@@ -48,7 +50,17 @@ def print_lines(lines: Iterable[object], *, prefix: str = "", err: bool = False)
 
 def print_text(text: str, *, err: bool = False) -> None:
     """Prints a text that keeps its line breaks and tabs."""
-    click.echo(re.sub(r"[^\n\t]+", lambda found: printable(found[0]), text.replace("\r\n", "\n")), err=err)
+    click.echo(_escape_text(text), err=err)
+
+
+def print_fault(text: str, level: int = logging.ERROR) -> None:
+    """Prints an error or a warning to standard error. In the systemd journal its lines have that priority."""
+    escaped = _escape_text(text)
+    click.echo(with_priority(escaped, level) if writes_to_systemd() else escaped, err=True)
+
+
+def _escape_text(text: str) -> str:
+    return re.sub(r"[^\n\t]+", lambda found: printable(found[0]), text.replace("\r\n", "\n"))
 
 
 def print_document(text: str) -> None:

@@ -64,7 +64,8 @@ class PluginFile(Struct, frozen=True, kw_only=True):
     `refused` is the reason why it was not loaded, "" when it was; `problems` is the same for `esb check`.
     `distribution` is the installed package with its version. `api` is the declared plugin API, None when unknown.
     `possible_names` are the names of components that a refused plugin may define. `replaces` are the shipped
-    components and functions whose names this plugin uses."""
+    components and functions whose names this plugin uses. `may_load_later` is set if its import has failed for a
+    reason outside its code, such as a server that is down."""
 
     name: str
     file: str = ""
@@ -77,6 +78,7 @@ class PluginFile(Struct, frozen=True, kw_only=True):
     components: tuple[str, ...] = ()
     possible_names: frozenset[str] = frozenset()
     replaces: tuple[str, ...] = ()
+    may_load_later: bool = False
 
 
 class Registry(Struct, frozen=True, kw_only=True):
@@ -441,6 +443,8 @@ def _register(manager: pluggy.PluginManager, candidate: Candidate) -> PluginFile
             raise
         text = f"plugin {candidate.name} cannot be loaded: {type(error).__name__}: {describe(error)}"
         problems = (Problem("E138", text, "fix or remove it; esb plugin list shows the others"),)
+        is_mistake = isinstance(error, (SyntaxError, ImportError, NameError, AttributeError, TypeError))
+        return replace(_refused_file(candidate, problems), may_load_later=not is_mistake)
     else:
         version = str(getattr(plugin, "__version__", "")) or candidate.distribution.rpartition(" ")[2]
         return PluginFile(

@@ -568,7 +568,7 @@ def test_the_unit_starts_what_the_command_line_knows_and_waits_longer_than_the_b
     assert parsed(["esb", *words]).params["file"] == Path("/etc/esb/routes.toml")
     drain = load(ROOT / "routes.toml", load_plugins()).bus.drain
     assert float(reported["TimeoutStopSec"][0]) > float(drain)
-    assert (reported["Type"], reported["Restart"], reported["StateDirectory"]) == (["exec"], ["always"], ["esb"])
+    assert (reported["Type"], reported["Restart"], reported["StateDirectory"]) == (["notify"], ["always"], ["esb"])
     for name in ("NoNewPrivileges", "PrivateTmp", "MemoryDenyWriteExecute", "ProtectHome"):
         assert reported[name] == ["yes"]
     assert reported["ProtectSystem"] == ["strict"]

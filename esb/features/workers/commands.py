@@ -15,11 +15,13 @@ from esb.admin.store.data_folder import check_path_length, worker_folder
 from esb.admin.store.saved_owners import LoadLast, read_owners
 from esb.cli.cli_part import DoctorChecks, Finding, WorkerCommands
 from esb.cli.doctor import make_finding
+from esb.cli.service_manager import ServiceManager
 from esb.config.model import Config
 from esb.config.store_key import store_cipher
 from esb.engine.register.naming import bind_offline
 from esb.engine.store.sqlite.conversion_room import migration_bytes, require_room
 from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.machine_needs import require_needs
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder, read_only_uri
 from esb.errors import EsbError, StoreError
 from esb.features.workers.backup import back_up_workers, restore_all
@@ -35,7 +37,8 @@ WORKER_END_GRACE_S = 5.0
 """Seconds beyond `drain` that workers get to end after their supervisor has died."""
 
 
-def _supervise(config: Config, count: int, words: Sequence[str], load_last: LoadLast) -> int:
+def _supervise(config: Config, count: int, words: Sequence[str], load_last: LoadLast, manager: ServiceManager) -> int:
+    require_needs(config.data_folder)
     cipher = store_cipher(config)
     for folder in find_stores(config.data_folder).values():
         check_store_keys(folder / DATABASE_NAME, cipher)
@@ -43,7 +46,7 @@ def _supervise(config: Config, count: int, words: Sequence[str], load_last: Load
     _wait_for_stores(config)
     _require_room_for_migrations(config.data_folder)
     numbers = assign_stores(config, count, time.time(), load_last)
-    return asyncio.run(Supervisor(config, count, numbers, words).run())
+    return asyncio.run(Supervisor(config, count, numbers, words, manager).run())
 
 
 def _require_room_for_migrations(data: Path) -> None:

@@ -10,22 +10,34 @@ import signal
 import sys
 from collections.abc import Sequence
 from contextlib import AsyncExitStack, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
 from esb.admin.api.addresses import page_address
 from esb.admin.changes.file_watcher import watch_files
+from esb.admin.endpoints import find_endpoint
+from esb.admin.plain_values import to_plain
 from esb.admin.store.data_folder import worker_folder
 from esb.cli.cli_part import esb_cli
 from esb.cli.hangup import stop_at_hangup
+from esb.cli.service_manager import ServiceManager
+from esb.cli.service_status import report_running
+from esb.cli.start_faults import EXIT_INVALID_CONFIG, EXIT_TRY_AGAIN
 from esb.clock import wait_for_event
 from esb.config.locations import save_last_good
 from esb.config.model import Config
 from esb.config.tools.describe import describe_inputs
 from esb.engine.tasks import watched_tasks
+from esb.errors import Busy
 from esb.features.canary.promotion import PROMOTION_CHECK_S
+from esb.features.workers.start_reports import StartReports
 from esb.features.workers.workers_api import WorkersClient, serve_workers_api
 from esb.hooks import call_hook
+
+if TYPE_CHECKING:
+    from esb.admin.monitoring.bus_status import BusStatus
 
 log = logging.getLogger("esb")
 
@@ -34,8 +46,11 @@ FIRST_RESTART_S = 0.5
 MAX_RESTART_S = 30.0
 STEADY_S = 30.0
 """After so many seconds a worker counts as stable, and its next restart is quick again."""
-EXIT_INVALID_CONFIG = 2
-"""The exit code of a worker with an invalid configuration. A worker that has never run is then not restarted."""
+FIRST_START_FAULTS: Final = {
+    EXIT_INVALID_CONFIG: "worker %d ended: its configuration is invalid; all workers are stopped",
+    EXIT_TRY_AGAIN: "worker %d cannot read a secret or a file. All workers are stopped",
+}
+"""The exit codes with which the first start of a worker ends the bus, with the line for the log."""
 
 
 def worker_config(config: Config, number: int, count: int) -> Config:
@@ -58,16 +73,30 @@ async def _promote_canaries(workers: WorkersClient) -> None:
         await workers.promote()
 
 
+async def _read_status(workers: WorkersClient) -> BusStatus:
+    """The merged status of the workers. Raises Busy when none of them responds."""
+    code, response = await workers.request(find_endpoint("GET", "/status"), {})
+    if code != 200:
+        raise Busy(response["title"])
+    status: BusStatus = to_plain(response)
+    return status
+
+
 class Supervisor:
     """Runs the workers of one bus. `numbers` include the retired ones; `words` are the arguments that each gets."""
 
-    def __init__(self, config: Config, count: int, numbers: Sequence[int], words: Sequence[str]) -> None:
+    def __init__(
+        self, config: Config, count: int, numbers: Sequence[int], words: Sequence[str], manager: ServiceManager
+    ) -> None:
+        self._manager = manager
+        self._reports = StartReports(manager, numbers)
         self._config = config
         self._count = count
         self._words = words
         self._numbers = numbers
         self._processes: dict[int, asyncio.subprocess.Process] = {}
         self._stopping = asyncio.Event()
+        self._reporting: asyncio.Task[None] | None = None
         self._code = 0
 
     async def run(self) -> int:
@@ -92,25 +121,36 @@ class Supervisor:
             if self._config.bus.reload == "watch":
                 tasks.start(watch_files(lambda: self._config, workers.reload), "configuration file watcher")
             tasks.start(_promote_canaries(workers), "canary promotion")
+            if self._manager.is_listening:
+                self._reporting = tasks.start(self._report_start(workers), "service manager")
             await asyncio.gather(*(self._run_worker(number, workers.changing) for number in self._numbers))
         return self._code
+
+    async def _report_start(self, workers: WorkersClient) -> None:
+        """Tells the manager how the start has ended. If some workers run, the others are restarted beside them."""
+        await self._reports.wait()
+        if any(1 <= number <= self._count for number in self._reports.ready):
+            await report_running(self._manager, partial(_read_status, workers))
+        else:
+            log.error("no worker has started. The bus ends, so that its service manager starts it again")
+            self._code = EXIT_TRY_AGAIN
+            self._stop()
 
     def _stop(self) -> None:
         is_second = self._stopping.is_set()
         self._stopping.set()
+        if self._reporting is not None:
+            self._reporting.cancel()
+        self._manager.report_stopping()
         for process in self._processes.values():
             with suppress(ProcessLookupError):
                 process.send_signal(signal.SIGKILL if is_second else signal.SIGTERM)
         if is_second:
             os._exit(1)
 
-    async def _run_worker(self, number: int, changing: asyncio.Lock) -> None:
-        """Runs one worker, and restarts it whenever it dies."""
-        pause = FIRST_RESTART_S
-        loop = asyncio.get_running_loop()
-        arguments: Sequence[str] = ()
-        while not self._stopping.is_set():
-            start = loop.time()
+    async def _run_process(self, number: int, arguments: Sequence[str]) -> int:
+        """Runs the process of a worker once, and returns its exit code."""
+        with self._reports.listening(number) as environment:
             process = await asyncio.create_subprocess_exec(
                 sys.executable,
                 "-P",
@@ -121,16 +161,29 @@ class Supervisor:
                 "--worker",
                 f"{number}/{self._count}",
                 stdin=asyncio.subprocess.PIPE,
+                env=environment,
             )
             self._processes[number] = process
-            code = await process.wait()
+            if self._stopping.is_set():  # the stop came while the process was created
+                with suppress(ProcessLookupError):
+                    process.terminate()
+            return await process.wait()
+
+    async def _run_worker(self, number: int, changing: asyncio.Lock) -> None:
+        """Runs one worker, and restarts it whenever it dies."""
+        pause = FIRST_RESTART_S
+        loop = asyncio.get_running_loop()
+        arguments: Sequence[str] = ()
+        while not self._stopping.is_set():
+            start = loop.time()
+            code = await self._run_process(number, arguments)
             if self._stopping.is_set():
                 # A worker that was still starting has no signal handler yet.
                 self._code = max(self._code, 0 if code in (0, -signal.SIGTERM) else 1)
                 return
-            if code == EXIT_INVALID_CONFIG and not arguments:
-                log.error("worker %d ended: its configuration is invalid; all workers are stopped", number)
-                self._code = EXIT_INVALID_CONFIG
+            if code in FIRST_START_FAULTS and not arguments:
+                log.error(FIRST_START_FAULTS[code], number)
+                self._code = code
                 self._stop()
                 return
             # It restarts with the configuration of the other workers, even if the one on disk has changed.

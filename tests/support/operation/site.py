@@ -28,6 +28,7 @@ from support.operation.partners import Api, Chat, Database, Folder
 
 from esb.cli import esb
 from esb.cli.run import _run_bus, _select_config
+from esb.cli.service_manager import ServiceManager
 
 KINDS = ("dead", "parked", "quarantine")
 DAY_S = 86400.0
@@ -76,7 +77,9 @@ class Site:
 
     def _start(self) -> None:
         config, registry, notice = _select_config(Path("routes.toml").absolute(), False)
-        self._bus = self._machine.create_task(_run_bus(config, registry, None, lambda same: same, notice))
+        self._bus = self._machine.create_task(
+            _run_bus(config, registry, None, lambda same: same, notice, ServiceManager())
+        )
         self._machine.run_for(WORK_S)
         assert not self._bus.done(), self._bus.result()
 
