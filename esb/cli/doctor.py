@@ -27,7 +27,7 @@ from esb.config.rules import find_rules
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
-from esb.engine.store.sqlite.machine_needs import file_system, list_lacks, nearest_existing
+from esb.engine.store.sqlite.machine_needs import NEW_SQLITE, file_system, list_lacks, nearest_existing
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 from esb.errors import ConfigError, EsbError, SecretMissing
 from esb.plugin.registry import Registry
@@ -149,6 +149,8 @@ def _check_stores(config: Config) -> list[Finding]:
     folders = find_stores(config.data_folder)
     if not folders:
         return [make_unchecked("store", "not there yet: the first start creates it")]
+    if NEW_SQLITE.find_lack(config.data_folder):  # it would call a sound store damaged
+        return [make_unchecked("store", "this SQLite cannot read it")]
     return [
         item
         for number, folder in folders.items()

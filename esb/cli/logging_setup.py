@@ -213,9 +213,12 @@ class SystemdHandler(LossyHandler):
         return with_priority(super().format(record), record.levelno)
 
 
-def prioritise_crashes() -> None:
-    """Gives the traceback of an error that ends the process the priority of an error in the systemd journal."""
+def prioritise_plain_output() -> None:
+    """Gives a priority in the systemd journal to what bypasses the log's format: the traceback of an error that ends
+    the process, and warnings that are logged before the configuration is read."""
     if writes_to_systemd():
+        logging.lastResort = SystemdHandler(sys.stderr)
+        logging.lastResort.setLevel(logging.WARNING)
         sys.excepthook = lambda kind, error, trace: print_fault("".join(traceback.format_exception(error)).rstrip())
 
 

@@ -33,7 +33,7 @@ from esb.admin.store.data_folder import check_path_length
 from esb.cli.cli_part import esb_cli, require_workers
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.hangup import stop_at_hangup
-from esb.cli.logging_setup import configure_logging, log_written_names, prioritise_crashes
+from esb.cli.logging_setup import configure_logging, log_written_names, prioritise_plain_output
 from esb.cli.options import config_option
 from esb.cli.output import CommandError, as_command_errors
 from esb.cli.service_manager import ServiceManager, take_service_manager
@@ -120,7 +120,7 @@ def run(
     """Run the bus until you press Ctrl-C or send SIGTERM. esb then finishes the deliveries in progress, unless a
     second signal stops it at once."""
     manager = take_service_manager()
-    prioritise_crashes()
+    prioritise_plain_output()
     options = RunOptions(
         use_last_good=use_last_good,
         broker=broker,

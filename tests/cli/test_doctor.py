@@ -98,3 +98,10 @@ def test_the_doctor_fails_with_the_words_of_the_start_for_each_need(
         asyncio.run(made(tmp_path / "var"))
     assert (output.exit_code, found[need.name]) == (1, f"bad: {raised.value}")
     assert need.cure in found[need.name]
+
+
+def test_a_store_is_not_judged_by_a_sqlite_that_cannot_read_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "routes.toml").write_text(CONFIG)
+    asyncio.run(made(tmp_path / "var"))
+    monkeypatch.setattr("sqlite3.sqlite_version_info", (3, 34, 1))
+    assert doctor("-f", str(tmp_path / "routes.toml"))[1]["store"].startswith("unchecked: ")

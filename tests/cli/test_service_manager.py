@@ -300,3 +300,18 @@ async def test_each_line_has_its_priority_only_in_the_journal(tmp_path: Path, fo
     warnings = 3 if form == "text" else 1
     assert [line[:3] for line in lines] == ["<6>", *["<4>"] * warnings, "<3>"]
     assert form == "text" or json.loads(lines[1][3:])["message"] == "loud"
+
+
+@pytest.mark.slow
+async def test_an_early_warning_and_a_crash_have_their_priority(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        lines = f'bus.admin = "127.0.0.1:{taken.getsockname()[1]}"\nbus.admin_key = "secret:key"\n'
+        bus = make_bus(tmp_path, f'bus.plugins = "vault"\nsecrets.key = "env:PATH"\n{lines}', "")
+        (tmp_path / "vault/vault.py").write_text(f'import logging\nlogging.getLogger("own").warning("early")\n{VAULT}')
+        bus.log.touch()
+        state = bus.log.stat()
+        await run_to_end(BusProcess(tmp_path, env={"JOURNAL_STREAM": f"{state.st_dev}:{state.st_ino}"}, fork=False))
+    logged = bus.log.read_text().splitlines()
+    assert logged[0] == "<4>early"
+    assert logged[-1].startswith("<3>OSError")
+    assert [line for line in logged if not line.startswith("<")] == []
