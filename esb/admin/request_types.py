@@ -367,5 +367,8 @@ class ResumeRequest(Action, total=False):
 
 
 class BackupRequest(Action, total=False):
+    """`seen` identifies the folder around `place` as the caller sees it."""
+
     place: Required[str]
     dated: bool
+    seen: str

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import time
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,28 +17,56 @@ from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, as_command_errors, print_next, print_response, print_with_next
 from esb.cli.terminal import print_line
-from esb.config.dated_backups import dated_place, delete_oldest
+from esb.config.dated_backups import dated_place, delete_oldest, identify_folder
 
 if TYPE_CHECKING:
     from esb.admin.operation.backup import BackedUp
     from esb.admin.store.backup import Restored
+    from esb.cli.connection import BusConfig
 
 
-def _request_backup(file: Path | None, place: Path, *, is_dated: bool) -> BackedUp:
-    """Also records a failure that no bus has seen, such as a missing secret or a store that cannot be opened."""
-    config, _ = find_bus(file)
-    request = {"place": str(place.absolute())}
+def _request_backup(config: BusConfig, request: Mapping[str, object]) -> BackedUp:
+    """Asks for a backup, without the fields that an older bus does not know.
+
+    Also records a failure that no bus has seen, such as a missing secret or a store that cannot be opened."""
     try:
-        response: BackedUp = call_api(config, "POST", "/backup", {**request, "dated": True} if is_dated else request)
+        response: BackedUp = call_api(config, "POST", "/backup", request)
     except CommandError as error:
         from esb.admin.store.backup_failure import record_failure
 
-        if is_dated and "unknown: 'dated'" in error.message:  # a bus before 0.8 still runs
-            return _request_backup(file, place, is_dated=False)
+        unknown = error.message.partition("unknown: ")[2]
+        known = {name: value for name, value in request.items() if repr(name) not in unknown}
+        if known != request:
+            return _request_backup(config, known)
         if error.code != 1:  # with 1 the bus has answered
             record_failure(config.data_folder, error.message)
         raise
     return response
+
+
+def _look_for_backup(config: BusConfig, place: Path) -> None:
+    """Warns if the command does not see the backup, as with a bus in a container or on another machine.
+
+    Ends with 1 if a bus before 1.0 has written it into a private folder."""
+    try:
+        place.stat()
+    except FileNotFoundError:
+        _refuse_private_backup(config.data_folder, place)
+        print_line(f"! {place} does not exist here. It is in the file system of the bus, so fetch it there", err=True)
+    except OSError:
+        pass  # this user may not look into the folders of the bus
+
+
+def _refuse_private_backup(data: Path, place: Path) -> None:
+    from esb.admin.operation.backup import private_folder_error
+    from esb.admin.store.backup_failure import record_failure
+    from esb.engine.mounts.private_mounts import read_bus_view
+
+    point = read_bus_view(data).find_private(place)
+    if point is not None:
+        error = private_folder_error(place, point)
+        record_failure(data, str(error))
+        raise CommandError(f"{error.code} {error}", 1)
 
 
 @click.command(epilog="Example: esb backup nightly --keep 14")
@@ -51,7 +80,10 @@ def backup(place: Path, keep: int | None, file: Path | None, as_json: bool) -> N
     be copied too.
     """
     place = place if keep is None else dated_place(place, time.time())
-    response = _request_backup(file, place, is_dated=keep is not None)
+    config, _ = find_bus(file)
+    request = {"place": str(place.absolute()), "seen": identify_folder(place.absolute())}
+    response = _request_backup(config, request if keep is None else {**request, "dated": True})
+    _look_for_backup(config, place.absolute())
     for early in response.get("deleted", ()):  # an older bus has no such field
         print_line(f"! deleted {early} to leave room for the bus; another disk could keep more", err=True)
     print_response(response, as_json, lambda result: print_line(f"{result['backup']}: {result['bytes']} bytes"))

@@ -1,9 +1,10 @@
-"""The dated folders of `esb backup --keep`, for the command and for the bus."""
+"""The folders of `esb backup`, and the dated ones of `--keep`, for the command and for the bus."""
 
 from __future__ import annotations
 
 import re
 import shutil
+from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
@@ -16,6 +17,17 @@ def dated_place(folder: Path, now: float) -> Path:
     """The place of a new backup in this folder. When the name is in use it gets the next second."""
     places = (folder / f"esb-{datetime.fromtimestamp(at, UTC):%Y-%m-%dT%H%M%S}Z" for at in count(int(now)))
     return next(place for place in places if not place.exists())
+
+
+def identify_folder(place: Path) -> str:
+    """Returns the device and inode of the nearest existing folder above an absolute path, or "" if it has none.
+
+    Two processes that get the same text mean the same folder by that path."""
+    for folder in place.parents:
+        with suppress(OSError, ValueError):
+            state = folder.stat()
+            return f"{state.st_dev}:{state.st_ino}"
+    return ""
 
 
 def list_dated(folder: Path) -> list[Path]:

@@ -21,6 +21,7 @@ from esb.admin.changes.new_routes import RouteNote, describe_moved_logins, descr
 from esb.admin.changes.plan_basis import PlanBasis
 from esb.admin.changes.source_moves import describe_source_moves
 from esb.admin.changes.trial_components import require_listed_hosts
+from esb.admin.monitoring.private_folders import describe_new_private_paths
 from esb.admin.serializers import TargetWaiting, WithNext
 from esb.admin.store.config_history import requested_plan, stored_moves
 from esb.clock import SystemClock
@@ -210,6 +211,7 @@ def _list_notes(running: PlanBasis, after: Config, registry: Registry, *, is_dra
         *_as_warnings(of_features),
         *asyncio.run(describe_moved_logins(*sides)),
         *describe_lost_protection(*sides),
+        *_as_warnings(describe_new_private_paths(before, after)),
     ]
 
 

@@ -30,12 +30,14 @@ _MAX_NOTE_CHARS: Final = 300
 
 
 class RouteNote(TypedDict):
-    """`target` is the one that writes where the route reads. Without a `route` the text names its subject."""
+    """`target` is the one that writes where the route reads. Without a `route` the text names its subject.
+    `secret` is the name of a secret that cannot be read."""
 
     route: str
     text: str
     is_serious: bool
     target: NotRequired[str]
+    secret: NotRequired[str]
 
 
 def list_new_sources(before: Config, after: Config) -> list[tuple[str, SourceSpec]]:

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from esb.admin.changes.config_plan import PlanJson, build_plan, parse_moves
 from esb.admin.changes.plan_basis import open_plan_basis
+from esb.admin.changes.secret_trial import list_changed_secrets, try_as_bus
 from esb.config.file_paths import ENVIRONMENT_VARIABLE
 from esb.config.loader import load
 from esb.config.with_plugins import load_config_plugins
@@ -60,6 +61,7 @@ def make_plan(request: PlanJob) -> MadePlan | PlanErrors:
         with open_plan_basis(file, config, registry, request.running, file) as running:
             moves = parse_moves(request.moves, running.config, config)
             plan = build_plan(running, config, registry, request.last, moves, is_draft=bool(request.texts))
+            plan["notes"] += try_as_bus(config, list_changed_secrets(running.config, config))
             return {
                 **plan,
                 "moved": moves,

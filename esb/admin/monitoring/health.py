@@ -13,6 +13,7 @@ from esb.admin.monitoring.concurrency_limits import ConcurrencyLimits
 from esb.admin.monitoring.notice_entries import notice_information, notice_problems
 from esb.admin.monitoring.occupied_targets import occupancy_information, occupancy_problems
 from esb.admin.monitoring.planner_information import list_planner_information
+from esb.admin.monitoring.private_folders import private_folder_problems
 from esb.admin.monitoring.source_problems import (
     list_hanging_polls,
     list_source_information,
@@ -92,6 +93,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *_login_problems(control),
         *_maintenance_problems(control),
         *backup_problems(control),
+        *await private_folder_problems(control),
         *await overdue_problems(control.config, control.query, control.current_time),
         *await _disk_config_problems(control),
         *await notice_problems(control),

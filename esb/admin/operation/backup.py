@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -13,9 +14,11 @@ from esb.admin.request_types import BackupRequest
 from esb.admin.serializers import ProblemJson, WithNext
 from esb.admin.store.backup_failure import is_backup_running, read_failure, recording_failure
 from esb.admin.store.backup_room import make_room, measure_backup, require_sound
-from esb.config.dated_backups import delete_incomplete
+from esb.config.dated_backups import delete_incomplete, identify_folder
 from esb.config.locations import bus_data_folder
+from esb.engine.mounts.private_mounts import read_view
 from esb.engine.store.sqlite.open_checks import disk_errors
+from esb.errors import StoreError
 
 
 class BackedUp(WithNext):
@@ -35,6 +38,7 @@ async def make_backup(data: Path, request: Mapping[str, Any], copy: Callable[[Pa
     is_dated = bool(request.get("dated"))
     is_alone = not is_backup_running(data)
     with recording_failure(data), disk_errors(place):
+        await asyncio.to_thread(_refuse_private_folder, place, request.get("seen"))
         if is_dated and is_alone:
             await asyncio.to_thread(delete_incomplete, place.parent)
         deleted = await asyncio.to_thread(make_room, data, place, is_dated=is_dated)
@@ -43,6 +47,22 @@ async def make_backup(data: Path, request: Mapping[str, Any], copy: Callable[[Pa
             await asyncio.to_thread(require_sound, place)
         size = await asyncio.to_thread(measure_backup, place)
     return {"backup": str(place), "bytes": size, "deleted": list(map(str, deleted)), "next": "esb status"}
+
+
+def _refuse_private_folder(place: Path, seen: str | None) -> None:
+    """Raises StoreError for a place that only the bus can see. A caller within the same service sees it too."""
+    point = read_view(os.getpid()).find_private(place)
+    if point is not None and seen != identify_folder(place):
+        raise private_folder_error(place, point)
+
+
+def private_folder_error(place: Path, point: Path) -> StoreError:
+    """Returns the error for a backup in the private mount at `point`."""
+    return StoreError(
+        f"{place} is in a private {point} that only the bus can see. A backup there is deleted when the bus stops. "
+        "Name another folder, such as /var/lib/esb/backups",
+        code="S588",
+    )
 
 
 async def back_up_store(control: ControlBus, request: BackupRequest) -> BackedUp:

@@ -27,6 +27,7 @@ from esb.admin.store.data_folder import check_bus_keys
 from esb.cli.authoring.check import check_config
 from esb.cli.changes.plan_output import print_changes
 from esb.cli.changes.running_config import open_running_config
+from esb.cli.changes.secret_warnings import try_changed_secrets
 from esb.cli.client import record_view
 from esb.cli.config_files import load_config
 from esb.cli.message_names import print_impact
@@ -118,6 +119,7 @@ def make_plan(file: Path | None, moves: tuple[str, ...], last: int = DEFAULT_LAS
     try:
         with open_running_config(file, config, registry) as running, silence_logging():
             response = build_plan(running, config, registry, last, parse_moves(moves, running.config, config))
+            response["notes"] += try_changed_secrets(running, config)
     except ConfigError as error:
         raise CommandError(str(error), 2) from error
     except (BadMove, StoreError) as error:

@@ -2,5 +2,5 @@
 point.
 
 Begin with `guard.py`. `mount_table.py` reads the mounts of the system, and `known_mounts.py` remembers them over a
-restart.
+restart. `private_mounts.py` finds the folders that only the bus can see.
 """

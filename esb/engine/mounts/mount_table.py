@@ -28,10 +28,20 @@ class Mount(Struct, frozen=True):
     kind: str
 
 
+class Origin(Struct, frozen=True):
+    """The device of a mount, and the folder of that device which it shows. A mount `is_inherited` if it follows a
+    mount of another namespace, as all mounts of the machine do in a service of systemd."""
+
+    device: str
+    root: Path
+    is_inherited: bool
+
+
 class MountTable(Struct, frozen=True):
-    """The mounts of this process, with the topmost one at each mount point."""
+    """The mounts of a process: the topmost one at each mount point, and its origin."""
 
     mounts: Mapping[Path, Mount]
+    origins: Mapping[Path, Origin] = {}
 
     def find(self, folder: Path) -> Mount:
         """The mount on which a folder is, or would be created. Follows links, and so blocks."""
@@ -48,19 +58,18 @@ class MountTable(Struct, frozen=True):
 
 
 class _Line(Struct, frozen=True):
-    """A line of `mountinfo`. `root` is the folder of the device that the mount shows."""
+    """A line of `mountinfo`."""
 
     id: str
     parent: str
-    device: str
-    root: Path
+    origin: Origin
     mount: Mount
 
     def repeats(self, parent: _Line) -> bool:
         """Whether it binds a folder onto itself, as systemd does for `ReadWritePaths`."""
-        if self.device != parent.device or not self.mount.point.is_relative_to(parent.mount.point):
+        if self.origin.device != parent.origin.device or not self.mount.point.is_relative_to(parent.mount.point):
             return False
-        return self.root == parent.root / self.mount.point.relative_to(parent.mount.point)
+        return self.origin.root == parent.origin.root / self.mount.point.relative_to(parent.mount.point)
 
 
 def read_mounts() -> MountTable:
@@ -71,16 +80,18 @@ def read_mounts() -> MountTable:
         return MountTable({})
 
 
-@lru_cache(maxsize=1)
+@lru_cache(maxsize=2)
 def parse_mounts(text: str) -> MountTable:
     """Parses the text of `mountinfo`."""
     lines = {line.id: line for line in map(_parse_line, filter(None, text.split("\n")))}
     mounts: dict[Path, Mount] = {}
+    origins: dict[Path, Origin] = {}
     for line in sorted(lines.values(), key=lambda item: _count_parents(item, lines)):
         parent = lines.get(line.parent, line)
         if parent is line or not line.repeats(parent):
             mounts[line.mount.point] = line.mount
-    return MountTable(mounts)
+            origins[line.mount.point] = line.origin
+    return MountTable(mounts, origins)
 
 
 def _count_parents(line: _Line, lines: Mapping[str, _Line]) -> int:
@@ -96,9 +107,10 @@ def _count_parents(line: _Line, lines: Mapping[str, _Line]) -> int:
 
 def _parse_line(text: str) -> _Line:
     left, _, right = text.partition(" - ")
-    number, parent, device, root, point, *_ = left.split(" ")
+    number, parent, device, root, point, *options = left.split(" ")
     mount = Mount(_unescape(point), kind=right.partition(" ")[0])
-    return _Line(id=number, parent=parent, device=device, root=_unescape(root), mount=mount)
+    origin = Origin(device, _unescape(root), is_inherited=any(item.startswith("master:") for item in options))
+    return _Line(id=number, parent=parent, origin=origin, mount=mount)
 
 
 def _unescape(text: str) -> Path:
