@@ -35,7 +35,9 @@ class PasswordHash(Struct, frozen=True):
 
     @classmethod
     def parse(cls, text: str) -> PasswordHash:
-        """Raises ValueError for another text, and for a cost that is impossible or above the limits."""
+        """Parses the text form of a hash. Raises ValueError for another text, and for a cost that is impossible or
+        above the limits.
+        """
         found = _PASSWORD_HASH.fullmatch(text)
         if found is None:
             raise ValueError("is not the hash of a password")
@@ -51,7 +53,7 @@ class PasswordHash(Struct, frozen=True):
 
 
 def hash_password(password: str, cost: ScryptCost = ScryptCost()) -> str:
-    """The value of `password_hash`, with a new salt."""
+    """Hashes a password with scrypt and a new salt, and returns the text for `password_hash`."""
     salt = secrets.token_bytes(16)
     return f"scrypt:{cost.n}:{cost.r}:{cost.p}:{salt.hex()}:{_scrypt(password, salt, cost).hex()}"
 
@@ -68,5 +70,7 @@ def new_user_key(name: str) -> str:
 
 
 def hash_key(key: str) -> str:
-    """The value of `key_hash`. A random key cannot be guessed, so that a fast hash is enough."""
+    """Returns the SHA-256 of a user's key, as the text for `key_hash`. A random key cannot be guessed, so a fast hash
+    is enough.
+    """
     return f"sha256:{hashlib.sha256(key.encode('utf-8', 'surrogatepass')).hexdigest()}"

@@ -36,7 +36,9 @@ def list_dated(folder: Path) -> list[Path]:
 
 
 def delete_backup(place: Path) -> None:
-    """Renames it first, so that a half-deleted backup does not look complete. Raises OSError."""
+    """Deletes the folder of a backup. It is renamed first, so that a half-deleted backup does not look complete. Raises
+    OSError.
+    """
     shutil.rmtree(place.rename(place.with_name(f"{place.name}.part")))
 
 

@@ -1,6 +1,7 @@
-"""Finds the sources that two nodes read during a cut, and whose targets must never get a message twice.
+"""Finds the sources that two nodes may both read during a network partition, and whose targets must never get a message
+twice.
 
-A node that loses the broker goes on reading, while another node takes the source over. Only a home prevents that.
+A node that loses the broker goes on reading, while another node takes the source over. Only a home node prevents that.
 """
 
 from __future__ import annotations
@@ -20,7 +21,9 @@ from esb.config.writes import target_may_change
 
 
 class DoubleReading(Struct, frozen=True):
-    """Such a source with these targets. `is_strict`: its route is strict, or a route that sends to one of them."""
+    """A source that two nodes may read at once, with the targets behind it that must not get duplicates. `is_strict` is
+    true if its route is strict, or a route that sends to one of the targets.
+    """
 
     route: str
     source: SourceSpec
@@ -29,7 +32,9 @@ class DoubleReading(Struct, frozen=True):
 
 
 def find_double_readings(config: Config) -> Iterator[DoubleReading]:
-    """These sources, whether their routes have a home or not."""
+    """Yields each source that two nodes may read at once and that leads to a target which forbids duplicates. It does
+    not matter whether its route has a home node.
+    """
     graph = RouteGraph(config.routes)
     for name, route in config.routes.items():
         for source in filter(_may_run_twice, route.sources):
@@ -41,7 +46,9 @@ def find_double_readings(config: Config) -> Iterator[DoubleReading]:
 
 
 def _may_run_twice(source: SourceSpec) -> bool:
-    """A queue, a line or a caller gives a message to one node, and a local folder has its lock file."""
+    """Whether two nodes could read the same message from this source. A queue, a line or a caller gives a message to
+    only one node, and a local folder has its lock file.
+    """
     if source.node is not None or not source.runs_on_one_node:
         return False
     is_shielded = source.component.lag is not None or not source.traits.isdisjoint(("folder", "line"))
@@ -58,6 +65,9 @@ def _guarded_targets(config: Config, route: RouteSpec) -> list[str]:
 
 
 def _forbids_repeats(config: Config, route: RouteSpec, target: TargetSpec) -> bool:
+    """Whether a target that writes is configured against duplicates: it parks after an unknown outcome, has
+    `ask_first`, or has `share_ids = false`.
+    """
     if target.safe_to_repeat or not target_may_change(config, target.name):
         return False
     policy = config.retry.get(route.retry or target.retry)

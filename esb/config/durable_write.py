@@ -63,7 +63,9 @@ def fsync_tree(folder: Path) -> None:
 
 @contextmanager
 def open_descriptor(path: Path, flags: int = os.O_RDWR | os.O_CREAT) -> Iterator[int]:
-    """A descriptor that is closed after the block, and its lock with it. Only its owner may read a new file."""
+    """Opens a file descriptor for the block, and closes it afterwards, which releases its lock. Only its owner may read
+    a new file.
+    """
     descriptor = os.open(path, flags, 0o600)
     try:
         yield descriptor
@@ -100,7 +102,7 @@ def as_disk_error(error: OSError, what: str) -> StoreError:
 
 
 def try_lock(descriptor: int) -> bool:
-    """Whether this process holds the lock now; False while another one does."""
+    """Tries to lock a file exclusively without waiting. Returns False while another process holds the lock."""
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

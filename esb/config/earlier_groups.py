@@ -1,4 +1,6 @@
-"""The groups as the versions 0.7 and 0.8 make them. Their stores and nodes rely on these results: never change one."""
+"""Groups related routes exactly as the versions 0.7 and 0.8 do. Their stores and nodes rely on these results: never
+change one.
+"""
 
 from __future__ import annotations
 
@@ -27,9 +29,11 @@ def find_home_groups(config: Config) -> Mapping[str, RouteGroup]:
 
 
 def find_remembering(config: Config) -> Mapping[str, RouteGroup]:
-    """The groups of `find_related` as homes make them: side resources move a home only for a strict route.
+    """Returns the group of each route that needs a home node. These are the groups of `find_related`, except that side
+    resources move a home only for a strict route.
 
-    Nodes of different versions must agree on each home and on the name of its inbox, so this result must not change."""
+    Nodes of different versions must agree on each home and on the name of its inbox, so this result must not change.
+    """
     joined = find_related(config)
     kept = find_related(config, only_main=_list_lenient_routes(config))
     groups = dict(kept)

@@ -150,8 +150,9 @@ def read_head(file: Path, text: str | None = None) -> Mapping[str, Any]:
 
 @lru_cache(4)
 def _parse_head(text: str) -> Mapping[str, Any]:
-    """Parses and caches these keys. Each status asks for them, and parsing a large file takes longer than the rest of a
-    status."""
+    """Parses a TOML text and returns only the keys `esb`, `bus`, `include` and `secrets`. It is cached: each status
+    asks for them, and parsing a large file takes longer than the rest of a status.
+    """
     return {key: value for key, value in syntax.parse(text, "").items() if key in ("esb", "bus", "include", "secrets")}
 
 
@@ -176,5 +177,8 @@ def included_files(file: Path) -> list[Path]:
 
 
 def snapshot_name(name: str) -> str:
+    """Returns the path that a file has within a snapshot. `..` and absolute paths are rewritten to stay inside the
+    folder.
+    """
     path = Path(*(PARENT_FOLDER if part == ".." else part for part in Path(name).parts))
     return str(Path(OUTSIDE_FOLDER, *path.parts[1:]) if path.is_absolute() else path)

@@ -37,17 +37,21 @@ _ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]*):(\d{1,5})")
 
 
 class FileVersion(Struct, frozen=True):
+    """The metadata of a file that shows whether it has changed."""
+
     inode: int
     size: int
     changed_at: float
 
 
 class AdminCertificate(Struct, frozen=True):
+    """The part of `[bus] admin_tls` that a client needs: the file of the certificate."""
+
     cert: str
 
 
 class HeadSettings(Struct, frozen=True, kw_only=True):
-    """Some keys of `[bus]`, with the defaults of `BusSettings`."""
+    """The keys of `[bus]` that a command needs to reach the running bus, with the defaults of `BusSettings`."""
 
     data: str = DEFAULT_DATA
     admin: str = ""
@@ -58,7 +62,9 @@ class HeadSettings(Struct, frozen=True, kw_only=True):
 
 
 class ConfigHead(Struct, frozen=True, kw_only=True):
-    """Some fields of `Config`, under the same names. Only their types are checked."""
+    """The part of a configuration that a command needs to reach the running bus. The fields have the same names as in
+    `Config`. Only their types are checked.
+    """
 
     file: Path
     format: int
@@ -76,8 +82,9 @@ class ConfigHead(Struct, frozen=True, kw_only=True):
 
 
 def read_config_head(file: Path, snapshot: Path | None = None) -> ConfigHead | None:
-    """The head of the files on disk, or of their copy in `snapshot`. None when only the loader can say what is
-    wrong with them."""
+    """Reads the settings for reaching the running bus from the files on disk, or from their copy in `snapshot`. Returns
+    None if they are invalid: only the loader can say what is wrong.
+    """
     main = file if snapshot is None else snapshot / file.name
     environment = current_environment(snapshot)
     files = [main, overlay_path(main, environment)] if environment else [main]
@@ -97,7 +104,9 @@ def read_config_head(file: Path, snapshot: Path | None = None) -> ConfigHead | N
 
 
 def _overlay(values: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
-    """An environment may change one key of `admin_tls`."""
+    """Merges an environment's settings over the main ones. Tables are merged too, since an environment may change one
+    key of `admin_tls`.
+    """
     both = [key for key, value in changes.items() if isinstance(value, dict) and isinstance(values.get(key), dict)]
     return {**values, **changes, **{key: {**values[key], **changes[key]} for key in both}}
 
@@ -128,7 +137,9 @@ def _list_loaded_files(file: Path, environment: str) -> tuple[list[Path], list[P
 
 
 def read_file_versions(file: Path, environment: str) -> dict[Path, FileVersion]:
-    """A value that changes with any file that the loader reads. No lookup is read for it."""
+    """Returns the inode, size and change time of each file that the loader reads, to detect changes. No lookup is read
+    for it.
+    """
     versions = {}
     for path in chain(*_list_loaded_files(file, environment)):
         with suppress(OSError):

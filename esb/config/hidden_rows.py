@@ -1,5 +1,6 @@
-"""The cases of a routing table that compares a hidden field. Their names and conditions are values of that field, which
-only the table's own page shows."""
+"""Hides the cases of a routing table that compares a hidden field. Their names and conditions are values of that field,
+which only the table's own page shows.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +28,9 @@ def name_row(index: int) -> str:
 
 
 def hide_rows(config: Config, route: RouteSpec) -> RouteSpec:
-    """The route for display: the number of each such row takes the place of its name and its key."""
+    """Returns the route for display. If its table compares a hidden field, row numbers replace the names and keys of
+    its cases.
+    """
     if (on := find_hidden_comparison(config, route.name)) is None:
         return route
     cases = (

@@ -182,7 +182,11 @@ def _build(
 
 
 class ExpandedSections(Struct, frozen=True):
-    """`values` have templates, policies, `like` and connections written out; `with_connections` all but the last."""
+    """The raw sections after each has received the keys that it inherits.
+
+    `values` have templates, policies, `like` and connections written out. `with_connections` have all but the
+    connections written out. `lenders` are the targets that others name in `like`.
+    """
 
     values: Mapping[str, Any]
     with_connections: Mapping[str, Any]
@@ -205,6 +209,7 @@ def expand_sections(
 def _check_environment(
     overlay: Path, files: ConfigFiles, expanded: ExpandedSections, diagnostics: Diagnostics, registry: Registry
 ) -> None:
+    """Warns of addresses that the environment's file seems to have forgotten to replace."""
     ignored = Diagnostics(SourceMap())
     ignored.source_map.main = diagnostics.source_map.main
     before = expand_sections(files.without_environment, ignored, registry.components).with_connections

@@ -94,7 +94,7 @@ def list_config_files(file: Path) -> list[Path]:
 
 
 def _list_main_files(file: Path) -> list[Path]:
-    """Leaves out the companion files beside included files."""
+    """Lists the files of a configuration, except for the companion files beside included files."""
     plugins = plugins_folder(file)
     local = [] if plugins is None else folder_files(plugins)
     overlays = [overlay_path(file, name)] if (name := current_environment()) else []
@@ -121,7 +121,9 @@ def read_disk_texts(file: Path) -> dict[str, str]:
 
 
 def read_replaced_tables(config: Config) -> dict[str, bytes]:
-    """The contents that a start would read instead of the files on disk. Raises ConfigError."""
+    """Returns the tables that a start would read from the data folder instead of the files on disk, by name. Raises
+    ConfigError.
+    """
     data = bus_data_folder(config.data_folder)
     return read_stored_tables(config.folder, data) | read_kept_tables(config, data)
 
@@ -163,13 +165,15 @@ def reject_files(config: Config, reason: str) -> None:
 
 
 def accept_files(config: Config) -> None:
-    """Ends a rejection for this worker and for the whole bus."""
+    """Lets the next start load the files on disk again after a rollback, for this worker and for the whole bus."""
     for folder in {config.data_folder, bus_data_folder(config.data_folder)}:
         (folder / _REJECTED_FILE).unlink(missing_ok=True)
 
 
 def extend_rejection(config: Config, replaced: Mapping[Path, bytes]) -> None:
-    """Keeps rejected files rejected when some of them get these contents."""
+    """Keeps rolled-back files from being loaded at the next start, even after some of them get the contents in
+    `replaced`.
+    """
     if reason := rejection_reason(config.file):
         after = _hash_files(list_config_files(config.file), config.folder, replaced)
         for folder in {config.data_folder, bus_data_folder(config.data_folder)}:
@@ -239,17 +243,22 @@ def write_files(folder: Path, files: Mapping[str, str | bytes]) -> None:
 
 
 def _read_included_companions(config: Config) -> dict[str, bytes]:
-    """Leaves out the files outside the configuration's folder, which no step can read."""
+    """Reads the contracts, stylesheets and lookups beside included files, by name. Leaves out the files outside the
+    configuration's folder, which no step can read.
+    """
     files = included_companions(config.file_texts, config.folder, config.snapshot_folder or config.folder)
     return {name: path.read_bytes() for name, path in files.items() if snapshot_name(name) == name}
 
 
 def _former(folder: Path) -> Path:
+    """The path to which the old copy of a folder is moved when the folder is replaced."""
     return folder.with_name(f".{folder.name}.old")
 
 
 def _replace_folder(folder: Path, new: Path) -> None:
-    """After a kill or a power failure at any moment, `folder` or else its former copy is complete."""
+    """Replaces `folder` with `new`. After a kill or a power failure at any moment, `folder` or else its former copy is
+    complete.
+    """
     fsync_tree(new)
     if folder.exists():
         shutil.rmtree(_former(folder), ignore_errors=True)
@@ -288,7 +297,9 @@ def decode_companion_files(content: bytes) -> Mapping[str, bytes]:
 
 
 def decode_names(content: bytes) -> Names:
-    """The names with which a stored configuration has run last. A damaged one must not stop a start from the files."""
+    """Returns the stored names of the renamed routes and targets in a stored configuration. A damaged configuration
+    gives none, because it must not stop a start from the files.
+    """
     try:
         return msgspec.msgpack.decode(content, type=StoredConfig).names
     except msgspec.DecodeError:

@@ -11,7 +11,7 @@ Place = tuple[str | int, ...]
 
 
 class Computed(Struct, frozen=True):
-    """The value of an expression."""
+    """A value in a map that an expression computes."""
 
     text: str
     place: Place
@@ -25,8 +25,9 @@ class Fixed(Struct, frozen=True):
 
 
 class Each(Struct, frozen=True):
-    """A list that the map with this name makes of `items`, or of their groups with the keys `by`. `place` is that of
-    the name."""
+    """A list in a map, built by applying the map named `map` to each of `items`, or to each of their groups by the keys
+    `by`. `place` is where the map's name is written.
+    """
 
     items: Computed
     by: tuple[Computed, ...]
@@ -78,7 +79,7 @@ class MapSpec(Struct, frozen=True):
 
     @property
     def expressions(self) -> Iterator[Computed]:
-        """All its expressions."""
+        """All expressions in the entries of the map."""
         for entry in self.entries:
             yield from expressions_of(entry.value)
 

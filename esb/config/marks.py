@@ -19,8 +19,11 @@ _MARK: Final = re.compile(rf"#\s*(GUESS|GAP) (\S.*?)(?:: ((?:{ALSO_FITS}(.*?))|.
 
 
 class Mark(Struct, frozen=True):
-    """A GUESS has a rule that the samples do not prove, a GAP has no rule. `path` is that of the field in the wanted
-    document. `line` and `column` count from 1."""
+    """A `# GUESS` or `# GAP` comment on a field of an unfinished map.
+
+    A GUESS has a rule that the samples do not prove, a GAP has no rule. `path` is that of the field in the wanted
+    document. `line` and `column` count from 1.
+    """
 
     kind: MarkKind
     path: str

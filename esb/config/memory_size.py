@@ -36,7 +36,7 @@ def estimate_bytes(config: Config) -> int:
 
 
 def _lookup_bytes(lookup: Lookup) -> int:
-    """The first rows show the length of the cells."""
+    """Estimates the memory of a lookup table. The length of its cells is taken from the first rows."""
     sample = list(islice(lookup.rows.items(), _SAMPLED_ROWS))
     characters = len(str(sample)) // max(len(sample), 1)
     cells = len(lookup.key) + max(len(lookup.columns), 1)

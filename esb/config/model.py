@@ -150,7 +150,7 @@ class Config(Struct, frozen=True, kw_only=True, dict=True):
         return [*self.targets.values(), *self.sources]
 
     def is_strict(self, route: str) -> bool:
-        """A route that was removed has the default."""
+        """Whether a route runs with `strict`. A route that was removed has the default."""
         return self.routes.get(route, self.defaults).strict
 
     def find_targets(self, names: Iterable[str]) -> list[TargetSpec]:

@@ -13,7 +13,11 @@ def targets_with_own_rule(config: Config, route: RouteSpec) -> frozenset[str]:
 
 
 def _has_own_rule(config: Config, route: RouteSpec, name: str) -> bool:
-    """`ok` says which responses count. A policy that repeats rejections waits for a record that comes late."""
+    """Whether the configuration says itself how to treat a 404 of this target or of one of its members.
+
+    The option `ok` does, as it lists the responses that count. So does a retry policy that repeats rejections, as it
+    waits for a record that comes late.
+    """
     target = config.targets.get(name)
     if target is None:
         return False

@@ -34,18 +34,21 @@ def named_logins(config: Config, route: RouteSpec) -> frozenset[str]:
 
 
 def listed_headers(target: TargetSpec) -> set[str]:
+    """The names in a target's `pass_headers`, in lower case."""
     return set(map(str.lower, target.option("pass_headers") or ()))
 
 
 def _free_logins(config: Config, target: TargetSpec) -> frozenset[str]:
-    """The named logins whose headers the target's `auth` leaves to the caller."""
+    """The login headers that a target has in `pass_headers`, except for the one that its own `auth` sets."""
     auth = config.auth.get(target.auth or "")
     own = "" if auth is None else auth.value.lower() if auth.kind == "header" else "authorization"
     return (_LOGINS & listed_headers(target)) - {own}
 
 
 def passed_logins(config: Config, route: RouteSpec) -> frozenset[str]:
-    """The named logins that are neither stored nor used by esb. An API key may come in either header."""
+    """The callers' login headers that a route passes on to its targets, and that esb neither stores nor uses itself. An
+    API key may come in either header.
+    """
     sources = [source for source in route.sources if "unstored" in source.traits]
     kinds = {config.auth[source.auth].kind for source in sources if source.auth and source.auth in config.auth}
     if not sources or "api-key" in kinds:
@@ -55,7 +58,9 @@ def passed_logins(config: Config, route: RouteSpec) -> frozenset[str]:
 
 
 def find_login_owner(config: Config, route: str, name: str) -> LoginOwner:
-    """A target that gets both logins is taken to refuse the caller's, so that no caller can pause it."""
+    """Returns whose login a target's refusal concerns: the caller's, the bus's, or "" if it gets none. A target that
+    gets both logins is taken to refuse the caller's, so that no caller can pause it.
+    """
     targets = config.find_targets(with_linked_targets([name], config.targets, without=("question",)))
     passed = passed_logins(config, config.routes[route]) if route in config.routes else frozenset[str]()
     if any(passed & _free_logins(config, target) for target in targets):

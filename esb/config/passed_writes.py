@@ -20,14 +20,18 @@ def find_unrepeated(config: Config) -> dict[str, frozenset[str]]:
 
 
 def list_unrepeated_targets(config: Config) -> set[str]:
-    """The targets for which that holds on all their routes."""
+    """The targets for which every route parks a forwarded POST or PATCH after an unknown outcome, instead of repeating
+    it.
+    """
     unrepeated = find_unrepeated(config)
     senders = routes_by_target(config) if unrepeated else {}
     return {name for name, routes in unrepeated.items() if routes == senders[name]}
 
 
 def _asks_for_repeats(config: Config, target: TargetSpec) -> bool:
-    """An inherited key does not count, because it would vouch for every path of a backend."""
+    """Whether a target's own section allows a request to be repeated after an unknown outcome. An inherited key does
+    not count, because it would vouch for every path of a backend.
+    """
     if target.is_safe_to_repeat or target.ask_first is not None:
         return True
     if any(_has_own_key(config, target, key) for key in ("id_header", "share_ids")):
@@ -41,6 +45,7 @@ def _asks_for_repeats(config: Config, target: TargetSpec) -> bool:
 
 
 def _has_own_key(config: Config, target: TargetSpec, key: str) -> bool:
+    """Whether a key is set in the target's own section, and not inherited."""
     place = (*target.place, key)
     value = config.raw_section("target", target.name).get(key)
     return bool(value) and config.source_map.require_location(place).path[-len(place) :] == place

@@ -9,8 +9,9 @@ from esb.message.config_format import ConfigFormat
 
 
 def comparable_person(name: str) -> str:
-    """One spelling of a name: capitals do not count. A sign that only turns into a letter, as that for Kelvin does into
-    k, stays: its owner would get the rights of another person."""
+    """Returns a person's name in lower case, for comparisons. A sign that only turns into a letter, as that for Kelvin
+    does into k, stays: its owner would get the rights of another person.
+    """
     return "".join(letter.lower() if letter.lower().upper() == letter else letter for letter in name)
 
 
@@ -28,6 +29,7 @@ def has_typed_names(config: Config, provider: str) -> bool:
 
 
 def ignores_capitals(config: Config, provider: str) -> bool:
+    """Whether the names of this provider's people are compared without regard to letter case."""
     return has_typed_names(config, provider) and ConfigFormat(config.format).applies("capitals of a person")
 
 
@@ -39,6 +41,8 @@ def listed_names(config: Config, names: Iterable[str]) -> list[str]:
 
 
 def without_provider(person: str, config: Config) -> str:
-    """The name for notifications: `ann@example.org@sso` gets mail as `ann@example.org`, and `ann@sso` is no address."""
+    """Returns a person's name without `@PROVIDER`, for notifications: `ann@example.org@sso` gets mail as
+    `ann@example.org`, and `ann@sso` is no address.
+    """
     name, _, provider = person.rpartition("@")
     return name if name and provider in config.auth else person

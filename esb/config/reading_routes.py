@@ -23,8 +23,11 @@ READING_METHODS: Final = ("GET", "HEAD", "OPTIONS")
 
 
 class ReadingRoute(Struct, frozen=True):
-    """The `methods` of a route's requests that only read; "" stands for a message without a method. Their callers wait
-    for `timeout_s`. `routes` are the route and the routes behind it. The default has no such requests."""
+    """Describes which requests of a route only read or are only forwarded, and so are useless once the caller has gone.
+
+    `methods` are those of the requests that only read; "" stands for a message without a method. Their callers wait for
+    `timeout_s`. `routes` are the route and the routes behind it. The default has no such requests.
+    """
 
     methods: tuple[str, ...] = ()
     timeout_s: float = 0.0
@@ -57,8 +60,9 @@ class ReadingRoute(Struct, frozen=True):
 
 
 def find_reading(config: Config, route: RouteSpec) -> ReadingRoute:
-    """A request only reads if its method says so, its caller waits for a result, and all its work serves that
-    result."""
+    """Finds which requests of a route only read or are only forwarded. A request only reads if its method says so, its
+    caller waits for a result, and all its work serves that result.
+    """
     replies = [source.reply for source in route.sources if source.component.answers]
     if not replies or any(reply.kind != "from" for reply in replies):
         return ReadingRoute()
@@ -88,7 +92,9 @@ def _has_effect(config: Config, step: StepSpec) -> bool:
 
 
 def _only_reads(config: Config, route: RouteSpec, awaited: set[str | None]) -> bool:
-    """A request whose response nobody uses is sent for its effect, also if it is a GET."""
+    """Whether a route keeps no state, changes no target, and uses the response to everything that it sends. A request
+    whose response nobody uses is sent for its effect, also if it is a GET.
+    """
     if route.once is not None or any(step.component.stateful for step in route.do):
         return False
     asked = [(step, name) for step, name in requests_of(route) if requested_route(name) is None]
@@ -99,11 +105,13 @@ def _only_reads(config: Config, route: RouteSpec, awaited: set[str | None]) -> b
 
 
 def _target_reads(config: Config, name: str) -> bool:
-    """A target that passes a request on does what the caller's method says."""
+    """Whether a target changes nothing for a reading request. A target that passes a request on does what the caller's
+    method says.
+    """
     return passes_on(config, name) or not target_may_change(config, name)
 
 
 def passes_on(config: Config, name: str) -> bool:
-    """A group passes requests on if all its members do."""
+    """Whether a target forwards the caller's HTTP request. A group does if all its members do."""
     names = (config.targets[name].members if name in config.targets else ()) or (name,)
     return all(one in config.targets and "passes requests" in config.targets[one].traits for one in names)

@@ -18,7 +18,7 @@ _WEEK_S: Final = 7 * 86400
 
 
 def expects_repeats(route: RouteSpec) -> bool:
-    """A short `once_for` says that the next list may repeat the rows."""
+    """Whether the route's `once_for` is shorter than a week, which says that the next list may repeat the rows."""
     return route.once_for < _WEEK_S
 
 
@@ -33,12 +33,15 @@ def list_file_routes(config: Config) -> list[str]:
 
 
 def graph_without_once(config: Config, age_s: float = 0.0) -> RouteGraph:
-    """The routes that pass a repeat on. A dead letter and a response are no rows of the file."""
+    """Returns the graph of the routes that do not deduplicate a row which is repeated after `age_s`. It has no edges
+    for dead letters and responses, which are no rows of the file.
+    """
     routes = {name: route for name, route in config.routes.items() if not _stops_repeat(route, age_s)}
     return RouteGraph(routes, edges=("handover", "call", "topic"))
 
 
 def _stops_repeat(route: RouteSpec, age_s: float) -> bool:
+    """Whether the route's `once` drops a duplicate that comes after `age_s` seconds."""
     return bool(route.once or part_once(route)) and age_s <= route.once_for
 
 

@@ -59,13 +59,17 @@ class RequestInputs(Struct, frozen=True):
 
 
 class InputFinder:
-    """Finds the inputs of the callees of one configuration."""
+    """Finds the headers and source fields on which the response of a called target or route may depend, for one
+    configuration.
+    """
 
     def __init__(self, config: Config) -> None:
         self._config = config
 
     def find(self, callee: str) -> RequestInputs:
-        """The placeholders of a target are not among its inputs, because their values are part of the request."""
+        """Returns the headers and source fields that a called target or route reads or receives. The placeholders of a
+        target are not among them, because their values are part of the request.
+        """
         targets = called_targets(self._config, [callee])
         routes = called_routes(self._config, [callee])
         reads = {read for route in routes for read in _list_reads(self._readers.get(route.name, ()))}
@@ -86,7 +90,9 @@ class InputFinder:
 
 
 def _list_reads(readers: Iterable[str | StepSpec]) -> Iterator[tuple[str, str]]:
-    """Each variable with the name that is read of it. Python code and a template in a file may read any."""
+    """Yields `("header", name)` and `("source", name)` for what these expressions and steps read. Python code and a
+    template in a file may read any name, which is `*`.
+    """
     for reader in readers:
         if isinstance(reader, str):
             yield from ((variable, field or key or _ANY) for variable, field, key in _READ.findall(reader))
@@ -96,7 +102,9 @@ def _list_reads(readers: Iterable[str | StepSpec]) -> Iterator[tuple[str, str]]:
 
 
 def _list_patterns(target: TargetSpec) -> Iterator[str]:
-    """Another author's plugin may send any header. A message carries the blocks of its envelope in one."""
+    """Yields patterns for the message's headers that a target may send. Another author's plugin may send any header. A
+    message carries the blocks of its envelope in a header too.
+    """
     yield from listed_headers(target)
     if not target.component.trusted:
         yield _ANY

@@ -19,10 +19,11 @@ DETACHED_EDGES: Final[tuple[Edge, ...]] = ("topic", "dead copy")
 
 
 class RouteGraph(Struct, frozen=True, dict=True):
-    """The routes with all kinds of edge. A name that is no route is left out.
+    """The directed graph of the routes, in which an edge means that a message of one route may enter another.
 
-    A caller that follows only some `edges`, or goes `without` some, says why. A graph remembers its answers,
-    so use one graph for many walks."""
+    It has all kinds of edge by default, and leaves out a name that is no route. A caller that follows only some
+    `edges`, or goes `without` some, says why. A graph remembers its answers, so use one graph for many walks.
+    """
 
     routes: Mapping[str, RouteSpec]
     edges: tuple[Edge, ...] = get_args(Edge)

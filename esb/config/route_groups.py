@@ -32,7 +32,7 @@ Resources = Mapping[str, set[str]]
 
 
 class RouteGroup(Struct, frozen=True):
-    """Routes that belong together."""
+    """Routes that share an order, a line or state, and so must run in the same worker or on the same node."""
 
     routes: tuple[str, ...]
     resources: tuple[str, ...]
@@ -79,10 +79,12 @@ def is_read_at_home(source: SourceSpec) -> bool:
 
 
 def _without(side: Resources, routes: Collection[str]) -> Resources:
+    """Returns the side resources with those of these routes removed."""
     return {name: set() if name in routes else own for name, own in side.items()}
 
 
 def _find_divided(config: Config, main: Resources, side: Resources) -> list[RouteGroup]:
+    """The groups whose sources name more than one node."""
     groups = dict.fromkeys(_join(config, main, side).values())
     return [group for group in groups if len(set(_chosen_nodes(config, group.routes))) > 1]
 
@@ -140,10 +142,12 @@ def _main_resources(config: Config, *, by_overwrites: bool, with_state: bool) ->
 
 
 def _side_resources(config: Config) -> Resources:
-    """The resources of workers behind all links and edges.
+    """Returns each route's side resources for grouping by worker: the orders, lines and routes with state behind all
+    links and edges.
 
-    A subscriber passes each event to its own worker, in the order of the publisher's store. So the publishers need
-    one worker, but not that of the subscriber, and the groups of subscribers stay apart."""
+    A subscriber passes each event to its own worker, in the order of the publisher's store. So the publishers need one
+    worker, but not that of the subscriber, and the groups of subscribers stay apart.
+    """
     graph = RouteGraph(config.routes, without=("topic",))
     orders = {
         name: set(_orders(config, route, find_changed_targets(config, route))) for name, route in config.routes.items()
@@ -162,7 +166,9 @@ def _side_resources(config: Config) -> Resources:
 
 
 def _main_memory(config: Config) -> Resources:
-    """The main resources of homes. Topics count, because a subscriber reads an event at the node of its publisher."""
+    """Returns each route's main resources for grouping by home node: the orders, lines and state that it reaches
+    through `to`. Topics count, because a subscriber reads an event at the node of its publisher.
+    """
     shared = _main_resources(config, by_overwrites=True, with_state=True)
 
     def of_route(route: RouteSpec) -> set[str]:
@@ -172,7 +178,9 @@ def _main_memory(config: Config) -> Resources:
 
 
 def _side_memory(config: Config, only_main: Collection[str] = ()) -> Resources:
-    """The resources of homes behind all links and edges, and the sources that `strict` keeps from a second reader."""
+    """Returns each route's side resources for grouping by home node: the orders, lines and state behind all links and
+    edges, and the sources that `strict` keeps from a second reader.
+    """
     graph = RouteGraph(config.routes)
 
     def of_route(route: RouteSpec) -> Iterator[str]:
@@ -198,7 +206,9 @@ def find_changed_targets(config: Config, route: RouteSpec) -> list[TargetSpec]:
 
 
 def _orders(config: Config, route: RouteSpec, targets: Iterable[TargetSpec]) -> Iterator[str]:
-    """The orders of a route, of its topics and of these targets."""
+    """Yields a resource name for the route, for each of its topics and for each of these targets, if it keeps messages
+    in order.
+    """
     if has_order(route):
         yield f"route {route.name}"
     for to in route.recipients:
@@ -208,7 +218,9 @@ def _orders(config: Config, route: RouteSpec, targets: Iterable[TargetSpec]) -> 
 
 
 def _memory(config: Config, route: RouteSpec, targets: Iterable[TargetSpec]) -> Iterator[str]:
-    """The idempotency keys of a route, and the newest values of these targets."""
+    """Yields a resource name for the route if it remembers idempotency keys, and for each of these targets whose newest
+    values are remembered.
+    """
     if route.once is not None or any(source.once is not None for source in route.sources):
         yield f"route {route.name}"
     for target in targets:
@@ -217,6 +229,7 @@ def _memory(config: Config, route: RouteSpec, targets: Iterable[TargetSpec]) -> 
 
 
 def _lines(adapters: Iterable[SourceSpec | TargetSpec]) -> Iterator[str]:
+    """Yields a resource name for each of these adapters that uses a line."""
     return (f"line {adapter.main_value}" for adapter in adapters if "line" in adapter.traits)
 
 

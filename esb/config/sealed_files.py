@@ -40,12 +40,12 @@ def move_misplaced_files(store: Path) -> None:
 
 
 def is_sealed_file(path: Path) -> bool:
-    """Whether a file has the name of one of these files."""
+    """Whether a path has the name of a file that `[bus] encrypt` covers, or of its temporary file."""
     return any(map(path.match, (*_FILES, *_UNFINISHED_FILES)))
 
 
 def seal_for(path: Path, content: bytes) -> bytes:
-    """The bytes to write into this file."""
+    """Returns the content as it must be written to this path: encrypted, if the data folder has a key."""
     return find_cipher(path.parent).seal(content)
 
 
@@ -55,6 +55,7 @@ def read_sealed(path: Path) -> bytes:
 
 
 def _open(path: Path, stored: bytes, cipher: Cipher) -> bytes:
+    """Decrypts the bytes of a file. Raises StoreError S671 if the cipher lacks their key."""
     key_id = _key_id(stored)
     if key_id is not None and cipher.keys.find(key_id) is None:
         raise StoreError(f"{path} is encrypted with the key {key_id}, which [bus] encrypt lacks", code="S671")
@@ -75,7 +76,9 @@ def convert_sealed_files(store: Path, cipher: Cipher) -> None:
 
 
 def _remove_if_plain(path: Path) -> None:
-    """An empty or encrypted one may be written by another worker now."""
+    """Deletes an unfinished file that is not encrypted. Keeps an empty or encrypted file, because another worker may be
+    writing it.
+    """
     try:
         with suppress(FileNotFoundError):
             stored = path.read_bytes()
@@ -86,6 +89,7 @@ def _remove_if_plain(path: Path) -> None:
 
 
 def _convert(path: Path, cipher: Cipher) -> None:
+    """Encrypts one file with the current key, unless it is empty or has that key already."""
     try:
         with ExitStack() as stack, suppress(FileNotFoundError):
             stored = path.read_bytes()

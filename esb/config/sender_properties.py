@@ -26,8 +26,11 @@ PASS_HINT = 'write pass_headers = ["*"] in the target, or pass_headers = [] to s
 
 
 class LeftOut(Struct, frozen=True):
-    """A `field` of `source` that `target` does not send. `recipient` is that target, or its group. With `ends_replies`
-    it is the reply address, and no other target of the message sends it."""
+    """A property of a broker's message, the `field` of `source`, that `target` does not send on.
+
+    `recipient` is that target, or its group. With `ends_replies` the field is the reply address, and no other target of
+    the message sends it.
+    """
 
     recipient: str
     target: str
@@ -37,14 +40,18 @@ class LeftOut(Struct, frozen=True):
 
 
 class SenderProperties(Struct, frozen=True):
-    """`expirations` are the fields of `source` in which the senders of a route can state an expiration."""
+    """What a route does with the broker properties of its messages. `expirations` are the fields of `source` in which
+    its senders can state an expiration. `left_out` are the properties that its targets drop.
+    """
 
     expirations: Sequence[str]
     left_out: Sequence[LeftOut]
 
 
 def find_sender_properties(config: Config, route: RouteSpec) -> SenderProperties | None:
-    """None for a route whose sources have no such properties."""
+    """Returns the broker properties that a route receives and does not pass on. Returns None if its sources have no
+    such properties.
+    """
     return _find_properties(config, route, RouteGraph(config.routes, _EDGES_WITH_SOURCE))
 
 
@@ -59,9 +66,11 @@ def _find_properties(config: Config, route: RouteSpec, graph: RouteGraph) -> Sen
 
 
 def _find_left_out(config: Config, route: RouteSpec, source: SourceSpec) -> Iterator[LeftOut]:
-    """A source that replies by itself, and a route or map that reads the field, have made use of it.
+    """Yields each property of the source's messages that a broker target of the route drops.
 
-    Only `to` relays a message: the receiver of a copy or a request must not reply to its sender."""
+    A source that replies by itself, and a route or map that reads the field, have made use of it. Only `to` relays a
+    message: the receiver of a copy or a request must not reply to its sender.
+    """
     if source.reply.kind != "stored":
         return
     named = targets_of(config, [route], without=OUTSIDE_TO)
@@ -91,6 +100,7 @@ def _names_headers(config: Config, target: str) -> bool:
 
 
 def _reads(section: object, field: str) -> bool:
+    """Whether a text in the raw section mentions this field of `source`."""
     texts = (str(value) for path, value in leaves(section) if path[-1] not in ("about", "note"))
     return any(re.search(rf"\bsource\W+{field}\b", text) for text in texts)
 

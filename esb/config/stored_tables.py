@@ -23,7 +23,9 @@ EDITS_FOLDER: Final = "open-edits"
 
 
 class StoredTable(Struct, frozen=True):
-    """`content` counts in place of a file whose version is among those that it `replaces`."""
+    """An edited table that is kept in the data folder. Its `content` counts in place of a file whose version is among
+    those that it `replaces`.
+    """
 
     replaces: list[str]
     content: bytes

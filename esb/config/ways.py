@@ -28,7 +28,9 @@ Targets = Mapping[str, TargetSpec | None]
 
 
 class Way(NamedTuple):
-    """One item of a `to`. `before` are the steps up to its target, and `steps` include those of the target."""
+    """The path of a message to one item of a `to`. `before` are the steps up to its target, and `steps` include those
+    of the target.
+    """
 
     to: RecipientSpec
     before: tuple[StepSpec, ...]
@@ -57,7 +59,9 @@ def with_inner_steps(steps: Iterable[AnyStep]) -> Iterator[AnyStep]:
 
 
 def ways_of(route: RouteSpec, targets: Targets) -> Iterator[Way]:
-    """The way to each item of a `to`: first those for every message, then those of the cases."""
+    """Yields each recipient of a route with the steps on the path to it: first the recipients of every message, then
+    those of the cases.
+    """
     for of_case, recipients in route.branches:
         for to in recipients:
             before = (*route.do, *of_case, *to.do)
@@ -65,7 +69,9 @@ def ways_of(route: RouteSpec, targets: Targets) -> Iterator[Way]:
 
 
 def ways_aside(route: RouteSpec, targets: Targets) -> Iterator[Way]:
-    """The way of each copy and request, as if its step were an item of a `to`. A request begins at its step."""
+    """Yields each target that gets a copy or a request from a step, with the steps on the path to it, as if it were an
+    item of a `to`. The path of a request begins at its step.
+    """
     yield from _ways_from(route.do, (), targets)
     for case in route.cases:
         yield from _ways_from(case.do, route.do, targets)
@@ -130,9 +136,11 @@ def steps_after_do(route: RouteSpec, targets: Targets) -> list[StepSpec]:
 
 
 def with_distinct_rows(route: RouteSpec) -> RouteSpec:
-    """The route with one row of its table with `when` for each destination.
+    """Returns the route with only one row of its decision table for each combination of maps and recipients.
 
-    It has all ways, for checks. It cannot route, since its cases no longer fit the rules."""
+    The result has all paths to recipients, and is meant for checks. It cannot route, since its cases no longer fit the
+    rules.
+    """
     if route.decision is None:
         return route
     row_count = len(route.decision.rules)

@@ -40,9 +40,10 @@ def _route_may_change(config: Config, route: RouteSpec) -> bool:
 
 
 def _changed_by_route(config: Config, route: RouteSpec) -> list[str]:
-    """The targets and topics that it may change. Leaves out the routes that it enters.
+    """Lists the targets and topics that a route may change, without the routes that it enters.
 
-    A copy only records a request, so it must not prevent a repeat. A group answers for its members."""
+    A copy only records a request, so it must not prevent a repeat. A group answers for its members.
+    """
     asked = [(step, name) for step, name in requests_of(route) if requested_route(name) is None]
     receivers = receivers_of(config, [route], without=OUTSIDE_TO)
     sent = [name for name in receivers if requested_route(name) is None and target_may_change(config, name)]
@@ -70,11 +71,13 @@ def describe_changes(config: Config, step: StepSpec) -> list[str]:
 
 
 def describe_handovers(config: Config, route: RouteSpec) -> dict[str, list[str]]:
-    """The systems that each route may change to which this one hands its messages."""
+    """For each route to which this one hands its messages, lists the targets and topics that it may change."""
     return {to.route: _changed_through(config, to.route) for to in route.recipients if to.route is not None}
 
 
 def request_may_change(config: Config, route: str, index: int, callee: str) -> bool:
-    """`may_change` for a stored request of the step with this index. If the route has other steps now, it may."""
+    """Whether a stored request of the route's step with this index may change another system. If the route has other
+    steps now, it may.
+    """
     steps = config.routes[route].do[index : index + 1] if route in config.routes else ()
     return all(callee not in step.callees or may_change(config, step, callee) for step in steps)

@@ -37,9 +37,11 @@ _CONVERTING: Final = {*LOOP_FORMS, "bind"} - {"filter"}
 
 
 class Origin(Struct, frozen=True):
-    """The origin of a value, or of the items of a list. It may be a row of `tables`, which are the places of reads,
-    lookups and decisions. `fields` are no columns: the configuration has put them there. The variables of an
-    expression are the fields of one origin, its scope."""
+    """Says from which tables a value, or the items of a list, may be a row.
+
+    `tables` are the places of reads, lookups and decisions. `fields` are no columns: the configuration has put them
+    there. The variables of an expression are the fields of one origin, its scope.
+    """
 
     tables: frozenset[Place] = frozenset()
     fields: Mapping[str, Origin] = {}
@@ -109,9 +111,11 @@ def _only_hands_on(node: Any) -> bool:
 
 
 class ColumnCollector:
-    """Collects the `named` columns of each table. An invalid text names none: the linter reports it.
+    """Collects the columns that expressions and templates name, for each table, in `named`.
 
-    `whole` are the tables of which other columns may be used too. `in_raw` are those that the variable `raw` has."""
+    An invalid text names none: the linter reports it. `whole` are the tables of which other columns may be used too.
+    `in_raw` are those that the variable `raw` has.
+    """
 
     def __init__(self) -> None:
         self.named: dict[Place, set[str]] = defaultdict(set)
@@ -119,13 +123,17 @@ class ColumnCollector:
         self.in_raw: set[Place] = set()
 
     def add_whole(self, *values: Origin) -> None:
-        """Adds values that are passed on, or used in a way that names no columns."""
+        """Notes that any column of these values may be used, because they are passed on or used in a way that names no
+        columns.
+        """
         for value in values:
             self.whole |= value.tables
             self.add_whole(*value.fields.values())
 
     def add_field(self, owner: Origin, name: str) -> Origin:
-        """Returns the origin of the field."""
+        """Notes a field's name as a column of the tables that `owner` may be a row of, and returns the origin of the
+        field.
+        """
         for table in owner.tables_of(name):
             if type(name) is not SetName:
                 self.named[table].discard(name)  # an equal SetName would stay
@@ -136,7 +144,7 @@ class ColumnCollector:
         return reduce(self.add_field, keys, owner)
 
     def add_columns(self, body: Origin, names: Iterable[str]) -> None:
-        """Adds names for a body that is one row, a list of rows, or `{"rows": [...]}`."""
+        """Notes these column names for a body that is one row, a list of rows, or `{"rows": [...]}`."""
         for name in names:
             self.add_field(body.fields.get("rows", body), name)
 
@@ -158,14 +166,14 @@ class ColumnCollector:
                     scopes = scopes[:-1] or scopes
 
     def add_expression(self, text: str | None, scope: Origin) -> Origin:
-        """Returns the origin of its result."""
+        """Notes the columns that an expression names, and returns the origin of its result."""
         with suppress(ExpressionProblems):
             if text and (scope.has_rows or "lookup" in text or "raw" in text):
                 return self._add_node(parse(text), scope)
         return NO_ROW
 
     def add_set_path(self, path: str, scope: Origin) -> None:
-        """Adds the names of a path that gets a value."""
+        """Notes the columns in a path to which a step assigns a value."""
         with suppress(ExpressionProblems):
             match parse(path):
                 case Select(operand=owner, field=name) | Index(operand=owner, index=Constant(value=str(name))):

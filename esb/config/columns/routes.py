@@ -81,7 +81,9 @@ def _keys_of(path: str) -> tuple[str, ...]:
 
 
 class _Flow:
-    """Walks the routes. `owner` is the route or target of steps, such as `route.orders`."""
+    """Walks through the routes and their steps, and collects the columns that they name. In its methods, `owner` is the
+    route or target of the steps, such as `route.orders`.
+    """
 
     def __init__(self, config: Config, folder: Path) -> None:
         self.columns = ColumnCollector()
@@ -154,7 +156,7 @@ class _Flow:
         self._within.pop()
 
     def _follow(self, steps: Sequence[StepSpec], scope: Origin, owner: str) -> Origin:
-        """The scope after these steps."""
+        """Collects the columns that these steps name, and returns the origins of the variables after them."""
         for step in steps:
             self.columns.add_expression(step.condition, scope)
             after = self._after_step(step, scope, owner)
@@ -185,7 +187,9 @@ class _Flow:
         return scope.with_field(_BODY, result) if effect.body == "mapped" or is_code else scope
 
     def _add_step(self, step: StepSpec, scope: Origin) -> dict[str, Origin]:
-        """Adds the names in a step. Returns the result of `_add_options`."""
+        """Notes the columns that a step names. Returns the origin of each expression and request in its options, by
+        key.
+        """
         effect = step.effect
         body = scope.fields["body"]
         values = self._add_options(step.options, scope)
@@ -219,7 +223,9 @@ class _Flow:
         return self._add_map(effect.map or "", scope) if each is None else self._add_value(each, scope)
 
     def _add_options(self, options: Any, scope: Origin) -> dict[str, Origin]:
-        """Returns the origin of each expression and request by its key. A key that is a path has an `item`."""
+        """Notes the columns that options name, and returns the origin of each expression and request by its key. An
+        expression whose key is a path has the variable `item`.
+        """
         values = {}
         for path, text in leaves(options):
             key = str(path[-1])
@@ -234,6 +240,7 @@ class _Flow:
         return values
 
     def _add_map(self, name: str, scope: Origin) -> Origin:
+        """Notes the columns that a map names, and returns the origin of its result."""
         spec = self._config.maps.get(name)
         result = NO_ROW
         if spec is None or spec.place in self._within:

@@ -78,7 +78,9 @@ _ANYTHING: Final[ExpandedSchema] = {}
 
 
 def compare_value(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[StricterRule | Inner]:
-    """Compares all but the fields."""
+    """Yields the rules by which the new schema is stricter in types, values, limits and patterns, and the item schemas
+    that are still to be compared. Fields are left to `compare_fields`.
+    """
     yield from _compare_values(old, new)
     yield from _compare_limits(old, new)
     yield from _compare_patterns(old, new)
@@ -144,7 +146,9 @@ def _type_of(value: Any) -> str:
 
 
 def split_by_type(schemas: Sequence[ExpandedSchema]) -> Iterator[ExpandedSchema]:
-    """One schema for each type, since different alternatives of the new schema may accept them."""
+    """Splits each schema that lists several types into one schema per type, since different alternatives of the new
+    schema may accept them.
+    """
     for schema in schemas:
         types = schema.get("type")
         yield from ([{**schema, "type": one} for one in types] if isinstance(types, list) else [schema])
@@ -228,14 +232,16 @@ def _compare_patterns(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Stri
 
 
 def _patterns(schema: ExpandedSchema) -> tuple[Any, ...]:
-    """A type of XML Schema has the patterns of its base types too."""
+    """Returns the patterns of a schema. A type of XML Schema has the patterns of its base types too."""
     patterns = schema.get("pattern", ())
     return patterns if isinstance(patterns, tuple) else (patterns,)
 
 
 @cache
 def _other_namespace(old: str | None, new: str | None) -> StricterRule:
-    """It is one change for all fields. It is not certain, because an included file may inherit its namespace."""
+    """Returns the rule that an element is in another namespace now. It is cached, so that it is one change for all
+    fields. It is not certain, because an included file may inherit its namespace.
+    """
     return StricterRule(
         f"is in the namespace {'of the root' if new is None else new or 'of no name'}", is_certain=False
     )

@@ -37,7 +37,7 @@ class Checker(Protocol):
 
 
 class Contract:
-    """One contract."""
+    """A loaded contract: a named schema with its files, which checks messages."""
 
     def __init__(
         self,
@@ -79,7 +79,9 @@ class Contract:
         return self.checker.check(message, formats)
 
     def has_misplaced_element(self, document: bytes) -> bool:
-        """Whether a short look shows that XML breaks an XML Schema by its names or their order."""
+        """Whether a quick check shows that an XML document breaks the XML Schema by the names or the order of its
+        elements. False for a contract of another kind.
+        """
         look = getattr(self.checker, "has_misplaced_element", None)
         return look is not None and bool(look(document))
 
@@ -89,13 +91,15 @@ CompiledSchemas = dict[tuple[Path, str, str], Contract]
 
 
 class KeptSchemas:
-    """The compiled schemas of a process that loads a configuration again and again."""
+    """A cache of compiled schemas, for a process that loads a configuration again and again."""
 
     def __init__(self) -> None:
         self._kept: dict[Path, tuple[set[Path], Contract]] = {}
 
     def load(self, file: Path, build: Callable[[], Contract]) -> Contract:
-        """Compiles it again when one of its files has changed, or when its folder has other files."""
+        """Returns the cached contract of a file. It calls `build` the first time, when one of the contract's files has
+        changed, or when its folder has other files.
+        """
         listing = set(file.parent.rglob("*"))
         with suppress(KeyError, OSError):
             known, contract = self._kept[file]

@@ -80,8 +80,9 @@ def _export_field(field: Field, *, closed: bool) -> dict[str, Any]:
 
 
 def _export_subfields(field: Field, schema: Mapping[str, Any], *, closed: bool) -> dict[str, Any]:
-    """The schema of the fields below a field: for a list, of each item; without a type, of the value or of each
-    item."""
+    """Returns the JSON Schema keywords for the fields below a field. For a list they describe each item. Without a type
+    they describe the value, or each of its items.
+    """
     map_schema = {"type": "object", **object_keywords(field, _export_field, closed=closed)}
     if schema.get("type") == "array":
         return {"items": map_schema}

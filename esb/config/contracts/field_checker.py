@@ -86,7 +86,9 @@ def _explain(field: Field, value: Any, reading: Reading) -> str:
 
 
 def _explain_type(field: Field, value: Any, *, is_cell: bool) -> str:
-    """A number or a date of a workbook looks like the text that the line asks for, so these get a correction."""
+    """Says that a value lacks the type or date format of its field. A number or a date cell of a workbook looks like
+    the text that the field list asks for, so it also gets advice.
+    """
     spec = field.spec
     if forms := " or ".join([spec.format] if isinstance(spec.format, str) else spec.format):
         is_date_cell = is_cell and "%Y-%m-%d" not in forms and _ISO_DAY.fullmatch(str(value))
@@ -98,6 +100,7 @@ def _explain_type(field: Field, value: Any, *, is_cell: bool) -> str:
 
 
 def _advise_form(value: Any, kind: str) -> str:
+    """Returns advice on how to read a text that is a number or date in another notation, or ""."""
     form = find_cell_form(value, kind) if isinstance(value, str) else None
     if form is None or cell_number(value) is not None:
         return ""
@@ -139,7 +142,9 @@ _TYPE_NAMES: Final = {
 
 
 class Found(NamedTuple):
-    """A value with its place; None when it is missing. `choice` is the choice that has fitted no item."""
+    """A value that was found in a body, with its path. `value` is None when it is missing. `choice` is the item
+    selector that has matched no item.
+    """
 
     path: FieldPath
     value: Any
@@ -147,9 +152,12 @@ class Found(NamedTuple):
 
 
 class ValueFinder:
-    """Finds the values that the lines of a field list are about, for lines with choices and for numbered fields. A
-    value counts the same whether it came once or in a list, with or without components. `above` is the message's own
-    place."""
+    """Finds the values in a body to which the lines of a field list apply, for lines that select items and for numbered
+    fields.
+
+    A value counts the same whether it came once or in a list, with or without components. `above` is the path of the
+    message within the body.
+    """
 
     def __init__(self, tree: Any, rules: TreeRules, above: FieldPath = ()) -> None:
         self._tree = tree
@@ -270,7 +278,9 @@ class FieldChecker:
         return sorted(problems, key=lambda problem: _SEVERITY_ORDER.index(problem.severity)) if problems else problems
 
     def _variant_for(self, body: Any) -> FieldChecker | None:
-        """The checker for a body with a field such as `Art.No`, or without the field `body` that lines begin with."""
+        """Returns a checker whose paths are adapted to this body, or None if it needs none. A body needs one if it has
+        a name with a dot, such as `Art.No`, or lacks the field `body` that lines begin with.
+        """
         if type(body) is not dict:
             return None
         drops_prefix = self._has_body_prefix and "body" not in body
@@ -286,7 +296,9 @@ class FieldChecker:
         return self._variants[key]
 
     def _reading(self, typed: bool, mark: str, is_changed: bool) -> tuple[Reading, IsValid]:
-        """Compiles the fast check on first use: `esb check` does not need it."""
+        """Returns the value reader and the fast check for this kind of body. They are compiled on first use, since `esb
+        check` does not need them.
+        """
         found = self._readings.get((typed, mark, is_changed))
         if found is None:
             dates = DateFunctions(self._zone, self._environment.format, f"contracts/{self._name}.toml")
@@ -390,7 +402,9 @@ class FieldChecker:
         return Problem("M370", message, place=field_path(path), severity=severity or "error")
 
     def _check_rules(self, message: Message) -> Iterator[Problem]:
-        """The broken rules. A rule about one message holds for each message of the body."""
+        """Yields a problem M371 for each `[[rule]]` that the message breaks. A rule about one message holds for each
+        message of the body.
+        """
         names = self._environment.names
         scope = MessageScope(message, {}, self._zone, names=names)  # type: ignore[arg-type]  # a bus's zone, or UTC
         scope["codes"] = self._field_list.codes
@@ -423,7 +437,7 @@ _SEVERITY_ORDER: Final = ("reject", "quarantine", "error", "warn", "note")
 
 
 def _bodies_of(rule: Rule, message: Message) -> Sequence[tuple[FieldPath, Any]]:
-    """The values of `body` for a rule, each with its place."""
+    """Returns the values that a rule sees as `body`, each with its path: the whole body, or each message within it."""
     rules = message.tree_rules
     body = message.body
     if not rules.numbered or type(body) is not dict or rules.messages not in body:

@@ -73,7 +73,7 @@ class FieldLine(NamedTuple):
 
 
 class Rule(Struct, frozen=True):
-    """One compiled rule. `path` leads to the field that it names."""
+    """A compiled `[[rule]]` of a field list. `path` leads to the field that it names."""
 
     spec: RuleSpec
     program: Program
@@ -81,8 +81,11 @@ class Rule(Struct, frozen=True):
 
 
 class FieldList(Struct, frozen=True):
-    """The whole file. `root` has the fields, `allows_others` permits further fields in a message, `rule_specs` are the
-    rules as written in the file. Of the `lines` that choose items, `root` has only the names."""
+    """A parsed field list: the fields, rules and code lists of a TOML contract.
+
+    `root` has the fields, `allows_others` permits further fields in a message, and `rule_specs` are the rules as
+    written in the file. Of the `lines` that choose items, `root` has only the names.
+    """
 
     root: Field
     rules: Sequence[Rule]
@@ -100,11 +103,11 @@ class FieldList(Struct, frozen=True):
         return {**schema, "rules": strict} if strict else schema
 
     def whole_names(self) -> frozenset[str]:
-        """The paths with dots as single names. A column can have such a name: `Art.No`."""
+        """Returns each path of several names joined by dots, since a column can have such a name: `Art.No`."""
         return frozenset(".".join(path.keys) for path, _ in self.lines if len(path.keys) > 1 and not path.choices)
 
     def with_names(self, names: Collection[str]) -> FieldList:
-        """The list in which these of the `whole_names` are single names."""
+        """Returns a copy in which these dotted paths, from `whole_names`, are single field names."""
 
         def steps_of(path: TreePath) -> Sequence[str | PathChoice]:
             name = ".".join(path.keys)
@@ -118,7 +121,7 @@ class FieldList(Struct, frozen=True):
         return body is not None and all(line.path.keys != ("body",) for line in self.lines)
 
     def without_body_prefix(self) -> FieldList:
-        """The list for messages without a field `body`."""
+        """Returns a copy without the leading `body.` in its paths, for messages that have no field `body`."""
         return self._with_paths(lambda path: path.steps[1:] if path.keys[:1] == ("body",) else path.steps)
 
     def _with_paths(self, steps_of: Callable[[TreePath], Sequence[str | PathChoice]]) -> FieldList:
@@ -201,6 +204,7 @@ def object_keywords(field: Field, schema_of: Callable[..., dict[str, Any]], *, c
 
 
 def root_of(lines: Iterable[FieldLine]) -> Field:
+    """Builds the tree of fields from the lines of a field list, and returns its root."""
     root = Field()
     for line in sorted(lines, key=lambda line: not line.chooses):
         keys = line.path.keys

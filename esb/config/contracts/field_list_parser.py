@@ -34,7 +34,9 @@ _NAME_AND_CHOICES: Final = re.compile(r'([^\s\["][^\["]*)((?:\[[^]]*\])*)')
 
 
 def find_void_settings(field_list: FieldList, places: Sequence[Place]) -> Iterator[Finding]:
-    """`places` are those of the lines."""
+    """Yields the settings of a field list that could never take effect, such as a second line for one field. `places`
+    are those of the lines.
+    """
     seen: dict[str, FieldSpec] = {}
     for line, place in zip(field_list.lines, places, strict=True):
         spec = line.field.spec
@@ -57,6 +59,7 @@ def _void_in_line(spec: FieldSpec, place: Place) -> Iterator[Finding]:
 
 
 def _reads_what_it_writes(form: str) -> bool:
+    """Whether a date format is usable: a sample date that is written with it can be parsed with it."""
     dates = DateFunctions(UTC)
     try:
         dates.parse_timestamp(dates.format_date(datetime(2027, 11, 28, 13, 14, 15, tzinfo=UTC), form), form)
@@ -77,7 +80,7 @@ def _rules_about_forbidden_fields(field_list: FieldList) -> Iterator[Finding]:
 
 
 class _Head(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The file without its fields, which can be nested."""
+    """The top-level keys of a field list, without `[field]`, whose entries can be nested."""
 
     about: str = ""
     others: bool = True
@@ -86,8 +89,9 @@ class _Head(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 def read_field_list(file: Path, environment: Environment | None) -> FieldList:
-    """Reads a file. Raises ConfigError with all errors at their lines. Without an environment the rules are left
-    out."""
+    """Reads a field list from its file. Raises ConfigError with all errors at their lines. Without an environment the
+    rules are left out.
+    """
     text = syntax.decode(file.read_bytes(), str(file))
     content = syntax.parse(text, str(file))
     diagnostics = Diagnostics(SourceMap())
@@ -99,7 +103,7 @@ def read_field_list(file: Path, environment: Environment | None) -> FieldList:
 
 
 class FieldListParser:
-    """Parses one file and collects its errors."""
+    """Parses the TOML content of one field list, and collects its errors."""
 
     def __init__(self, content: Mapping[str, Any], diagnostics: Diagnostics, environment: Environment | None) -> None:
         self._content = content

@@ -27,13 +27,14 @@ _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*@[A-Za-z0-9][A-Za-z0-9._-]
 
 
 class ContractFolder:
-    """The contracts of one folder. Files outside of it are never read."""
+    """Loads and caches the contracts of one folder by name. Files outside of it are never read."""
 
     def __init__(
         self, folder: Path, environment: Environment | None = None, compiled: CompiledSchemas | None = None
     ) -> None:
-        """`environment` compiles the rules of field lists and must know `RULE_VARIABLES`. Schemas are taken from
-        `compiled` and added to it, since a large one takes much time and memory."""
+        """Opens no file yet. `environment` compiles the rules of field lists and must know `RULE_VARIABLES`. Schemas
+        are taken from `compiled` and added to it, since a large one takes much time and memory.
+        """
         self.folder = folder
         self._environment = environment or Environment(variables=RULE_VARIABLES)
         self._compiled = {} if compiled is None else compiled
@@ -74,7 +75,9 @@ class ContractFolder:
         return self._compiled.get((self.folder, name, "")) or self._compiled.get((self.folder, name, zone))
 
     def _compile(self, name: str) -> Contract:
-        """Field lists are not shared: their rules belong to the environment."""
+        """Loads a contract and adds it to the shared compiled schemas. Field lists are not shared: their rules belong
+        to the environment.
+        """
         contract = self._load(name)
         contract.warnings += self._unused_rules(contract)
         if contract.kind != "toml" and not isinstance(contract, VersionedContract):
@@ -103,7 +106,9 @@ class ContractFolder:
         )
 
     def _load(self, name: str) -> Contract:
-        """A checker is imported with its first contract, because its library takes megabytes of memory."""
+        """Loads a contract with the checker for its kind of file. A checker is imported with its first contract,
+        because its library takes megabytes of memory.
+        """
         if openapi.split_name(name) is not None:
             from esb.config.contracts.json_checker import openapi_contract
 

@@ -41,8 +41,11 @@ def has_limit_for_texts(schema: Any) -> bool:
 
 
 def readings_of(tree: Any, decimal_mark: str) -> list[Any]:
-    """Lets the limits of a JSON Schema hold for the cells of a table. By the standard they pass every text. Returns the
-    tree with numbers in place of their texts, once for each mark that the file may have."""
+    """Returns copies of a table's tree with numbers in place of numeric texts, one for each decimal mark that the file
+    may have.
+
+    This lets the limits of a JSON Schema hold for the cells of a table. By the standard they pass every text.
+    """
     return [_with_numbers(tree, mark) for mark in _MARKS.get(decimal_mark, (".",))]
 
 
@@ -141,6 +144,7 @@ class JsonChecker:
         ]
 
     def _check_cells(self, message: Message) -> list[Problem]:
+        """Checks the numeric limits of the schema against the text cells of a table, read as numbers."""
         trees = readings_of(_to_plain_tree(message.body), message.mark_of_codec())
         errors = (error for tree in trees for error in self._validator.iter_errors(tree) if error.kind.name in LIMITS)
         return list({tuple(error.instance_path): _problem(error, self.secret) for error in errors}.values())

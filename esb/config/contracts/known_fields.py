@@ -38,8 +38,9 @@ class KnownFields(Struct, frozen=True):
         return "" not in keys and self.shape.at(above).field(name) is None
 
     def has_names(self, shape: Shape, key: str) -> bool:
-        """Whether the shape can tell anything about this name. By other contracts than XML Schema a single value may
-        be an element with attributes, or have components."""
+        """Whether the shape can tell if a field with this name exists. In contracts other than XML Schema, a single
+        value may be an element with attributes, or have components.
+        """
         if self.values == "xml":
             return shape.known and key not in _XML_ONLY and not key.startswith("@xmlns") and ":" not in key
         is_dotted = "." in key and key.partition(".")[0] in shape.fields()  # a column, in a field list

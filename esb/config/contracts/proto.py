@@ -86,7 +86,9 @@ def _message_schema(message: Any, definitions: dict[str, Any]) -> dict[str, Any]
 
 
 def _exclusions(oneof: Any) -> Iterator[dict[str, Any]]:
-    """A member of a `oneof` that has a value makes the later ones null."""
+    """Yields JSON Schema rules that allow only one member of a `oneof`: if one has a value, the later ones must be
+    null.
+    """
     names = [field.name for field in oneof.fields]
     for at, name in enumerate(names[:-1], 1):
         has_value = {"required": [name], "properties": {name: {"not": {"type": "null"}}}}

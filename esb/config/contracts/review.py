@@ -32,11 +32,15 @@ from esb.redaction import one_line
 
 
 class Codec(Protocol):
+    """The part of a codec that decodes a sample file."""
+
     def decode(self, body: bytes, /) -> Any: ...
 
 
 def check_contracts(contracts: ContractFolder, codec: Callable[[str], Codec], today: date) -> list[Problem]:
-    """All problems, by file. An invalid contract that a step uses is reported where the step opens it."""
+    """Checks the samples, end dates and compatibility of all contracts in a folder, and returns the problems by file.
+    An invalid contract that a step uses is reported where the step opens it.
+    """
     problems: list[Problem] = []
     for name in contracts.names():
         problems += contracts.warnings(name)

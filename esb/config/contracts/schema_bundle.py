@@ -62,12 +62,11 @@ _INVALID_IN_NAME: Final = re.compile(r"[^A-Za-z0-9._-]")
 
 
 class SchemaBundle:
-    """Collects each schema once in `schemas`, by a name that is valid in OpenAPI.
+    """Collects a schema and all that it refers to in `schemas`, each once and under a name that is valid in OpenAPI.
 
     `prefix` is the pointer under which `schemas` will be placed. `root` is the name of the first schema; the names of
     the others begin with it. `for_responses` means that the schemas describe responses: in OpenAPI 3.0 a required
-    `readOnly`
-    field is required only in responses, and a `writeOnly` one only in requests.
+    `readOnly` field is required only in responses, and a `writeOnly` one only in requests.
     """
 
     def __init__(

@@ -26,8 +26,11 @@ def split_wsdl_name(name: str) -> tuple[str, str] | None:
 
 
 class SchemaFolder:
-    """The folder of a schema. `files` are the schema and all files found for it, `first_error` is the message of the
-    first reference that was refused."""
+    """Resolves the references of a schema to files, and only to files within its folder.
+
+    `files` are the schema and all files found for it. `first_error` is the message of the first reference that was
+    refused.
+    """
 
     def __init__(self, file: Path, folder: Path | None = None) -> None:
         self.path = (folder or file.parent).resolve()
@@ -83,9 +86,12 @@ class SchemaFolder:
         return with_absolute_references(read_json(file), uri, also_local=False)
 
     def find_by_uri(self, uri: str) -> Path:
-        """The file of a JSON schema: by its path, by its address (`HOST/PATH` is a file below the folder), by its own
-        `$id`, or by its way from the `$id` of a file that is already read. At last a relative `$id` counts from the
-        top of a set of schemas, wherever its file is. Raises ValueError when there is none."""
+        """Finds the file of a JSON schema by its URI. Raises ValueError when there is none.
+
+        It tries the path, the address (`HOST/PATH` is a file below the folder), each file's own `$id`, and the path
+        relative to the `$id` of a file that is already read. At last a relative `$id` counts from the top of a set of
+        schemas, wherever its file is.
+        """
         uri = uri.split("#")[0]
         name = uri.removeprefix(BASE_URI) if uri.startswith(BASE_URI) else uri.partition("://")[2]
         names = [unquote(name), name]
@@ -99,11 +105,13 @@ class SchemaFolder:
         return self._first_file(names, uri.removeprefix(BASE_URI))
 
     def _is_named_by(self, file: Path, uri: str) -> bool:
-        """Whether a file that is already read gets this address for the `$id` of the other file."""
+        """Whether the `$id` of `file` gives this URI when it is resolved against a file that is already read."""
         return any(self._id_of(file, beside=other) == uri for other in self.files)
 
     def _way_from(self, file: Path, uri: str) -> str:
-        """The path that an address has if the folders of the files are those of their ids; "" for another host."""
+        """Turns a URI into a path in the folder, assuming that it lies relative to `file` as it does to that file's
+        `$id`. Returns "" for another host.
+        """
         base = self._id_of(file)
         if not base or base.split("/")[:3] != uri.split("/")[:3]:
             return ""
@@ -111,7 +119,9 @@ class SchemaFolder:
         return posixpath.join(posixpath.dirname(self.name_of(file)), unquote(way))
 
     def _distance(self, path: Path) -> int:
-        """Two versions of a standard may have the same ids, each in its folder."""
+        """Counts the folders between a path and the file that was found last. The nearest file wins, since two versions
+        of a standard may have the same ids, each in its folder.
+        """
         return len(set(path.parents) ^ set(self.files[-1].resolve().parents))
 
     def _id_of(self, file: Path, beside: Path | None = None) -> str:
@@ -137,7 +147,9 @@ def absolute_uri(base: str, reference: str) -> str:
 
 
 def with_absolute_references(schema: Any, base: str, *, also_local: bool) -> Any:
-    """A copy of a JSON schema. A local reference begins with `#`."""
+    """Returns a copy of a JSON schema in which each `$ref` is absolute. A local one, which begins with `#`, is changed
+    only with `also_local`.
+    """
     if isinstance(schema, list):
         return [with_absolute_references(part, base, also_local=also_local) for part in schema]
     if not isinstance(schema, dict):

@@ -93,7 +93,9 @@ def _namespaces_of_rules(modules: Mapping[Path, Any]) -> frozenset[str]:
 
 
 class LxmlTransform(etree.Resolver):
-    """Runs rules in XSLT 1.0, and gives them the files that were read."""
+    """Runs a Schematron stylesheet in XSLT 1.0 with lxml. The stylesheet can only open the files that were read with
+    it.
+    """
 
     def __init__(self, sheet: Stylesheet) -> None:
         super().__init__()
@@ -126,7 +128,7 @@ class LxmlTransform(etree.Resolver):
 
 
 class SchematronChecker:
-    """Checks XML by rules. Each failed assertion and each successful report is a problem."""
+    """Checks XML by Schematron rules. Each failed assertion and each successful report is a problem."""
 
     secret: frozenset[str] = frozenset()
 
@@ -152,8 +154,9 @@ class SchematronChecker:
         return sorted((_problem(item, locations) for item in findings), key=lambda item: not is_blocking(item.severity))
 
     def _is_other_kind(self, root: Any, report: Any) -> bool:
-        """Whether the rules are for other namespaces than the document has, so that at most those for any element
-        were applied. They would find nothing in it."""
+        """Whether the document is of another kind than the rules are for: it has none of their namespaces, and at most
+        the rules for any element were applied. The rules would find nothing in it.
+        """
         if not all(_ANY_ELEMENT.fullmatch(rule.get("context", "")) for rule in report.iter(f"{SVRL}fired-rule")):
             return False
         used = (etree.QName(element).namespace or "" for element in root.iter(etree.Element))

@@ -40,7 +40,9 @@ _LOCATION: Final = """
 
 
 def compile_schematron(path: Path, schema: Any, files: XmlFiles) -> Any:
-    """The root element of the stylesheet, whose elements have the lines of the schema. Raises ValueError."""
+    """Compiles a Schematron schema to XSLT, and returns the root element. The elements of the stylesheet have the line
+    numbers of the schema. Raises ValueError.
+    """
     binding = schema.get("queryBinding", "xslt")
     if binding.lower() not in _VERSIONS:
         raise ValueError(f'queryBinding="{binding}" is not supported, only xslt, xslt2 and xslt3')
@@ -150,7 +152,9 @@ def _add_variable(parent: Any, let: Any) -> None:
 
 
 def _add_pattern(sheet: Any, pattern: Any, mode: str, schema: Any) -> None:
-    """Adds a mode that visits every node. Only the first rule of the pattern that matches a node is applied."""
+    """Adds a Schematron pattern to the stylesheet, as a mode that visits every node. Only the first rule of the pattern
+    that matches a node is applied.
+    """
     own = {_required(item, "name"): item for item in pattern.iterchildren(f"{SCH}let")}
     taken = {item.get("name") for item in sheet.iterchildren(f"{XSL}variable")}
     for name in own.keys() & taken:  # the variables of all patterns are global ones of the stylesheet

@@ -38,7 +38,9 @@ class Incompatibility(Struct, frozen=True):
 
 
 class _Link(Struct, frozen=True):
-    """The way to another pair. `case` tells the alternative of the old schema from its others."""
+    """An edge from one pair of types to an inner pair, at `path`. `case` tells the alternative of the old schema from
+    its others.
+    """
 
     path: Path
     pair: _Pair
@@ -50,7 +52,9 @@ _Steps = Sequence[StricterRule | _Link]
 
 
 class _Pair:
-    """Two types. `compare` gives, for each alternative of the old one, the results with those of the new one."""
+    """A type of the old schema and its counterpart in the new one, compared on first use. `compare` gives, for each
+    alternative of the old type, the results with those of the new one.
+    """
 
     def __init__(self, compare: Callable[[], Sequence[Sequence[_Steps]]]) -> None:
         self._compare = compare
@@ -62,7 +66,9 @@ class _Pair:
         return self._compare()
 
     def steps(self) -> _Steps:
-        """The results with the alternatives that fit best."""
+        """Returns the stricter rules and inner pairs, taking for each old alternative the new one with the fewest
+        breaking changes.
+        """
         return [step for one in self.results for step in (min(one, key=_count_breaks) if one[1:] else one[0])]
 
 
@@ -94,7 +100,9 @@ def _note_other_places(paths: Sequence[Path]) -> str:
 
 
 def _count_again(root: _Pair) -> bool:
-    """Returns whether further pairs have proved broken, or other alternatives may now fit better."""
+    """Recounts the breaking changes in and below each pair. Returns whether another round is needed, because further
+    pairs have proved broken or other alternatives may now fit better.
+    """
     pairs = [root]
     seen = {root}
     is_open = False
@@ -128,7 +136,9 @@ def _find_places(root: _Pair) -> Mapping[StricterRule, Sequence[tuple[tuple[int,
 
 
 class _Pairs:
-    """Makes each pair once. A pair keeps its schemas alive, whose identities are its key."""
+    """Creates and caches the pairs of an old and a new type, so that each is compared once. A pair keeps its schemas
+    alive, whose identities are its key.
+    """
 
     def __init__(self, before: SchemaReader, after: SchemaReader) -> None:
         self._before = before
@@ -136,7 +146,10 @@ class _Pairs:
         self._pairs: dict[Hashable, _Pair] = {}
 
     def of(self, old: Any, new: Any) -> _Pair:
-        """All references to a type that has kept its name are one pair."""
+        """Returns the pair for an old and a new schema.
+
+        All references to a type that has kept its name are one pair.
+        """
         references = _reference(old), _reference(new)
         is_kept = all(references) and len({reference.rpartition("/")[2] for reference in references}) == 1
         return self._once(
@@ -165,7 +178,9 @@ class _Pairs:
             ]
 
     def _steps(self, old: ExpandedSchema, new: ExpandedSchema, case: str) -> _Steps:
-        """The fields are a pair of their own, which all uses of the two types share."""
+        """Compares two alternatives, and returns the stricter rules and the links to inner pairs. The fields are a pair
+        of their own, which all uses of the two types share.
+        """
         key = _identity_of_fields(old), _identity_of_fields(new)
         fields = self._once(key, lambda: [[self._linked(compatibility.compare_fields(old, new))]])
         return [*self._linked(compatibility.compare_value(old, new)), _Link((), fields, case)]
@@ -178,7 +193,9 @@ class _Pairs:
 
 
 def _constants(schema: ExpandedSchema) -> Mapping[str, Any]:
-    """The fields with one value. They show which alternatives belong together."""
+    """Returns the fields of a schema that allow only one value, with that value. They show which alternatives belong
+    together.
+    """
     fields = {name: field for name, field in schema.get("properties", {}).items() if isinstance(field, dict)}
     values = {name: compatibility.allowed_values(field) or () for name, field in fields.items()}
     return {name: listed[0] for name, listed in values.items() if len(listed) == 1}
@@ -191,7 +208,9 @@ def _reference(schema: Any) -> str:
 
 
 def _identity(schema: Any) -> frozenset[int]:
-    """Each merge of two schemas makes a new `allOf` for a field that both have."""
+    """Returns a key that identifies a schema object. It looks through a bare `allOf`, because each merge of two schemas
+    makes a new one for a field that both have.
+    """
     if isinstance(schema, dict) and schema.keys() == {"allOf"}:
         return frozenset[int]().union(*map(_identity, schema["allOf"]))
     return frozenset([id(schema)])

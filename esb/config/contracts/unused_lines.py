@@ -26,7 +26,9 @@ MAX_SKIPS: Final = 100
 
 
 class LineCounts(NamedTuple):
-    """The messages that a contract has checked, with the rules that they have skipped and met."""
+    """Counts from the checks by one field list: the messages, how often each rule was skipped, and the rules that were
+    applied.
+    """
 
     messages: int
     skips: dict[str, int]
@@ -34,7 +36,9 @@ class LineCounts(NamedTuple):
 
 
 class UnusedLines:
-    """Each finding is logged once. `applied` has the names of the rules that have applied to a message."""
+    """Watches a field list for lines and rules that never apply to real messages, and logs each finding once. `applied`
+    has the names of the rules that have applied to a message.
+    """
 
     def __init__(self, contract: str, field_list: FieldList) -> None:
         self.applied: set[str] = set()
@@ -52,7 +56,9 @@ class UnusedLines:
         self._last_header: tuple[tuple[Any, ...], list[Problem]] = (), []
 
     def misspelled_columns(self, body: Any) -> list[Problem]:
-        """The problems of a row or a table in which the column of an optional line or of a rule has nearly its name."""
+        """Returns a problem for each optional field, or field of a rule, that a row or table lacks although it has a
+        column with nearly that name.
+        """
         field = self._root
         row = body
         if "rows" in field.subfields and type(body) is dict:
@@ -69,7 +75,9 @@ class UnusedLines:
         return last[1]
 
     def compare_names(self, message: Message) -> None:
-        """Compares the names of the lines with those of a message."""
+        """Logs a warning if a message spells a field otherwise than the field list, or has none of its fields. Only the
+        first message and then one in `COMPARE_EVERY` are compared.
+        """
         self._until_next -= 1
         if self._until_next > 0:
             return
@@ -102,7 +110,9 @@ class UnusedLines:
         return counts if any(counts) else None
 
     def can_add(self, counts: LineCounts) -> bool:
-        """Whether neither a comparison nor a report is due with these counts."""
+        """Whether the counts of a pool process can simply be added: with them, neither a comparison of names nor a
+        report is due.
+        """
         if counts.messages and counts.messages >= self._until_next:
             return False
         return not any(0 < MAX_SKIPS - self._skips[name] <= more for name, more in counts.skips.items())

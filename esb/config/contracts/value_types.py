@@ -33,7 +33,9 @@ def _decimal(value: Any) -> Any:
 
 
 def _int(value: Any) -> Any:
-    """Does not use `int()`: 1e999999999 would fill the memory."""
+    """Returns a number unchanged if it is whole, and raises ValueError otherwise. It does not use `int()`: 1e999999999
+    would fill the memory.
+    """
     if type(value) is int:
         return value
     whole = Decimal(_decimal(value))
@@ -91,8 +93,11 @@ def from_text(kind: Kind, text: str) -> Any:
 
 
 class Reading(NamedTuple):
-    """The way in which a route reads the values of a body. `typed`: its format tells numbers from texts. `decimal_mark`
-    is that of its codec, "?" when it is unclear. `is_changed`: a step may have given a text a decimal point."""
+    """Converts the values of a body to the types of a field list, according to the body's format.
+
+    `typed` says that the format tells numbers from texts. `decimal_mark` is that of its codec, "?" when it is unclear.
+    `is_changed` says that a step may have given a text a decimal point.
+    """
 
     typed: bool
     decimal_mark: str
@@ -115,7 +120,9 @@ class Reading(NamedTuple):
         return READERS[kind](value) if self.typed else from_text(kind, value)
 
     def _number(self, text: str) -> Decimal:
-        """Reads as `decimal()` does, but no exponent: a spreadsheet has then cut the digits of a long number."""
+        """Parses a text as a number, like `decimal()`. It refuses an exponent: a spreadsheet has then cut the digits of
+        a long number.
+        """
         if "e" in text.lower():
             raise ValueError
         if self.decimal_mark == "," and not self.is_changed:

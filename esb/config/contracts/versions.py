@@ -27,8 +27,9 @@ _DIGITS: Final = re.compile(r"(\d+)")
 
 
 class VersionSpec(Struct, frozen=True, forbid_unknown_fields=True):
-    """An older version. `sunset` is the last day on which it is accepted. `upcast` is the `[map.NAME]` that converts it
-    to the next version. From the day `deprecated` on senders should use a newer one."""
+    """The settings of an older version of a contract. `sunset` is the last day on which it is accepted. `upcast` is the
+    `[map.NAME]` that converts it to the next version. From the day `deprecated` on senders should use a newer one.
+    """
 
     sunset: date | None = None
     deprecated: date | None = None
@@ -36,7 +37,9 @@ class VersionSpec(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class VersionPolicy(Struct, frozen=True, forbid_unknown_fields=True):
-    """The whole file. `compat` is the compatibility that each version promises with the one before."""
+    """The content of `contracts/NAME.toml`: the older versions that are accepted. `compat` is the compatibility that
+    each version promises with the one before.
+    """
 
     about: str = ""
     compat: Literal["backward", "forward", "full"] | None = None
@@ -44,8 +47,9 @@ class VersionPolicy(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def read_version_policy(file: Path, names: Sequence[str]) -> tuple[VersionPolicy, Diagnostics]:
-    """Reads the file. Returns it with the diagnostics that find places in it. `names` are all existing contracts.
-    Raises ConfigError with all errors."""
+    """Reads `contracts/NAME.toml`, and returns its policy with the diagnostics that find places in it. `names` are all
+    existing contracts. Raises ConfigError with all errors.
+    """
     text = syntax.decode(file.read_bytes(), str(file))
     diagnostics = Diagnostics(SourceMap())
     diagnostics.source_map.main = TomlFile(str(file), file.parent, text)
@@ -111,7 +115,7 @@ class AcceptedVersion(Struct, frozen=True):
 
     @property
     def dated(self) -> Version:
-        """Its name and its days, as senders are told."""
+        """The name of the version with its days of deprecation and sunset, as senders are told."""
         return dated_version(self.contract.name, self.deprecated, self.sunset)
 
 

@@ -99,7 +99,9 @@ class XsdChecker:
         return [_xsd_problem(entry, root, prefixes, self._shape) for entry in log]
 
     def has_misplaced_element(self, document: bytes) -> bool:
-        """Whether the first fault is the name or the place of an element. Reads only up to that fault."""
+        """Whether the first schema violation in a document is the name or the position of an element. Reads only up to
+        that violation.
+        """
         if self._needs_namespace and _BARE_ROOT.match(document):
             return True
         if b"<!DOCTYPE" in document.replace(b"\0", b""):  # only `parse_xml` refuses entities, also in UTF-16
@@ -152,7 +154,11 @@ def parse_xml(data: bytes) -> etree._Element:
 
 
 def _parse(data: bytes, encoding: str | None) -> etree._Element:
-    """The parser's limit of 10 MB for a text goes only together with its limits for entities and depth."""
+    """Parses XML without resolving entities. Raises DecodeError.
+
+    A document above 10 MB without entities may exceed the parser's limit for a text. That also lifts its limits for
+    entities and depth, so the depth is checked here.
+    """
     is_long = len(data) > 10_000_000 and b"<!ENTITY" not in data and b"\0" not in data[:4]
     parser = etree.XMLParser(
         encoding=encoding, resolve_entities=False, no_network=True, load_dtd=False, huge_tree=is_long

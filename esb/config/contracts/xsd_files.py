@@ -64,7 +64,7 @@ class XsdFiles:
         return [_tag(main, item) for schema in schemas for item in schema.iterfind(f"{_XS}element[@name]")]
 
     def _import(self, file: Path) -> None:
-        """A namespace may come from several files."""
+        """Reads a schema file and registers it for its namespace. A namespace may come from several files."""
         schema = self.by_file.get(file)
         if schema is None or not schema.get("targetNamespace"):
             self._read(file, is_further=None)
@@ -75,7 +75,9 @@ class XsdFiles:
             files.append(file)
 
     def _read(self, file: Path, *, is_further: bool | None) -> None:
-        """`is_further`: an earlier import has given the namespace. A second copy of a file is then left out."""
+        """Reads a schema file and all that it includes and imports. `is_further` says that an earlier import has given
+        the namespace; a second copy of a file is then left out.
+        """
         if file in self.by_file:
             return
         schema = self._parse(file)
@@ -122,10 +124,11 @@ class XsdFiles:
         return schema
 
     def compile(self) -> etree.XMLSchema:
-        """The validator. It changes the locations in `schemas`. Raises OptionError.
+        """Compiles the schemas to a validator. This changes the locations in `schemas`. Raises OptionError.
 
         libxml2 imports only one file of a namespace. So each namespace gets a schema that includes its files, and every
-        import leads to that one."""
+        import leads to that one.
+        """
         addresses = {file: BASE_URI + quote(self._folder.name_of(file)) for file in self.by_file}
         namespaces = {name: f"esb:namespace-{at}" for at, name in enumerate(dict.fromkeys((*self._imported, _XML)))}
         texts = {addresses[file]: self._linked(file, addresses, namespaces) for file in self.by_file}
@@ -147,7 +150,9 @@ class XsdFiles:
             raise self._error(self.files[0], None, str(error)) from error
 
     def _linked(self, file: Path, addresses: Mapping[Path, str], namespaces: Mapping[str, str]) -> bytes:
-        """The schema with the addresses of the resolver, and each element on a line of its own."""
+        """Rewrites the imports and includes of a schema to the addresses of the resolver, and returns its text with
+        each element on a line of its own.
+        """
         schema = self.by_file[file]
         for link in list(schema.iterchildren(_IMPORT, _INCLUDE, _REDEFINE)):
             target = self._targets.get(link)
@@ -200,7 +205,9 @@ class WsdlFiles:
         self.roots = tags
 
     def compile(self) -> etree.XMLSchema:
-        """The validator. Raises OptionError when the element needs a declaration that is invalid."""
+        """Compiles the validator for the chosen element. Raises OptionError when the element needs a declaration that
+        is invalid.
+        """
         try:
             schema: etree.XMLSchema = wsdl_reader().compile_element(self._documents, self.roots[0])
         except ValueError as error:
@@ -238,7 +245,9 @@ def _schema_text(namespace: str, parts: list[tuple[str, dict[str, str]]]) -> byt
 
 
 def _parser(texts: Mapping[str, bytes]) -> etree.XMLParser:
-    """The schema of XML signatures declares entities of its own."""
+    """Returns an XML parser that resolves addresses only from `texts`. It expands internal entities, because the schema
+    of XML signatures declares some.
+    """
     options: dict[str, Any] = dict.fromkeys(("remove_comments", "remove_pis", "remove_blank_text", "no_network"), True)
     parser = etree.XMLParser(load_dtd=False, **options | {"resolve_entities": "internal"})
     parser.resolvers.add(_TextResolver(texts))

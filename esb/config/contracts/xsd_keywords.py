@@ -40,7 +40,9 @@ Keywords = dict[str, Any]
 
 
 class XsdKeywords:
-    """Expands the parts of one contract, a level at a time. A part has its type under the key `shape`."""
+    """Translates an XML Schema into JSON Schema keywords, one level at a time, so that versions can be compared. A part
+    that is not expanded yet has its type under the key `shape`.
+    """
 
     def __init__(self, body: Shape) -> None:
         self._namespace = next((field.namespace for field in body.fields().values()), "") or body.limits.get(
@@ -81,7 +83,9 @@ class XsdKeywords:
         }
 
     def _part(self, field: Field, least: int) -> Keywords:
-        """Equal fields of several types are one object, and so are compared once."""
+        """Returns the unexpanded schema of a field. Equal fields of several types are one object, and so are compared
+        once.
+        """
         part: Keywords = {
             "shape": field.shape,
             "nillable": field.shape.nullable,
@@ -94,7 +98,7 @@ class XsdKeywords:
 
 
 def _keywords_of_value(shape: Shape) -> Keywords:
-    """The type `text` is that of any value in XML."""
+    """Returns the JSON Schema keywords for a simple type of XML Schema. The type `text` is that of any value in XML."""
     limits = shape.limits
     keywords: Keywords = {}
     if "union" in limits or "list" in limits:
@@ -110,7 +114,7 @@ def _keywords_of_value(shape: Shape) -> Keywords:
 
 
 def _number(limit: str) -> Decimal | str:
-    """Limits of dates stay texts, which sort in the same order."""
+    """Converts a limit to a Decimal if it is a number. Limits of dates stay texts, which sort in the same order."""
     with suppress(ArithmeticError):
         return Decimal(limit)
     return limit
@@ -123,7 +127,9 @@ def _particles(particle: Particle) -> Iterator[Particle]:
 
 
 def _in_sequence(group: Particle) -> Iterator[str]:
-    """The names that have a fixed place. Each element is a choice of itself and its substitutes."""
+    """Yields the names of the elements that have a fixed position in a content model, in order. Each element is a
+    choice of itself and its substitutes.
+    """
     for part in group.parts:
         is_element = part.kind == "choice" and all(one.kind == "element" for one in part.parts)
         yield from _names(part)[:1] if is_element and group.kind == "sequence" else _in_sequence(part)

@@ -37,7 +37,9 @@ _REFUSED_STATUS: Final = re.compile(r"\b4\d\d\b")
 
 
 def check_assumed_meanings(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
-    """Runs the checks of this module."""
+    """Warns of targets and requests whose configuration is ambiguous, such as a URL that may name one record or many,
+    or a request that may read or write.
+    """
     members = {name for target in config.targets.values() for name in target.members}
     for target in config.targets.values():
         if target.overwrites is not None and target.name not in members and may_name_many(target.overwrites):
@@ -62,7 +64,9 @@ def check_assumed_meanings(config: Config, diagnostics: Diagnostics, expressions
 def _conditions_for_refusals(
     config: Config, target: TargetSpec, expressions: ExpressionChecker
 ) -> Iterator[tuple[Place, str]]:
-    """The conditions that do not read `status`, and seem to be meant for a 4xx. Each has an example of statuses."""
+    """Yields the place of each condition of a target that seems meant for a 4xx response but does not read `status`,
+    with example statuses for the hint.
+    """
 
     def without_status(text: str | None, scope: Scope = "answer") -> Program | None:
         program = None if text is None else expressions.parse_expression(text, scope)
@@ -101,7 +105,9 @@ def _accepts_refusal(target: TargetSpec) -> bool:
 
 
 def _check_unmarked_requests(config: Config, diagnostics: Diagnostics) -> None:
-    """Warns once for each target. A saga has its own warning for a call without an undo."""
+    """Reports W317, once for each target, if a step uses the response to a request of which nobody says whether it only
+    reads. A saga has its own warning for a call without an undo.
+    """
     warned: set[str] = set()
     for route in config.routes.values():
         for step in steps_of(route, config.targets):
@@ -119,7 +125,7 @@ def _check_unmarked_requests(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def _needs_mark(config: Config, step: StepSpec) -> bool:
-    """Whether a step uses its answers, and says nothing about its requests although it could."""
+    """Whether a step uses its responses, and has neither `only_reads` nor `safe_to_repeat` although it could."""
     if step.component.promises is None or step.effect.undoes or _MARKS & written_keys(config, step.place).keys():
         return False
     return bool(step.effect.responses) or step.effect is UNKNOWN_EFFECT

@@ -44,7 +44,9 @@ def check_component_files(config: Config, context_of: Callable[[ComponentSpec, s
 
 
 def read_component_files(config: Config, context_of: Callable[[ComponentSpec, str], Context]) -> ComponentFiles:
-    """Calls each `check_files`. Nothing is opened or started."""
+    """Calls `check_files` of each source and target, and returns the problems and the peers that the files describe. No
+    adapter is opened or started.
+    """
     problems: list[Problem] = []
     peers: dict[Place, DescribedPeer] = {}
     for name, spec in _sources_and_targets(config):

@@ -15,7 +15,7 @@ from esb.expressions.syntax.syntax_tree import Constant
 
 
 class CaseReachability(Struct, frozen=True):
-    """Checks the cases of every route."""
+    """Checks every route for cases that no message reaches, and for messages that match no case."""
 
     config: Config
     diagnostics: Diagnostics
@@ -30,7 +30,9 @@ class CaseReachability(Struct, frozen=True):
             self._check_unmatched(route)
 
     def _has_table(self, route: RouteSpec) -> bool:
-        """Rows that each compare one key can repeat, but neither contradict nor cover each other."""
+        """Whether the route's cases come from a table. Rows that each compare one key can repeat, but neither
+        contradict nor cover each other.
+        """
         return isinstance(self.config.raw_values["route"][route.name].get("cases"), Mapping)
 
     def _check_contradictions(self, route: RouteSpec) -> None:

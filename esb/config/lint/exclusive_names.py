@@ -24,7 +24,9 @@ _ALL_INTERFACES: Final = frozenset({"", "0.0.0.0", "[::]"})
 
 
 class ExclusiveNames:
-    """Records the first place that uses each exclusive resource."""
+    """Reports resources that two sources or targets claim, such as a path or a port. It records the first place that
+    uses each one.
+    """
 
     def __init__(self, config: Config, diagnostics: Diagnostics) -> None:
         self._config = config
@@ -142,7 +144,9 @@ def _section_name(place: Place) -> str:
 
 
 def _names_overlap(one: str, other: str) -> bool:
-    """Compares names and folders apart, so that no `*` reaches over both."""
+    """Whether two patterns can match the same resource. File names and folders are compared apart, so that no `*`
+    reaches over both.
+    """
     return all(map(patterns_overlap, one.partition(_IN_FOLDER), other.partition(_IN_FOLDER)))
 
 

@@ -30,7 +30,7 @@ _ANY_LEVELS: Final = "**"
 
 
 class _Address(NamedTuple):
-    """A location in one spelling. `port` is "" when it is the default."""
+    """The normalised location that a source reads or a target writes. `port` is "" when it is the default."""
 
     system: tuple[str, str, str]
     port: str
@@ -38,7 +38,9 @@ class _Address(NamedTuple):
 
 
 def check_feedback(config: Config, diagnostics: Diagnostics, called: Callable[[TargetSpec], Iterable[str]]) -> None:
-    """`called` gives the routes of this bus that a target reaches by HTTP."""
+    """Reports W510 if what a route sends to a target can come back to that route through a source. `called` gives the
+    routes of this bus that a target reaches by HTTP.
+    """
     readers = Readers(config, [(name, item) for name, route in config.routes.items() for item in route.sources])
     fed = {name: [*readers.of(target), *called(target)] for name, target in config.targets.items()}
     if not any(fed.values()):
@@ -67,7 +69,7 @@ def _targets_of(route: RouteSpec, config: Config) -> list[str]:
 
 
 class Readers:
-    """Sources, each with its route, by the system that they read."""
+    """An index of sources by the system that they read, to find the routes that read what a target writes."""
 
     def __init__(self, config: Config, sources: Iterable[tuple[str, ComponentSpec]]) -> None:
         self._config = config
@@ -109,7 +111,9 @@ class Readers:
 
 
 def _have_same_address(source: ComponentSpec, target: ComponentSpec) -> bool:
-    """For components without `locations`: the main option is equal, and those that are required or name a place."""
+    """Whether a source and a target without `locations` use the same place: they have the same adapter and main option,
+    and agree in the options that are required or name a place.
+    """
     if source.component.name != target.component.name or source.main_value != target.main_value:
         return False
     required = [{item.name for item in fields(spec.options) if item.required} for spec in (source, target)]
@@ -122,6 +126,7 @@ def _have_same_address(source: ComponentSpec, target: ComponentSpec) -> bool:
 
 
 def _levels_overlap(one: Sequence[str], other: Sequence[str]) -> bool:
+    """Whether two patterns of path or topic levels can match the same name. `**` stands for any number of levels."""
     while one and other and _ANY_LEVELS not in (one[0], other[0]):
         if one[0] != other[0] and not patterns_overlap(one[0], other[0]):
             return False

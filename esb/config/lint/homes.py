@@ -1,4 +1,6 @@
-"""Checks that the messages of routes that remember meet at one node, and that the right nodes read each source."""
+"""Checks a group of nodes: the messages of routes that keep order or state must meet at one home node, and the right
+nodes must read each source.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +28,9 @@ class GroupRisk(NamedTuple):
 
 
 def check_homes(config: Config, diagnostics: Diagnostics) -> None:
+    """Warns of the risks of running on several nodes, and reports sources that name different home nodes for related
+    routes.
+    """
     for risk in find_group_risks(config):
         diagnostics.warn(*risk, key=True)
     if not config.bus.homes:
@@ -49,7 +54,9 @@ def _find_divided_groups(config: Config) -> list[RouteGroup]:
 
 
 def find_group_risks(config: Config) -> list[GroupRisk]:
-    """The warnings that a configuration gets by having a broker."""
+    """Returns the warnings about order, duplicates and unread queues that apply only when several nodes share a
+    broker.
+    """
     if config.bus.broker == "embedded":
         return []
     return [
@@ -61,6 +68,7 @@ def find_group_risks(config: Config) -> list[GroupRisk]:
 
 
 def _find_missing_homes(config: Config) -> Iterator[GroupRisk]:
+    """Yields W318 if routes keep order or state, but `[bus] homes` is not set."""
     if config.bus.homes is not None:
         return
     groups = find_related(config)
@@ -73,6 +81,7 @@ def _find_missing_homes(config: Config) -> Iterator[GroupRisk]:
 
 
 def _find_homes_apart(config: Config) -> Iterator[GroupRisk]:
+    """Yields W318 for routes without `strict` whose home does not keep the order behind a tap or a request."""
     if not config.bus.homes:
         return
     made = find_remembering(config)
@@ -85,6 +94,7 @@ def _find_homes_apart(config: Config) -> Iterator[GroupRisk]:
 
 
 def _find_second_readers(config: Config) -> Iterator[GroupRisk]:
+    """Yields W332 for each source without a home node that two nodes may read during a network partition."""
     with_home = find_home_groups(config)
     for reading in find_double_readings(config):
         if reading.route in with_home:
@@ -100,6 +110,7 @@ def _find_second_readers(config: Config) -> Iterator[GroupRisk]:
 
 
 def _find_unread_queues(config: Config) -> Iterator[GroupRisk]:
+    """Yields W333 for each source that only one node would read, although each node seems to have its own queue."""
     with_home = find_home_groups(config)
     for name, route in config.routes.items():
         for source in route.sources:
@@ -138,7 +149,7 @@ def _differs_within_group(config: Config, source: SourceSpec) -> bool:
 
 
 def _is_local_queue(config: Config, source: SourceSpec) -> bool:
-    """Whether it reads a queue on its own machine. The broker of the group is shared, even at a local address."""
+    """Whether a source reads a queue on its own machine. The broker of the group is shared, even at a local address."""
     url = str(source.main_value)
     server = Remote.of_url(url if "://" in url else f"//{url}")
     scheme, _, rest = config.bus.broker.partition("://")
@@ -147,7 +158,9 @@ def _is_local_queue(config: Config, source: SourceSpec) -> bool:
 
 
 def _is_pinned(config: Config, group: RouteGroup) -> bool:
-    """Whether one node runs all its sources. A subscription to this bus reads where the event was published."""
+    """Whether one node runs all sources of a group of routes. A subscription to this bus does not count, as it reads
+    where the event was published.
+    """
     sources = (source for name in group.routes for source in config.routes[name].sources)
     nodes = {it.node for it in sources if "subscription" not in it.traits or it.options.bus is not None}
     return len(nodes) <= 1 and None not in nodes

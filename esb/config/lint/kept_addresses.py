@@ -24,7 +24,12 @@ _SERVERS: Final = re.compile(r"[\w.-]+:\d+(?:, *[\w.-]+:\d+)*")
 def warn_of_kept_addresses(
     before: Mapping[str, Any], after: Mapping[str, Any], file: str, diagnostics: Diagnostics, components: ComponentNames
 ) -> None:
-    """Compares the values without and with the environment in `file`. An address that this file repeats is meant."""
+    """Reports W277 for an address that an environment replaces in one place and keeps in another, and for a connection
+    that it keeps while it replaces others.
+
+    `before` and `after` are the values without and with the environment in `file`. An address that this file repeats is
+    meant to stay.
+    """
     new = list(_list_addresses(after, components))
     by_place = dict(new)
     replaced = dict[Address, Place]()
@@ -50,7 +55,9 @@ def warn_of_kept_addresses(
 
 
 def _list_addresses(values: Mapping[str, Any], components: ComponentNames) -> Iterator[tuple[Place, Address]]:
-    """Each URL, and the main option of each adapter."""
+    """Yields the place and the parts of each address in the raw values: each URL, and the main option of each
+    adapter.
+    """
     for place, value in leaves({key: values.get(key, {}) for key in _SECTIONS}):
         if not isinstance(value, str) or not _NOT_CALLED.isdisjoint(place[2:] or place):
             continue

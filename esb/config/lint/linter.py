@@ -146,8 +146,12 @@ def _constant_value(text: Any, expressions: ExpressionChecker) -> Any:
 
 
 def check_callers(config: Config, source: SourceSpec, diagnostics: Diagnostics) -> None:
-    """A source of another author may use `auth` without declaring that. API keys at a source that ignores them are
-    only a warning, because such configurations are in use."""
+    """Checks how a source authenticates its callers: whether its `auth` has an effect, and whether its scopes and
+    client certificates can work.
+
+    A source of another author may use `auth` without declaring that. API keys at a source that ignores them are only a
+    warning, because such configurations are in use.
+    """
     prefix = message_prefix(source.place)
     auth = config.auth.get(source.auth or "")
     if "callers" not in source.traits:
@@ -179,7 +183,9 @@ def check_callers(config: Config, source: SourceSpec, diagnostics: Diagnostics) 
 
 
 class Linter:
-    """Lints one configuration. `context` has the expressions outside of components' options."""
+    """Runs the checks that need the whole configuration, and adds their problems to the diagnostics. `context` has the
+    expressions outside of components' options.
+    """
 
     def __init__(
         self,
@@ -305,7 +311,9 @@ class Linter:
         ReplyRules(self._config, route, self._diagnostics).check()
 
     def _check_bodies(self, route: RouteSpec) -> None:
-        """Follows the body to each `to`, and then into copies and requests. An incomplete section has an error."""
+        """Checks the steps of a route against the body that each gets: up to each `to`, and then into copies and
+        requests. An incomplete route or target is skipped, as it has an error already.
+        """
         config = self._config
         incomplete = self._context.incomplete
         targets = {("target", name) for name in receivers_of(config, [route], without=OUTSIDE_TO)}
@@ -346,7 +354,9 @@ class Linter:
         self._diagnostics.add(place, "E187", message, hint)
 
     def _check_login(self, spec: SourceSpec | TargetSpec, *, inbound: bool) -> None:
-        """A source needs the keys of its callers, a target or a poll a login for its calls."""
+        """Reports E188 if an `auth` is for the wrong direction. A source needs the keys of its callers, a target or a
+        poll a login for its calls.
+        """
         auth = None if spec.auth is None else self._config.auth.get(spec.auth)
         if auth is None or auth.checks_callers == inbound:
             return

@@ -18,8 +18,9 @@ from esb.message.topic_names import topic_matches
 
 
 class Handover(NamedTuple):
-    """One route that hands over to another (`name`), or publishes to a topic that the other one subscribes to:
-    always, or in one case."""
+    """One hop in a possible loop: `route` hands over to the route `name`, or publishes to a topic that it subscribes
+    to. It does so always, or in one `case`.
+    """
 
     route: RouteSpec
     to: RecipientSpec
@@ -28,7 +29,7 @@ class Handover(NamedTuple):
 
 
 class RouteLoops:
-    """Finds loops that a message never leaves, since it matches the same cases each time."""
+    """Warns of loops between routes that a message never leaves, since it matches the same cases each time."""
 
     def __init__(self, config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
         self._routes = config.routes

@@ -25,7 +25,9 @@ _BARE_UUID: Final = re.compile(r"(?<![\w.:])uuid\(\s*\)")
 
 
 class MapChecker:
-    """Follows the steps that use maps into the maps within. `has_own_uuid`: a plugin replaces `uuid()`."""
+    """Checks the expressions of each map, going from the steps that use maps into the nested maps. `has_own_uuid` says
+    that a plugin replaces `uuid()`.
+    """
 
     def __init__(
         self, config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker, *, has_own_uuid: bool
@@ -68,7 +70,7 @@ class MapChecker:
             self._warn_of_equal_uuids(spec, scope)
 
     def _check_entry(self, entry: MapEntry, scope: Scope, named: Named) -> str:
-        """Returns the type of the value."""
+        """Checks one entry of a map, and returns the type of its value."""
         value = entry.value
         if isinstance(value, Fixed):
             if isinstance(value.value, str):

@@ -34,7 +34,9 @@ def find_missing_files(config: Config) -> list[Problem]:
 
 
 def warn_of_environment_path(spec: ComponentSpec, config: Config, diagnostics: Diagnostics) -> None:
-    """Reports a path in the file of the environment that starts at an included file, and does not show it."""
+    """Reports W278 if the environment's file sets a relative path for a component of an included file. That path starts
+    in the folder of the included file, which is easy to miss.
+    """
     if spec.folder is None or not config.environment or spec.component.reach is None:
         return
     place = (*spec.place, spec.component.name)
@@ -47,7 +49,9 @@ def warn_of_environment_path(spec: ComponentSpec, config: Config, diagnostics: D
 
 
 def _of_components(config: Config) -> Iterator[tuple[Place, Path, str]]:
-    """A step opens its own files when it is checked, but not those for the connection to a schema registry."""
+    """Yields the place, base folder and name of each file that an adapter reads, and of each TLS file of a step. A step
+    opens its other files when it is checked, but not those for the connection to a schema registry.
+    """
     for spec in (*config.adapters, *steps_of_routes(config)):
         component = spec.component
         declared = component.reach(spec.options).reads if component.reach and component.kind != "step" else ()
@@ -62,6 +66,7 @@ def _of_components(config: Config) -> Iterator[tuple[Place, Path, str]]:
 
 
 def _of_sections(config: Config) -> Iterator[tuple[Place, Path, str]]:
+    """Yields the place, base folder and name of each certificate or key file in the bus's own sections."""
     for section in ("bus", "listener", "notify", "auth", "lookup"):
         for place, value in leaves(config.raw_values.get(section), (section,)):
             key = str(place[-1]).removeprefix("broker_")

@@ -58,17 +58,22 @@ def check_outcome_words(step: StepSpec, config: Config, diagnostics: Diagnostics
 
 
 def _is_row(miss: Any, step: StepSpec, config: Config) -> bool:
+    """Whether a `miss` is a table with a column of the step's lookup, and so a default row rather than an outcome."""
     return isinstance(miss, Mapping) and any(name in table_of(step, config)[1] for name in miss)
 
 
 def _may_be_response(miss: Any, step: StepSpec, config: Config) -> bool:
-    """Nothing shows the fields of a target's response, and one word is more like a value than like a reason."""
+    """Whether a `miss` such as `{ park = "x" }` may be meant as a default response, and not as an outcome. Nothing
+    shows the fields of a target's response, and one word is more like a value than like a reason.
+    """
     is_short = isinstance(miss, Mapping) and any(" " not in text for word, text in miss.items() if word != "reply")
     return is_short and not table_of(step, config)[1]
 
 
 def _find_doubt(miss: Any, step: StepSpec, config: Config) -> tuple[str, str] | None:
-    """A value that looks like an outcome, as it is written, and the way to write that outcome."""
+    """If a `miss` looks like a misspelt outcome, returns it as it is written, and the right way to write that outcome.
+    Otherwise returns None.
+    """
     is_table = isinstance(miss, Mapping) and len(miss) == 1
     text, reason = next(iter(miss.items())) if is_table else (miss, "")
     if not isinstance(text, str):

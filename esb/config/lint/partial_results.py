@@ -68,7 +68,9 @@ def check_filter_reach(
 def _shared_steps(
     config: Config, route: RouteSpec, expressions: ExpressionChecker
 ) -> Iterator[tuple[Iterable[StepSpec], str, str]]:
-    """Steps whose end of a message concerns other recipients, with these recipients and the advice."""
+    """Yields the lists of steps in which dropping a message also drops it for other recipients, each with a description
+    of these recipients and the advice.
+    """
     for case in route.cases:
         has_filter = any(step.effect.filters for step in with_inner_steps(chain(case.do, *(to.do for to in case.to))))
         others = route.cases if has_filter and route.match == "all" else [case]

@@ -45,7 +45,9 @@ def check_questions(config: Config, diagnostics: Diagnostics, expressions: Expre
 
 
 def _check_time_to_ask(config: Config, target: TargetSpec, diagnostics: Diagnostics) -> None:
-    """A step that gives up before the question undoes a request that may still arrive."""
+    """Reports W502 if a step with an undo times out before its target may ask whether the request has arrived. The step
+    would undo a request that may still arrive.
+    """
     needed = Duration(target.timeout + target.question_wait)
     for step in (step for route in config.routes.values() for step in route.do if step.effect.undoes):
         timeout = step.option("timeout")
@@ -55,6 +57,7 @@ def _check_time_to_ask(config: Config, target: TargetSpec, diagnostics: Diagnost
 
 
 def _own_conflicts(config: Config, target: TargetSpec) -> Iterator[tuple[str, str]]:
+    """Yields each reason, with a hint, why a target cannot have `ask_first` beside its other settings."""
     if target.only_reads:
         yield "it only reads", "remove one of them"
     elif target.safe_to_repeat:
@@ -64,7 +67,7 @@ def _own_conflicts(config: Config, target: TargetSpec) -> Iterator[tuple[str, st
 
 
 def _unfit(config: Config, question: AskFirst, asked: TargetSpec) -> Iterator[tuple[str, str]]:
-    """The first reason why this target cannot answer, with a hint."""
+    """Yields the first reason, with a hint, why the asked target cannot answer an `ask_first` question."""
     call = str(asked.main_value) if "http" in asked.traits else ""
     is_declared_safe = replace(asked, safe_to_repeat=False).is_safe_to_repeat
     reads = asked.only_reads or (is_declared_safe and not call.startswith(_CHANGING))

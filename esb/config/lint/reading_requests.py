@@ -17,7 +17,9 @@ _OUTCOME_KEYS: Final = frozenset({"miss", "missing", "default", "bad"})
 
 
 def check_reading_requests(config: Config, diagnostics: Diagnostics) -> None:
-    """Runs the checks of this module."""
+    """Warns of routes for GET requests whose caller may get 202 or 502 instead of the result, and of keys that have no
+    effect on such requests.
+    """
     for route in config.routes.values():
         for source in (source for source in route.sources if "reads" in source.traits):
             _check_reply(config, route, source, diagnostics)
@@ -34,7 +36,9 @@ def _check_idle_keys(config: Config, route: RouteSpec, diagnostics: Diagnostics)
 
 
 def _check_reply(config: Config, route: RouteSpec, source: SourceSpec, diagnostics: Diagnostics) -> None:
-    """A GET that only goes to a query is hardly a webhook."""
+    """Reports W786 if the caller of a GET may get 202 instead of the target's response. A GET that only goes to a query
+    is hardly a webhook.
+    """
     names = [to.name for to in route.recipients if to.response is None]
     if names and "reply" not in written_keys(config, source.place) and not target_may_change(config, names[0]):
         message = f'route "{route.name}": the caller gets 202, and not the response of "{names[0]}"'
@@ -51,7 +55,9 @@ def _check_reply(config: Config, route: RouteSpec, source: SourceSpec, diagnosti
 
 
 def _check_unknown_keys(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
-    """Only the first request has the caller's key."""
+    """Reports W786 if a key that the asked system does not know would be answered with 502, and not with 404. Only the
+    route's first request is checked, since it has the caller's key.
+    """
     step = next((step for step in route.do if step.callees), None)
     if step is None or step.effect.responses != "needed" or route.bad.kind == "reply":
         return
@@ -62,7 +68,9 @@ def _check_unknown_keys(config: Config, route: RouteSpec, diagnostics: Diagnosti
 
 
 def is_unmarked(config: Config, name: str) -> bool:
-    """Whether nothing shows that a target reads or writes. Only a write needs a question or an idempotency key."""
+    """Whether nothing shows if a target reads or writes. `ask_first` or an idempotency key shows a write, since only a
+    write needs them.
+    """
     target = config.targets.get(name)
     if target is None or target.responds == "no" or "only_reads" in written_keys(config, target.place):
         return False

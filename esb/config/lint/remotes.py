@@ -94,7 +94,9 @@ def find_unchecked_adapters(config: Config) -> Iterator[Problem]:
 
 
 def escapes_egress(spec: ComponentSpec) -> bool:
-    """Whether it runs a program or a driver, or is a plugin that says nothing about its connections."""
+    """Whether `[bus] egress` cannot check a component's connections: it runs a program or a driver, or is a plugin that
+    says nothing about them.
+    """
     component = spec.component
     if component.reach is not None and component.reach(spec.options).programs:
         return True
@@ -117,7 +119,9 @@ def _codec_of(step: StepSpec, registry: Registry) -> Iterator[ComponentSpec]:
 
 
 def _of_sections(config: Config) -> Iterator[tuple[Place, Remote]]:
-    """An address in a secret is only checked at the connection."""
+    """Yields each server that the bus's own sections name, such as `auth`, `notify` and the broker, with its place. An
+    address in a secret is only checked at the connection.
+    """
     for section, keys in _URL_KEYS.items():
         for place, value in leaves(config.raw_values.get(section), (section,)):
             key = place[-2] if isinstance(place[-1], int) else place[-1]

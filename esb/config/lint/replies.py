@@ -32,7 +32,9 @@ _OF_OTHER_ROUTES: Final = "senders of messages from other routes already have th
 
 
 def check_reply_headers(source: SourceSpec, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
-    """A source writes the headers of its `reply` itself, from what it knows without the route."""
+    """Reports E177 if a source's `reply` has headers that the source cannot write. It writes them itself, from what it
+    knows without the route.
+    """
     place = (*source.place, "reply", "headers")
     prefix = message_prefix(source.place)
     if source.reply.headers and source.component.answers and "reply headers" not in source.traits:
@@ -78,7 +80,7 @@ class ReplyRules:
             self._check_late_options(0 if is_inner_route else self._first_stored, is_inner_route=is_inner_route)
 
     def _check_sources_agree(self) -> None:
-        """All sources of a route must have the same `once` and `reply`."""
+        """Reports E185 if the sources of a route have different values of `once` or `reply`."""
         for name in ("once", "reply"):
             declaring = [source for source in self._route.sources if _declared(source, name) is not None]
             for source in declaring[1:]:
@@ -91,7 +93,9 @@ class ReplyRules:
                     )
 
     def _check_source_replies(self) -> None:
-        """A reply must come from a recipient of the route."""
+        """Checks that each source's `reply` waits for something that the route can give, and warns of duplicates that
+        its `once` would not stop.
+        """
         route = self._route
         if route.call_reply.kind == "from":
             self._check_reply_origin(route.call_reply, (*route.place, "from"))
@@ -134,14 +138,16 @@ class ReplyRules:
                 self._check_target_is_reached(reply, place, [route])
 
     def _check_target_is_reached(self, reply: ReplySpec, place: Place, routes: Sequence[RouteSpec]) -> None:
-        """A sender can only wait for a target in a `to`."""
+        """Reports E169 if a reply waits for a target that is in no `to` of these routes."""
         reached = {target.name for target in targets_of(self._config, routes, without=OUTSIDE_TO)}
         if reply.target in self._config.targets and reply.target not in reached:
             message = f"{self._prefix}the reply waits for {reply.target}, but no message of this route goes there"
             self._diagnostics.add(place, "E169", message, f"its messages go to {', '.join(sorted(reached))}")
 
     def _check_reply_origin(self, reply: ReplySpec, place: Place) -> None:
-        """A reply must come from a target, or a reply step, that the message reaches, by way of other routes too."""
+        """Checks that a `from:` reply names a target or a reply step that the message reaches, by way of other routes
+        too.
+        """
         name = requested_route(reply.target or "")
         edges: tuple[Edge, ...] = ("handover",) if name is None else ("handover", "response")
         paths = RouteGraph(self._config.routes, edges).reached([self._route.name])
@@ -174,7 +180,7 @@ class ReplyRules:
             self._diagnostics.add(place, "E623", message, hint)
 
     def _check_reply_is_awaited(self) -> None:
-        """A reply step has no effect when no sender waits for it."""
+        """Reports W782 if the route has a reply step for which no sender waits."""
         route = self._route
         steps = steps_of(route, {})  # a sender of another route may wait for the reply step of a target
         step = next((step for step in steps if has_reply_step([step])), None)
@@ -185,7 +191,7 @@ class ReplyRules:
             self._diagnostics.warn(step.place, "W782", message, f'write reply = "from:route:{route.name}" in from')
 
     def _check_handovers(self) -> None:
-        """A route that gets messages from others must declare it."""
+        """Reports E183 if the route sends to a route that does not declare `from = { route = true }`."""
         for to in self._route.recipients:
             route = self._config.routes.get(to.route or "")
             if route is not None and not route.from_route:
@@ -195,7 +201,9 @@ class ReplyRules:
                 )
 
     def _check_late_refusals(self) -> None:
-        """After a step that runs from the store the sender cannot be refused."""
+        """Reports E176 for each outcome that would refuse the sender after the message has been stored and
+        acknowledged.
+        """
         route = self._route
         assert self._first_stored is not None
         is_streamed = self._is_split_while_reading()
@@ -250,7 +258,9 @@ class ReplyRules:
         self._diagnostics.warn(place, "W304", message, hint + self._advise_waiting())
 
     def _advise_waiting(self) -> str:
-        """The end of a hint, where a sender could wait for the requests of its message."""
+        """Returns the advice to let the sender wait for delivery, as the end of a hint. It is "" if the sender cannot
+        wait for the requests of its message.
+        """
         route = self._route
         can_wait = any(source.component.answers for source in route.sources)
         is_whole = all(step.callees for step in route.do if runs_from_store(step))

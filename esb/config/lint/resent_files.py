@@ -13,6 +13,7 @@ from esb.config.toml.diagnostics import Diagnostics
 
 
 def check_resent_files(config: Config, diagnostics: Diagnostics) -> None:
+    """Reports W954 if a route splits files without `once`, so that a target gets the rows of a resent file twice."""
     for route in graph_without_once(config).reached(list_file_routes(config)):
         split = find_split(route)
         # Joined parts leave as one message, which `once` would make incomplete (E343).

@@ -24,7 +24,7 @@ def is_review_overdue(route: RouteSpec, today: date) -> bool:
 
 
 def check_review_days(config: Config, today: date) -> Iterator[Problem]:
-    """A warning for each day that has passed, and for each text that is no date."""
+    """Yields the warning W331 for each route whose `review_by` has passed, or is no date."""
     for name, route in config.routes.items():
         if is_review_overdue(route, today):
             message = f'the review of route "{name}" was due on {route.review_by}'

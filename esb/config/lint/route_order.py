@@ -31,8 +31,11 @@ ONE_NODE_HINT: Final = 'write the same node = "NAME" in the sources that lead he
 
 
 class Way(Struct, frozen=True):
-    """The steps that a message has passed. `wait` is the first one at which a later message can overtake it. `guard`
-    names the route with `order_by` that it has entered before any such step."""
+    """The path of a message so far, for the check of ordering.
+
+    `steps` are those that it has passed. `wait` is the first one at which a later message can overtake it. `guard`
+    names the route with `order_by` that it has entered before any such step.
+    """
 
     steps: tuple[StepSpec, ...] = ()
     wait: StepSpec | None = None
@@ -82,7 +85,9 @@ def _holds_messages(step: StepSpec) -> bool:
 
 
 def _check_turns(graph: RouteGraph, route: RouteSpec, diagnostics: Diagnostics) -> None:
-    """A message that waits for a later one of its key would wait for ever."""
+    """Reports an `order_by` of a route that would deadlock, because a message waits for a later one of its key: in a
+    loop, or at a step that holds messages. Warns if the order ends at such a step.
+    """
     prefix = f'route "{route.name}": '
     place = _order_place(route)
     if circle := graph.paths(graph.following(route.name)).get(route.name):
@@ -100,7 +105,9 @@ def _check_turns(graph: RouteGraph, route: RouteSpec, diagnostics: Diagnostics) 
 
 
 def _check_times(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
-    """Refuses times that an earlier route sets for a message that waits for its turn."""
+    """Reports E784 if a route delays or expires a message and then hands it over to a route with `order_by`, where
+    these times have no effect.
+    """
     graph = RouteGraph(config.routes, ("handover",))  # only these keep the times of a message
     for to, steps, _ in ways_of(route, config.targets):
         timing = next((step for step in with_inner_steps(steps) if step.effect.timing), None)
@@ -112,13 +119,16 @@ def _check_times(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> 
 
 
 def _check_nodes(config: Config, graph: RouteGraph, route: RouteSpec, diagnostics: Diagnostics) -> None:
+    """Reports W785 if several nodes may accept messages with the same `order_by` key."""
     if not meet_at_one_node(config, graph.feeding([route.name]), route.order_by or ""):
         message = f'route "{route.name}": order_by holds only among the messages that one node has accepted'
         diagnostics.warn(_order_place(route), "W785", message, ONE_NODE_HINT)
 
 
 def meet_at_one_node(config: Config, routes: Iterable[str], key: str = "") -> bool:
-    """The messages of a key meet when one node accepts them all, or when the key is that of the source's partitions."""
+    """Whether all messages of these routes with the same key arrive at one node. They do when one node accepts them
+    all, or when the key is that of the source's partitions.
+    """
     sources = [source for name in routes for source in config.routes[name].sources]
     nodes = {source.node for source in sources}
     if not config.bus.spreads_routes or (len(nodes) == 1 and None not in nodes):
@@ -161,13 +171,17 @@ def _check_ways(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> N
 
 
 def _waits_for_nodes(config: Config, route: RouteSpec, targets: Iterable[str]) -> bool:
-    """Whether the nodes of a group decide on its `once` keys. They do not where a target has an `order_by`."""
+    """Whether a route's messages wait for the other nodes to check their `once` keys. They do not where a target has an
+    `order_by`.
+    """
     has_order_by = any(target.order_by is not None for target in config.find_targets(targets))
     return route.once is not None and config.bus.spreads_routes and not has_order_by
 
 
 def _check_shared_places(config: Config, diagnostics: Diagnostics) -> None:
-    """Each target has its own order, so only a route can order a PUT and a DELETE for one address."""
+    """Reports W784 if two targets overwrite the same address without a common order. Each target has its own order, so
+    only a route can order a PUT and a DELETE for one address.
+    """
     ordered = (target for target in config.targets.values() if not (target.members or target.is_unordered))
     overwritten = ((target, find_overwritten(config, target)) for target in ordered)
     places = group_pairs((place_of(target, key), target) for target, key in overwritten if key is not None)
@@ -187,14 +201,18 @@ def _check_shared_places(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def _target_key(target: TargetSpec) -> str | None:
-    """Its `order_by`, or the placeholders of the address that it overwrites."""
+    """Returns the template of the key by which a target orders its deliveries: its `order_by`, or the placeholders of
+    the address that it overwrites.
+    """
     if target.overwrites is None or callable(target.overwrites):
         return target.order_by
     return "/".join(f"{{{text}}}" for text in key_values(target.overwrites) if text != MESSAGE_ID) or "all"
 
 
 def _ways(config: Config, route: RouteSpec, way: Way, seen: set[tuple[str, str, bool]]) -> Iterator[tuple[str, Way]]:
-    """Each target with the way to it. A route is followed once for each guard, with and without a wait before it."""
+    """Yields each target that a route's messages reach, also through other routes, with the path to it. A route is
+    followed once for each guard, with and without a wait before it.
+    """
     if not way.guard and way.wait is None and (has_order(route) or route.is_unordered):
         way = replace(way, guard=route.name)
     if (mark := (route.name, way.guard, way.wait is None)) in seen:
@@ -231,7 +249,9 @@ def _asked_order(config: Config, source: SourceSpec) -> str | None:
 
 
 def _key_at_arrival(target: TargetSpec, way: Way) -> str | None:
-    """The target's key, if a message has its fields from its arrival or its split on."""
+    """Returns the target's order key if the route could use it too, because no step changes its fields after the
+    arrival or the split. Otherwise returns None.
+    """
     key = None if way.is_aside else _target_key(target)
     fields = set(_FIELD.findall(key or ""))
     if any(root not in ("body", "header") for root, _ in fields):

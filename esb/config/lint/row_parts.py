@@ -22,6 +22,9 @@ Obstacle = tuple[str, str]
 
 
 def check_row_parts(config: Config, diagnostics: Diagnostics) -> None:
+    """Reports what cannot be combined with the `size` of a split, and warns of a split without `size` whose rows are
+    committed one by one.
+    """
     for route in config.routes.values():
         split = find_split(route)
         if split is None:
@@ -40,8 +43,9 @@ def check_row_parts(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def with_parts_for_lists(config: Config) -> Config:
-    """The configuration in which a split has `size` before a target that takes whole lists, unless something is
-    against it. Such a target has one line, so single rows would each need a transaction."""
+    """Returns the configuration with a default `size` for each split before a target that takes whole lists, unless
+    something is against it. Such a target has one line, so single rows would each need a transaction.
+    """
     routes = dict(config.routes)
     for name, route in config.routes.items():
         # E993 refuses the other links to such a target.
@@ -64,7 +68,9 @@ def _end_of(route: RouteSpec, split: StepSpec) -> int:
 
 
 def _check_single_writes(config: Config, route: RouteSpec, split: StepSpec, diagnostics: Diagnostics) -> None:
-    """Parts that wait for each other, or for a later step, would not fill a batch."""
+    """Reports W994 if a target commits each part of a split in its own transaction. Routes whose parts wait for each
+    other, or for a later step, are skipped: they would not fill a batch.
+    """
     if has_order(route) or any(map(runs_from_store, route.do[_end_of(route, split) :])):
         return
     for to in {to.name: to for to in route.recipients if to.response is None}.values():
@@ -78,7 +84,9 @@ def _check_single_writes(config: Config, route: RouteSpec, split: StepSpec, diag
 
 
 def _way_to_share(target: TargetSpec) -> str:
-    """How the deliveries of a target can share a transaction; "" if they do, or if its `concurrency` has decided."""
+    """Returns advice on how the deliveries of a target can share a transaction; "" if they do, or if its `concurrency`
+    has decided.
+    """
     if "whole lists" in target.traits:
         return ""
     if "transactions" in target.traits:
@@ -93,6 +101,9 @@ def _way_to_share(target: TargetSpec) -> str:
 
 
 def obstacles_of_route(config: Config, route: RouteSpec, split: StepSpec) -> Iterator[Obstacle]:
+    """Yields each feature of a route that needs one message per row, and so forbids the `size` of its split, with a
+    remedy.
+    """
     if split.options.once is not None:
         yield "once for each row", "let the target recognise a row by upsert"
     if split.options.keep != "all":
@@ -122,6 +133,7 @@ def _of_recipients(config: Config, route: RouteSpec) -> Iterator[Obstacle]:
 
 
 def obstacles_of_target(target: TargetSpec) -> Iterator[Obstacle]:
+    """Yields each setting of a target that keeps it from taking many rows in one message, with a remedy."""
     name = f'target "{target.name}"'
     if "rows" not in target.traits:
         yield f"{name}, which takes one message at a time", "write to a table or append to a file"
@@ -139,8 +151,12 @@ def obstacles_of_target(target: TargetSpec) -> Iterator[Obstacle]:
 
 
 def _unordered_writers(config: Config, route: RouteSpec) -> Iterator[tuple[str, str, str]]:
-    """Targets that overwrite, each with a route without `size` and the remedy: its deliveries have keys of their own.
-    A whole list without a split does not wait for one that is being split."""
+    """Yields each overwriting target of the route that another route writes without a common order, with that route and
+    the remedy.
+
+    The deliveries of a route without `size` have keys of their own. A whole list without a split does not wait for one
+    that is being split.
+    """
     for target in targets_of(config, [route], without=OUTSIDE_TO):  # E993 refuses the other links for rows
         if target.overwrites is None:
             continue

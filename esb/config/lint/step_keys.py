@@ -12,7 +12,9 @@ from esb.config.toml.diagnostics import Diagnostics, message_prefix
 
 
 def check_step_keys(route: RouteSpec, diagnostics: Diagnostics) -> None:
-    """Warns of each such key, and of a step that joins parts but also gets whole messages."""
+    """Warns of a `bad` or `keep` that has no effect at a step which runs from the store, and of a step that joins parts
+    but also gets whole messages.
+    """
     for step, key, reason, hint in _idle_keys(route):
         diagnostics.warn((*step.place, key), "W309", f"{message_prefix(step.place)}{key} has no effect: {reason}", hint)
     split = find_split(route)
@@ -23,7 +25,7 @@ def check_step_keys(route: RouteSpec, diagnostics: Diagnostics) -> None:
 
 
 def _idle_keys(route: RouteSpec) -> Iterator[tuple[StepSpec, str, str, str]]:
-    """Each step with its key, the reason and the advice."""
+    """Yields each step of a route with a key that has no effect, as the step, the key, the reason and the advice."""
     split = find_split(route)
     first = first_stored_step(route)
     step = None if first is None or can_refuse_late(route) else route.do[first]

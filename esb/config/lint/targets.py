@@ -125,6 +125,7 @@ def _check_times_of_way(config: Config, route: RouteSpec, way: Way, diagnostics:
 
 
 def _check_times_of_groups(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
+    """Reports W364 for a delay or expire step whose time is lost at a later gather."""
     lost: dict[Place, str] = {}
     for to, steps, _ in ways_of(route, config.targets):
         for at, outer in enumerate(steps):
@@ -140,8 +141,9 @@ def _check_times_of_groups(config: Config, route: RouteSpec, diagnostics: Diagno
 def _find_gather(
     config: Config, route: str, steps: Sequence[StepSpec], recipients: Iterable[RecipientSpec], seen: set[str]
 ) -> str:
-    """Names the step that ends a message's times, among these or in the routes behind them. "" without one, and when
-    a request has used the times before."""
+    """Names the first step that gathers messages and so discards their delay and expiry, among these steps or in the
+    routes behind them. Returns "" without one, and when a request has used the times before.
+    """
     for step in steps:
         if step.callees:
             return ""
@@ -182,7 +184,9 @@ def check_responses(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def _check_passed_request(config: Config, route: RouteSpec, to: RecipientSpec, diagnostics: Diagnostics) -> None:
-    """Any other source has no request, or lets its sender write one."""
+    """Reports E120 if a target forwards HTTP requests, but not all sources of its route are HTTP sources with a prefix.
+    Another source has no request, or would let its sender forge one.
+    """
     target = config.targets.get(to.target or "")
     if target is None or "passes requests" not in target.traits:
         return
@@ -213,7 +217,9 @@ def _check_target(
 
 
 def check_target_order(config: Config, diagnostics: Diagnostics) -> None:
-    """A group has the order for its members, and a routing slip for its stops."""
+    """Reports W780 for a target whose adapter needs its messages in order, but that has no `order_by`. A group has the
+    order for its members, and a routing slip for its stops.
+    """
     ordered_elsewhere = {name for target in config.targets.values() for name in target.members}
     ordered_elsewhere |= slip_stops(config.routes.values())
     for target in config.targets.values():
@@ -227,7 +233,9 @@ def check_target_order(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def check_shared_lines(config: Config, diagnostics: Diagnostics) -> None:
-    """With a broker any node delivers, and only one has the source."""
+    """Reports W783 if a target shares its connection with a source in a bus with a broker. There any node delivers, and
+    only one has the source.
+    """
     if config.bus.broker == "embedded":
         return
     lines = {source.main_value for source in config.sources if "line" in source.traits}
@@ -238,7 +246,9 @@ def check_shared_lines(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def check_packed_bodies(config: Config, diagnostics: Diagnostics) -> None:
-    """Reports targets that append such bodies or send them in batches, and rows of them that no step writes."""
+    """Checks bodies in a format that cannot be concatenated. Reports targets that append them or send them in batches,
+    and rows of them that no step writes.
+    """
     _check_each_way(config, diagnostics, _check_packed_body)
 
 

@@ -21,8 +21,11 @@ _NAMED_ZONE: Final = re.compile(r"""["'](?:UTC|[A-Z]\w+/[\w/+-]+|[+-]\d\d:\d\d)[
 
 
 def zone_warnings(config: Config, spec: ComponentSpec, expressions: ExpressionChecker) -> Iterator[OptionError]:
-    """The questions of a component with valid options. A component takes UTC unless it names a zone, so a bus in UTC
-    gets none of them. A timer matters only to a route that asks for the day."""
+    """Yields the warnings of a component whose time zone may differ from that of the bus. Its options must be valid.
+
+    A component takes UTC unless it names a zone, so a bus in UTC gets none of its own warnings. A timer matters only to
+    a route that asks for the day.
+    """
     if spec.component.zone_warnings is None:
         return
     zone = bus_time_zone(config)

@@ -18,7 +18,9 @@ _KEEP = 'write keep = "undelivered" in from'
 
 
 def check_unstored_requests(config: Config, diagnostics: Diagnostics) -> None:
-    """Runs the checks of this module."""
+    """Checks `keep` of each source with callers: whether its requests can do without the store, and whether their
+    logins can be passed on.
+    """
     for route in config.routes.values():
         for source in route.sources:
             if "callers" in source.traits and hasattr(source.options, "keep"):
@@ -110,4 +112,5 @@ def _shared_limits(config: Config, route: RouteSpec) -> Iterator[str]:
 
 
 def stores_nothing(route: RouteSpec) -> bool:
+    """Whether all messages of a route come from sources that do not store their requests."""
     return bool(route.sources) and not route.from_route and all("unstored" in it.traits for it in route.sources)

@@ -98,8 +98,10 @@ def _find_unused_tables(config: Config, steps: Sequence[StepSpec]) -> Iterator[P
 
 
 def _find_unused_contracts(config: Config) -> Iterator[Path]:
-    """Contracts whose name occurs neither in the configuration nor in another contract, and which are no version of
-    a compatible one. None when a contract is missing, whose name may be a typo."""
+    """Yields the files of unused contracts: their name occurs neither in the configuration nor in another contract, and
+    they are no version of a compatible one. Yields nothing if a named contract is missing, since that name may be a
+    typo.
+    """
     folder = config.folder / "contracts"
     files = [file for file in sorted(folder.iterdir()) if is_contract(file)] if folder.is_dir() else []
     files = [file for file in files if file.suffix not in SCHEMATRON_SUFFIXES or "@" in file.name]

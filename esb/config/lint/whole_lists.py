@@ -25,6 +25,9 @@ _DROPPED_ROWS: Final[Obstacle] = (
 
 
 def check_whole_lists(config: Config, diagnostics: Diagnostics) -> None:
+    """Reports what could give a target that takes whole lists only part of a list, or two lists out of order. Also
+    warns of two unordered writes to one table.
+    """
     graph = RouteGraph(config.routes, without=("dead copy",))  # a copy is no part of the list
     for target in (target for target in config.targets.values() if "whole lists" in target.traits):
         for place, (thing, remedy) in dict.fromkeys(_obstacles(config, target)):
@@ -65,8 +68,11 @@ def _sends_lists(config: Config, route: RouteSpec, target: TargetSpec) -> bool:
 
 
 def _two_writes(config: Config, graph: RouteGraph, route: RouteSpec) -> Iterator[tuple[str, str]]:
-    """A statement that overwrites or deletes, and another target that writes its table for the same message. The order
-    of a route holds only for a request. `route_order.py` reports two targets with the same key."""
+    """Yields the pairs of targets that write one table for the same message without an order, where the first
+    overwrites or deletes.
+
+    The order of a route holds only for a request. `route_order.py` reports two targets with the same key.
+    """
     asked = [name for step in route.do for name in step.callees]
     sent = [to.name for to in route.to if to.choice is None]
     for first in config.find_targets([*asked, *sent]):
@@ -82,7 +88,9 @@ def _two_writes(config: Config, graph: RouteGraph, route: RouteSpec) -> Iterator
 
 
 def _tables(target: TargetSpec) -> set[tuple[str, str]]:
-    """The name of a location in a database begins with its table."""
+    """Returns the server and the name of each database table that a target writes. The name of a location in a database
+    begins with its table.
+    """
     found = target.component.locations(target.options) if target.component.locations else ()
     return {(item.server, item.name.partition(" ")[0]) for item in found}
 

@@ -20,7 +20,9 @@ from esb.plugin.option_types import RequestMap
 
 
 class MapCompiler:
-    """The compiled maps. Its methods raise ExpressionProblems, and OptionError for an unknown map."""
+    """Compiles and caches the maps of a configuration. Its methods raise ExpressionProblems, and OptionError for an
+    unknown map.
+    """
 
     def __init__(self, specs: Mapping[str, MapSpec], environment: Environment) -> None:
         self._specs = specs
@@ -28,11 +30,11 @@ class MapCompiler:
         self._maps: dict[tuple[str, bool, frozenset[tuple[str, str]]], CompiledMap] = {}
 
     def compile(self, name: str) -> CompiledMap:
-        """The map of a body."""
+        """Compiles the map with this name, to be applied to a whole body."""
         return self._compile(name, {}, {}, is_for_items=False)
 
     def compile_list(self, each: Each) -> MappedList:
-        """The list that a map makes of the items of a body."""
+        """Compiles an `each`: a map that is applied to every item of a list in the body."""
         self._spec(each.map)
         field = self._compile_entry(MapEntry("field", (MappedList.KEY,), each), f"map.{each.map}", {}, {})
         return MappedList(self._build(f"{each.map}[*]", [field], is_for_items=False))
@@ -54,7 +56,9 @@ class MapCompiler:
     def _compile(
         self, name: str, types: Mapping[str, str], makers: Mapping[str, InnerMap | None], *, is_for_items: bool
     ) -> CompiledMap:
-        """`types` are those of the named values, and `makers` are the maps that have made the items of such values."""
+        """Compiles a map, once for each set of named values. `types` are those of the named values, and `makers` are
+        the maps that have made the items of such values.
+        """
         key = (name, is_for_items, frozenset(types.items()))
         if key not in self._maps:
             fields: list[Field] = []

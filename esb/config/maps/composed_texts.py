@@ -21,12 +21,16 @@ _KEEP_A_COPY: Final = ("trim", "squeeze", "replace", "default", "optional", "orV
 
 
 def respells_numbers(config: Config) -> bool:
-    """Whether any write respells copied numbers. Other configurations are spared the marks."""
+    """Whether any write step reformats the numeric strings that were copied from the message. Only such a configuration
+    needs its composed texts marked.
+    """
     return any(step.effect.body == "written" and "own numbers" in step.codec_traits for step in steps_of_routes(config))
 
 
 def with_composed_cells(config: Config) -> Config:
-    """The configuration with a mark on the whole numbers in the text cells of its tables. They are codes."""
+    """Returns the configuration in which each text cell of digits in a lookup or decision table is a ComposedText. Such
+    cells are codes, and a writer must not reformat them.
+    """
     lookups = {name: replace(table, rows=_with_codes(table.rows)) for name, table in config.lookups.items()}
     decisions = {
         name: replace(table, rules=tuple(replace(rule, gives=_with_codes(rule.gives)) for rule in table.rules))
@@ -40,7 +44,7 @@ def _with_codes(cells: Any) -> Any:
 
 
 def places_in_map(mapping: CompiledMap | MappedList) -> Places:
-    """The composed fields of the result of a map."""
+    """Returns which fields of a map's result are composed texts, and not copies from the body."""
     if isinstance(mapping, MappedList):
         return _fields_of(mapping.mapping)[MappedList.KEY]
     return _fields_of(mapping)
@@ -64,7 +68,7 @@ def _fields_of(mapping: CompiledMap, within: frozenset[str] = frozenset()) -> di
 
 
 def places_in(node: Any) -> Places:
-    """The composed parts of the value of an expression."""
+    """Returns which parts of an expression's value are composed texts, and not copies from the body."""
     match node:
         case MapLiteral(entries=entries):
             return {getattr(key, "value", ""): places_in(value) for key, value in entries}
@@ -85,7 +89,9 @@ def _may_be_number(text: str) -> bool:
 
 
 def with_composed_texts(value: Any, places: Places, is_wanted: Callable[[str], bool] = _may_be_number) -> Any:
-    """The value with a ComposedText for each wanted text at these places."""
+    """Returns the value with each wanted string at these places wrapped in a ComposedText, so that a writer does not
+    reformat it as a number.
+    """
     if not places:
         return value
     if type(value) is dict:

@@ -79,7 +79,9 @@ class Field(Struct, frozen=True, dict=True):
         return list(map(mapping.prepare(), scopes))
 
     def evaluate_named(self, scope: Mapping[str, Any]) -> Any:
-        """The value of a `let`. A missing field keeps its own place, so that the reader can tell which one it is."""
+        """Evaluates a `let` entry. A missing field keeps its own place in the error, so that the reader can tell which
+        one it is.
+        """
         try:
             if self.inner is None:
                 return self.evaluate(scope)
@@ -100,7 +102,9 @@ class Field(Struct, frozen=True, dict=True):
 
     @property
     def may_be_element(self) -> bool:
-        """Whether the value, or its items, can come from the message as they are."""
+        """Whether the value, or its items, may be taken unchanged from the message, and so may be an XML element with
+        attributes.
+        """
         match None if self.program is None else self.program.tree:
             case None | MapLiteral():
                 return False
@@ -122,14 +126,18 @@ class Field(Struct, frozen=True, dict=True):
         return value
 
     def is_plain(self, within: frozenset[str]) -> bool:
-        """Whether the value is certainly plain when the body is plain."""
+        """Whether the value certainly has only plain types, such as texts and exact numbers, when the body has only
+        those.
+        """
         if self.program is None:
             return type(self.value) in (str, int, bool)
         return _is_plain(self.program.tree) and (self.inner is None or self.inner().is_plain(within))
 
 
 class CompiledMap:
-    """One compiled map. It is pure. The fields have the order of the configuration."""
+    """A compiled `[map.NAME]`, which builds a new tree from the variables of a message. It is pure. The fields have the
+    order of the configuration.
+    """
 
     def __init__(
         self, name: str, entries: Sequence[Field], functions: Mapping[str, Function], budget: int, *, is_for_items: bool
@@ -181,7 +189,9 @@ class CompiledMap:
         return [(let.path[0], self._function_of(let), let.origin) for let in self.entries if let.role == "let"]
 
     def _function_of(self, let: Field) -> EvaluateFunction:
-        """A list that does not use the item is made once for all items."""
+        """Returns the function that computes a named value. A list that does not use the item is made once for all
+        items.
+        """
         if let.inner is None or let.program is None or not self._is_for_items:
             return let.evaluate_named
         variables = InvariantParts(let.program.tree, self._functions, frozenset()).reads
@@ -191,7 +201,9 @@ class CompiledMap:
         )
 
     def can_inline(self, depth: int = _MAX_INLINE_DEPTH) -> bool:
-        """Whether its code fits into that of the outer map: no map in it needs a scope of its own for each item."""
+        """Whether the code of this map can be generated into the function of the outer map. It can if no map in it
+        needs a scope of its own for each item.
+        """
         roots = {root_of(path) for program in self.programs if program for path in program.fields}
         if not depth or len(self._fields) < len(self.entries) or not roots.isdisjoint(("index", "outer")):
             return False
@@ -202,7 +214,9 @@ class CompiledMap:
         return self.name in within or all(field.is_plain(within | {self.name}) for field in self._fields)
 
     def apply(self, scope: Mapping[str, Any]) -> dict[str, Any]:
-        """The new tree. Raises ExpressionError or MissingField with the map's field as its place."""
+        """Applies the map to the variables of a message, and returns the new tree. Raises ExpressionError or
+        MissingField with the map's field as its place.
+        """
         tree: dict[str, Any] = _run_or_explain(self._function or self.prepare(), self.apply_by_field, scope)
         return tree
 
@@ -224,7 +238,9 @@ class CompiledMap:
         return scope
 
     def may_copy_elements(self, trees: list[Any]) -> bool:
-        """Whether these results of `apply` may have more of the message than single values."""
+        """Whether these results of `apply` may contain whole objects or lists that were copied from the message, and
+        not only single values.
+        """
         if self._may_hide_copies:
             return True
         if not _have_containers(trees):
@@ -297,7 +313,9 @@ class CompiledMap:
 
 
 class MappedList:
-    """The list that a step with `each` makes. `mapping` has it as its only field."""
+    """A map that is applied to each item of a list, for a step with `each`. `mapping` has the new list as its only
+    field.
+    """
 
     KEY: Final = "each"
 
@@ -307,11 +325,13 @@ class MappedList:
         self.is_plain = mapping.is_plain
 
     def apply(self, scope: Mapping[str, Any]) -> Any:
-        """The new list. Raises like `CompiledMap.apply`."""
+        """Maps each item, and returns the new list. Raises like `CompiledMap.apply`."""
         return self.mapping.apply(scope)[self.KEY]
 
     def may_copy_elements(self, lists: list[Any]) -> bool:
-        """Whether the items of these results may have more of the message than single values."""
+        """Whether the items of these results may contain whole objects or lists that were copied from the message, and
+        not only single values.
+        """
         return self.mapping.may_copy_elements([{self.KEY: items} for items in lists])
 
     def drop_attributes(self, items: Any, *, warn: bool) -> None:
@@ -320,7 +340,7 @@ class MappedList:
 
 
 def _apply_to_item(mapping: CompiledMap, scope: ItemScope, items: Program) -> dict[str, Any]:
-    """The tree for one item or group. An error gets the item."""
+    """Applies a map to one item or group, field by field. An error gets the number and the value of that item."""
     try:
         return mapping.apply_by_field(scope)
     except ExpressionError as error:

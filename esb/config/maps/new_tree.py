@@ -18,9 +18,11 @@ _MAX_LITERAL_KEYS: Final = 15
 
 
 class TreeWriter:
-    """Writes the lines that fill a new tree in the variable `tree`. A `value` is the name of a variable.
+    """Generates the Python lines that fill the result of a map in the variable `tree`. In its methods a `value` is the
+    name of a variable.
 
-    The first fields become one literal, up to one that is optional, is a copy or overlaps an earlier one."""
+    The first fields become one literal, up to one that is optional, is a copy or overlaps an earlier one.
+    """
 
     def __init__(self, compiler: ExpressionCompiler, tree: str) -> None:
         self._compiler = compiler
@@ -79,7 +81,9 @@ class TreeWriter:
         self._record(path)
 
     def _assignment(self, path: tuple[str, ...], value: str) -> str:
-        """New parents are literals. The parent of an earlier field is absent if that field was left out."""
+        """Returns the Python statement that assigns a value at a path. New parents are literals. The parent of an
+        earlier field needs `setdefault`, since it is absent if that field was left out.
+        """
         while len(path) > 1 and path[:-1] not in self._parents:
             value = f"{{{path[-1]!r}: {value}}}"
             path = path[:-1]
@@ -123,8 +127,9 @@ def copy_fields(tree: dict[str, Any], path: tuple[str, ...], value: Any, place: 
 
 
 def _own_object(tree: dict[str, Any], path: tuple[str, ...], place: str) -> dict[str, Any]:
-    """The object at a path. Its parents are copied, since an earlier field may have taken them from the
-    message."""
+    """Returns the object at a path, ready to be changed. It and its parents are created or copied, since an earlier
+    field may have taken them from the message.
+    """
     for key in path:
         inner = tree.get(key, {})
         if not isinstance(inner, dict):

@@ -31,8 +31,11 @@ Scope = Mapping[str, Any]
 
 
 class NamedScope(InnerScope):
-    """One named value, and all variables of the outer scope. The value is computed when it is first read, and its error
-    is raised wherever it is read. `names` is the path that it comes from."""
+    """A scope that adds one `let` value to the variables of the outer scope.
+
+    The value is computed when it is first read, and its error is raised wherever it is read. `names` is the path that
+    it comes from.
+    """
 
     __slots__ = ("_compute", "_failure", "_name", "_names", "_origins", "_outer", "memo")
 
@@ -80,8 +83,11 @@ def value_origin(tree: Any) -> Names:
 
 
 class EachList:
-    """The list of an `each`, with the facts that are the same for all messages. `users` are the expressions over the
-    items, and `by` has the keys of groups."""
+    """Evaluates the list of an `each`, and gives a scope for each of its items or groups.
+
+    It keeps the facts that are the same for all messages. `users` are the expressions over the items, and `by` has the
+    keys of groups.
+    """
 
     def __init__(self, program: Program, users: Sequence[Program | None], by: Sequence[Program] = ()) -> None:
         self._program = program
@@ -134,7 +140,9 @@ class EachList:
         return value
 
     def _evaluate(self, scope: Scope) -> Any:
-        """The result of `_evaluate_list`. Many items lack an optional list, so the plain case raises no error."""
+        """Evaluates the list like `_evaluate_list`, with a fast path for an absent one. Many items lack an optional
+        list, so that case raises no error.
+        """
         owner = scope.get("item") if self._item_fields else None
         for name in self._item_fields[:-1]:
             owner = owner.get(name) if type(owner) is dict else None
@@ -174,8 +182,9 @@ def _grouped(items: Sequence[Any], by: Sequence[Program], scope: ItemScope) -> l
 
 
 def _keys(program: Program, items: Sequence[Any], scope: ItemScope, *, is_only: bool) -> list[str]:
-    """The key of each item. An absent field has the key of an empty one. A field that all items lack is probably
-    misspelt, and would make one group of them."""
+    """Returns the grouping key of each item. An absent field has the key of an empty one. A field that all items lack
+    raises MissingField: it is probably misspelt, and would make one group of them.
+    """
     keys = list[str]()
     values = list[Any]()
     missing = 0
@@ -203,7 +212,9 @@ def _keys(program: Program, items: Sequence[Any], scope: ItemScope, *, is_only: 
 
 
 def _are_only_in_first_rows(values: Sequence[Any], keys: Sequence[str]) -> bool:
-    """Whether no key repeats, and several are followed by rows without one. An optional category repeats."""
+    """Whether the key seems to be filled only in the first row of each group: no key repeats, and several are followed
+    by rows without one. An optional category would repeat.
+    """
     if all(values):
         return False
     has_key = [not has_no_value(value) for value in values]
@@ -221,7 +232,7 @@ def watched_path(program: Program) -> Names:
 
 
 def note_list(path: Names, scope: Scope, items: Any) -> None:
-    """Shows the document of an `each` to the watch of the running route."""
+    """Tells the watch of the running route whether the list of an `each` at this path had items."""
     watch = WORK.get().watch
     if watch is not None:
         watch.note_list(body_scope(scope), path, has_items=bool(items))
@@ -234,7 +245,9 @@ def each_use(program: Program, users: Sequence[Program | None], known: Mapping[s
 
 
 def program_in(program: Program, scope: Scope) -> Program:
-    """The program for a scope. Within an `each`, its parts that do not use the item are computed once."""
+    """Returns the variant of a program that suits a scope. Within an `each`, its parts that do not use the item are
+    computed once.
+    """
     return program.for_items() if hasattr(scope, "item_names") else program
 
 

@@ -44,12 +44,16 @@ class Token(Struct, frozen=True):
 
 
 class Placeholder(Struct, frozen=True):
+    """A `{CEL}` in a text template: its program, and the function that writes its value in the text's format."""
+
     program: Program
     write: ValueWriter
 
 
 class Block(Struct, frozen=True, dict=True):
-    """`each` or `if`. `otherwise` is for an empty list, or a false condition. `users` are the programs within."""
+    """An `{each ...}` or `{if ...}` block of a text template. `otherwise` is for an empty list, or a false condition.
+    `users` are the programs within.
+    """
 
     kind: str
     program: Program
@@ -68,7 +72,9 @@ Node = str | Placeholder | Block
 
 
 class TextTemplate:
-    """A compiled template. `environments` are those outside and inside of an `each`. Raises OptionError."""
+    """A compiled template for a whole text, with placeholders and blocks. `environments` are those outside and inside
+    of an `each`. Raises OptionError for an invalid template.
+    """
 
     def __init__(
         self,
@@ -158,7 +164,9 @@ def _add_reads(nodes: Sequence[Node], collector: ReadCollector, variables: Varia
 
 
 def template_tokens(text: str) -> Iterator[Token]:
-    """Yields the tokens. A tag that stands alone in its line takes the line with it."""
+    """Splits a text template into literals, placeholders and block tags. A tag that stands alone in its line takes the
+    line with it.
+    """
     place = 0
     while (brace := _BRACE.search(text, place)) is not None:
         start = brace.end()

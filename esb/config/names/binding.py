@@ -23,13 +23,17 @@ V = TypeVar("V")
 
 
 def bind(config: Config, names: Names) -> Config:
-    """The configuration with the stored names. It may be bound already. `Config.written` is the way back."""
+    """Returns the configuration with each renamed route and target under the name that the store has for it. The given
+    one may be bound already. `Config.written` is the way back.
+    """
     if config.names == names:
         return config
     return _Binder(names).bind(config.written) if names else config.written
 
 
 class _Binder:
+    """Replaces the written names of routes and targets by their stored names, in all specs of a configuration."""
+
     def __init__(self, names: Names) -> None:
         self._names = names
 
@@ -127,7 +131,9 @@ class _Binder:
         )
 
     def _find_names_in(self, spec: ComponentSpec, callees: Iterable[str] = ()) -> Names:
-        """Only the renames that its options name: any other must not make it differ at a reload."""
+        """Returns the renames of the routes and targets that a component names. Other renames are left out, so that
+        they do not make the component differ at a reload.
+        """
         named = {*spec.target_names, *callees}
         routes = {stored: name for stored, name in self._names.routes.items() if f"route:{name}" in named}
         targets = {stored: name for stored, name in self._names.targets.items() if name in named}

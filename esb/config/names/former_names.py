@@ -10,7 +10,9 @@ from esb.config.toml.structs import check_name
 
 
 def check_former_names(config: Config, diagnostics: Diagnostics) -> None:
-    """Reports each `was` that cannot name the one owner of a memory."""
+    """Reports E277 for each invalid `was`: one in a template, one that is the part's own name, one that two parts
+    share, or one that leads in a circle.
+    """
     for name, template in config.templates.items():
         if "was" in template.route:
             message = f'template "{name}": was belongs to one route'

@@ -18,7 +18,9 @@ Part = tuple[PartKind, str]
 
 
 def find_name_readers(before: Config, after: Config) -> dict[Part, str]:
-    """Each part whose keys may be computed from a changed name, with the field that has this name."""
+    """Returns each route and target whose keys may be computed from a name that a rename has changed, with the message
+    field that holds this name.
+    """
     found: dict[Part, str] = {}
     for field, kind in FIELDS_WITH_NAMES.items():
         renamed = {after.names.stored(kind, name) for name in find_renames(kind, before, after)}
@@ -30,7 +32,9 @@ def find_name_readers(before: Config, after: Config) -> dict[Part, str]:
 
 
 def _list_readers(config: Config, routes: Collection[str], field: str) -> Iterator[Part]:
-    """A step can put the name into the message, where any later key may read it."""
+    """Yields the routes and targets whose keys may depend on this field of the message. A step can put the name into
+    the message, where any later key may read it.
+    """
     for name in routes:
         route = config.routes[name]
         own = [place for place in used_places(config, route) if place[0] != "target"]
@@ -43,7 +47,9 @@ def _list_readers(config: Config, routes: Collection[str], field: str) -> Iterat
 
 
 def _computes_with(config: Config, places: Iterable[Place], field: str) -> bool:
-    """A placeholder with nothing but the field does not count, because a key has the stored name there."""
+    """Whether an expression in these sections uses the field. A placeholder with nothing but the field does not count,
+    because a key has the stored name there.
+    """
     sections = [config.raw_values.get(str(kind), {}).get(name) for kind, name, *_ in places]
     text = "\n".join(value for _, value in leaves(sections) if isinstance(value, str))
     pattern = re.escape(field)

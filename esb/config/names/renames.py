@@ -29,12 +29,16 @@ def with_later_names(before: Config, after: Config) -> Config:
 
 
 def find_later_names(before: Config, after: Config) -> Names:
-    """Its method `stored` turns a written name of the earlier configuration into that of the later one."""
+    """Returns the renames between two configurations. The method `stored` of the result turns a written name of the
+    earlier one into that of the later one.
+    """
     return Names(_list_later_names("route", before, after), _list_later_names("target", before, after))
 
 
 def _list_later_names(kind: PartKind, before: Config, after: Config) -> dict[str, str]:
-    """A removed part gives way to a renamed one that takes its name."""
+    """Returns the earlier written name of each renamed route or target, by its later one. A removed part also gets
+    another name if a renamed one takes its name.
+    """
     renames = find_renames(kind, before, after)
     removed = [stored for stored in list_parts(kind, before) if stored not in list_parts(kind, after)]
     of_removed = {after.names.shown(kind, stored): before.names.shown(kind, stored) for stored in removed}

@@ -39,7 +39,7 @@ class DeliveryCounts(Struct, frozen=True):
 
 
 class Evidence(Struct, frozen=True, kw_only=True):
-    """The measurements of a trial."""
+    """The measurements of a canary trial, from which it is undone or promoted."""
 
     compared: int = 0
     """Messages that both configurations planned."""

@@ -17,8 +17,11 @@ _HINT: Final = 'write 5 for 5 failures in a row, or "10 failures in 1m", or "nev
 
 
 class OpenAfter(Struct, frozen=True):
-    """A number of failures within a time, successes between them allowed; without a time, failures in a row. With 0
-    failures the target has no circuit breaker."""
+    """The rule for when a circuit breaker opens: after a number of failures within a time, with successes between them
+    allowed, or without a time after so many in a row.
+
+    With 0 failures the target has no circuit breaker.
+    """
 
     failures: int
     within: Duration | None = None
@@ -58,7 +61,7 @@ class CircuitBreaker:
         return rule.within is None or now - self._failures[0] <= rule.within
 
     def record_success(self) -> None:
-        """Ends a row of failures. A rule with a time still counts them."""
+        """Resets the count of failures in a row. A rule with a time still counts the failures."""
         if self._rule is not None and self._rule.within is None:
             self._failures.clear()
 

@@ -32,8 +32,11 @@ MAX_RANGE_DAYS: Final = 366
 
 
 class OpeningHours(Struct, frozen=True):
-    """`text` is the value in the configuration. `spans` are open times in minutes of the week, sorted and without
-    overlap. `out` are the days on which it is closed."""
+    """The times of the week in which a target or a source may work.
+
+    `text` is the value in the configuration. `spans` are open times in minutes of the week, sorted and without overlap.
+    `out` are the days on which it is closed.
+    """
 
     text: str
     spans: tuple[tuple[int, int], ...]

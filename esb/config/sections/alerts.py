@@ -43,8 +43,9 @@ Mistake = tuple[Place, str, str]
 
 
 def read_alerts(found: Sections, channels: Collection[str], context: ParseContext) -> dict[str, Alert]:
-    """The alerts whose values have the right types. One without `notify` gets all channels except the channels of its
-    escalation."""
+    """Reads each `[alert.NAME]`, and leaves out those with values of a wrong type. One without `notify` gets all
+    channels except the channels of its escalation.
+    """
     alerts = {}
     for name, value in found:
         place: Place = ("alert", name)
@@ -60,7 +61,7 @@ def read_alerts(found: Sections, channels: Collection[str], context: ParseContex
 
 
 def read_channels(found: Sections, secrets: Mapping[str, str], diagnostics: Diagnostics) -> dict[str, Channel]:
-    """The channels whose values have the right types."""
+    """Reads and checks each `[notify.NAME]`, and leaves out those with values of a wrong type."""
     channels = {}
     for name, value in found:
         place: Place = ("notify", name)
@@ -199,7 +200,9 @@ def _secret_references(channel: Channel) -> Iterator[tuple[Place, str]]:
 
 
 def _unknown_names(spec: AlertSpec, config: Config) -> Iterator[Mistake]:
-    """Compares with the sections as written: one with an error of its own is still there."""
+    """Yields each route, target or channel that an alert names and that does not exist. A section with an error of its
+    own still counts as defined.
+    """
 
     def defined(key: str) -> set[str]:
         section = config.raw_values.get(key)
@@ -219,9 +222,10 @@ def _unknown(names: Iterable[str], known: set[str], path: Place, what: str) -> I
 
 
 def _owners_without_address(spec: AlertSpec, config: Config) -> Iterator[Mistake]:
-    """A mail without `to` goes to the owners, so that each of them needs an address.
+    """Yields a mistake for each mail channel without `to` that would write to a route's owner who has no address.
 
-    This is an error, so a watched target demands the address only of the routes that have it in `to`."""
+    This is an error, so a watched target demands the address only of the routes that have it in `to`.
+    """
     routes = [
         route
         for route in config.routes.values()

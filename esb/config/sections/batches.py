@@ -134,8 +134,9 @@ def _find_conflicts(config: Config, target: TargetSpec) -> Iterator[tuple[str, s
 
 
 def _depends_on_message(value: object, batch: BatchSpec | None) -> bool:
-    """Whether the options use the message. The file of an envelope may: it needs a unique name, which `{message.id}` of
-    its first message gives."""
+    """Whether an option of a target with a batch has a placeholder for the message. The file name of an envelope may
+    have `{message.id}`: it needs a unique name, which its first message gives.
+    """
     if isinstance(value, NameTemplate) and batch is not None and (batch.envelope or batch.form not in BATCH_FORMS):
         return "{" in value.replace("{message.id}", "")
     return isinstance(value, Template) and "{" in BRACED_REFERENCE.sub("", value)

@@ -92,7 +92,9 @@ def check_calls(config: Config, diagnostics: Diagnostics) -> None:
 def _warn_of_group(
     config: Config, caller: RouteSpec, called: RouteSpec, place: Place, diagnostics: Diagnostics
 ) -> None:
-    """A call ends without a reply as soon as its message waits in a group."""
+    """Reports W625 if a called route replies only behind a gather step. A call ends without a reply as soon as its
+    message waits in a group.
+    """
     if called.call_reply.kind != "from" and not _can_reply(config, called):
         message = f'route "{caller.name}": route "{called.name}" replies only behind a group, for which no call waits'
         diagnostics.warn(place, "W625", message, "put the reply before the step that gathers")
@@ -111,7 +113,9 @@ def _can_reply(config: Config, route: RouteSpec, passed: tuple[RouteSpec, ...] =
 
 
 def _waits_in_group(step: StepSpec, *, is_split: bool) -> bool:
-    """Whether one call is certainly too little to complete a group of this step."""
+    """Whether a single called message would certainly wait at this gather step, because it cannot complete a group
+    alone.
+    """
     until = step.option("until", None)
     if not joins_messages(step) or step.condition or until is None or getattr(until, "when", None):
         return False

@@ -25,7 +25,9 @@ from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 
 
 def with_class_retention(config: Config, contracts: Path, diagnostics: Diagnostics) -> Config:
-    """The configuration with the limits of each route and topic. Warns of a limit that does not apply."""
+    """Returns the configuration with the retention limits that the data classes of each route and topic set. Warns of a
+    limit that does not apply.
+    """
     by_class = {name: item for name, item in asdict(config.defaults.retain_by_class).items() if item is not None}
     if not by_class:
         return config
@@ -63,7 +65,9 @@ def _is_longer(retain: Retention, limit: ClassRetention) -> bool:
 
 
 def find_classes(config: Config, contracts: Path) -> Mapping[str, set[str]]:
-    """The classes by route and by topic. They follow the messages to other routes and through topics."""
+    """Returns the data classes, such as `pii`, of each route and topic. They follow the messages to other routes and
+    through topics.
+    """
     folder = ContractFolder(contracts, compiled=config.compiled_schemas)
     own: dict[str, set[str]] = {}
     for name, topic in config.topics.items():

@@ -16,6 +16,8 @@ KEY: Final = "dead_letters"
 
 
 class _LongForm(Struct, frozen=True, forbid_unknown_fields=True):
+    """The long form of `dead_letters`: `{ to = "NAME", original = true }`."""
+
     to: str = ""
     original: bool = False
 
@@ -61,7 +63,9 @@ def add_dead_letter_routes(merged: Mapping[str, Any], diagnostics: Diagnostics) 
 
 
 def read_dead_letters(context: ParseContext, name: str, value: Mapping[str, Any]) -> str | None:
-    """The route that gets the copies. `value` has the keys of the target that the bus reads."""
+    """Reads `dead_letters` of a target, and returns the name of the route that gets the copies, or None. `value` has
+    the keys of the target that the bus reads.
+    """
     if value.get(KEY) is None:
         return None
     given = _recipient_of(value)
@@ -77,7 +81,9 @@ def read_dead_letters(context: ParseContext, name: str, value: Mapping[str, Any]
 
 
 def read_copies_original(context: ParseContext, name: str, value: Mapping[str, Any]) -> bool:
-    """Whether a copy is the message as it has entered its route."""
+    """Reads `original` of `dead_letters`: whether the copy of a dead letter is the message as it has entered its
+    route.
+    """
     if not isinstance(value.get(KEY), Mapping):
         return False
     form = context.read_struct(value[KEY], _LongForm, ("target", name, KEY), '{ to = "NAME", original = true }')

@@ -1,4 +1,4 @@
-"""A message without a body begins with an empty tree."""
+"""Lets a message without a body begin with an empty tree, and finds the routes that get only such messages."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ from esb.config.ways import ways_of, with_inner_steps
 
 
 def with_empty_tree(context: ParseContext, route: RouteSpec) -> RouteSpec:
-    """Puts a read in front of the steps if one of them needs a tree. Other routes pass on the empty body as it is."""
+    """Returns a route for messages without a body, with a JSON read in front of its steps if one of them needs a tree.
+    Other routes pass on the empty body as it is.
+    """
     paths = [way.before for way in ways_of(route, {})]  # the steps of a target also serve other routes
     paths += [(*route.do, *of_case) for of_case, _ in route.branches]
     for steps in paths:

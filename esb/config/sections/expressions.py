@@ -156,7 +156,7 @@ class ExpressionChecker:
         return BRACED_REFERENCE.search(text) is None
 
     def parse_all(self, text: str, template: bool) -> list[Program]:
-        """The expression, or all expressions of a template."""
+        """Compiles an expression, or all expressions of a template. Returns none for an invalid text."""
         if not template:
             found = self.parse_expression(text)
             return [] if found is None else [found]
@@ -168,7 +168,9 @@ class ExpressionChecker:
         return StepReads(self._config, self._environment(_VARIABLES["item"]))
 
     def parse_in_any_scope(self, text: str, template: bool) -> list[Program]:
-        """Like `parse_all`, also for an expression over an item or over a response."""
+        """Compiles an expression or all expressions of a template, like `parse_all`, but also accepts the variables of
+        an item or of a response.
+        """
         if template:
             return self.parse_all(text, True)
         found = self.parse_expression(text, "item") or self.parse_expression(text, "batch result")

@@ -23,7 +23,9 @@ write."""
 
 
 class InheritedKeys:
-    """Resolves `like`. `lenders` collects the targets that it names."""
+    """Resolves `like`, by which a target inherits the keys of another. `lenders` collects the targets that are
+    inherited from.
+    """
 
     def __init__(self, merged: Mapping[str, Any], diagnostics: Diagnostics, components: ComponentNames) -> None:
         self._merged = merged
@@ -100,8 +102,11 @@ class KeyMerge(msgspec.Struct, frozen=True):
         origin: Place,
         adapters: Iterable[Component[Any]] = (),
     ) -> dict[str, Any]:
-        """Tables are merged key by key; any other own value replaces the inherited one. `false` removes a key, unless
-        it is a value for one of the `adapters`."""
+        """Merges a section's own keys over the inherited ones in `lent`.
+
+        Tables are merged key by key; any other own value replaces the inherited one. `false` removes a key, unless it
+        is a value for one of the `adapters`.
+        """
         removed = _taken_back(own, lent) - {key for adapter in adapters for key in options_taking_false(adapter)}
         result = {key: item for key, item in {**lent, **own}.items() if key not in removed}
         for key in result.keys() & lent.keys():
@@ -114,7 +119,9 @@ class KeyMerge(msgspec.Struct, frozen=True):
         return result
 
     def record_origin(self, value: Any, place: Place, origin: Place) -> None:
-        """Each key of a table has its own origin, since an environment may have replaced it."""
+        """Records in the source map where an inherited value is written. Each key of a table has its own origin, since
+        an environment may have replaced it.
+        """
         location = self.source_map.require_location(origin)
         use = self.source_map.require_location(self.reference)
         self.source_map.add(place, *location, Expansion(location, use, given=False, exact=True))
@@ -124,6 +131,7 @@ class KeyMerge(msgspec.Struct, frozen=True):
 
 
 def _taken_back(own: Mapping[str, Any], lent: Mapping[str, Any]) -> set[str]:
+    """The inherited keys that a section removes by setting them to `false`."""
     return {key for key, item in lent.items() if own.get(key) is False and not isinstance(item, bool)}
 
 

@@ -31,7 +31,9 @@ def uses_named_values(maps: Mapping[str, Any]) -> bool:
 
 
 def may_be_copied(written: Any) -> bool:
-    """Whether this can be the value of the form `"..."`. Version 0.3 took no list."""
+    """Whether a value of the key `"..."` may be an object whose fields are copied, or a list of such. Version 0.3 took
+    no list.
+    """
     if not isinstance(written, str):
         return isinstance(written, list)
     try:

@@ -26,7 +26,7 @@ _EACH_HINT: Final = """write { each = CEL, map = "NAME" }, with or without by, o
 
 
 def read_maps(tables: Mapping[str, Any], diagnostics: Diagnostics, format: ConfigFormat) -> dict[str, MapSpec]:
-    """The map of each table. An invalid entry is reported and left out."""
+    """Reads each `[map.NAME]` into a MapSpec. An invalid entry is reported and left out."""
     has_forms = format.applies("map_forms") or uses_named_values(tables)
     return {
         name: _read_map(name, fields, _MapReader(diagnostics, format, has_forms)) for name, fields in tables.items()
@@ -52,7 +52,9 @@ def _read_map(name: str, fields: Mapping[str, Any], reader: _MapReader) -> MapSp
 
 
 class _MapReader:
-    """Without `has_forms` the file may be one of version 0.3, in which every key is a field."""
+    """Reads the TOML table of one map into its entries. Without `has_forms` the file may be one of version 0.3, in
+    which every key is a field, also `let NAME`.
+    """
 
     def __init__(self, diagnostics: Diagnostics, format: ConfigFormat, has_forms: bool) -> None:
         self._has_forms = has_forms
@@ -65,7 +67,7 @@ class _MapReader:
         return tuple(sorted(self.read_fields(fields, (), place), key=lambda entry: entry.role != "let"))
 
     def read_list(self, written: Mapping[str, Any], place: Place) -> tuple[MapEntry, ...]:
-        """The only entry of a request that is a list."""
+        """Reads the `each` of a request that is a list, as the only entry of its map."""
         value = self._read_value(written, place)
         return () if value is None else (MapEntry("field", (RequestMap.LIST_FIELD,), value),)
 

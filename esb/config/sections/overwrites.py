@@ -27,8 +27,11 @@ _OWN_ID: Final = re.compile(r"(?:body|header|source\.path)\.id", re.IGNORECASE)
 
 
 def with_overwrite_order(config: Config, diagnostics: Diagnostics) -> Config:
-    """The configuration in which these targets have `overwrites`, unless they have an `order_by`. One key for all
-    deliveries would end a `batch` or a `concurrency`, so such a target gets a warning instead."""
+    """Returns the configuration in which each target that overwrites by a key is ordered by that key (`overwrites`),
+    unless it has an `order_by`.
+
+    One key for all deliveries would end a `batch` or a `concurrency`, so such a target gets a warning instead.
+    """
     targets = dict(config.targets)
     for name, target in config.targets.items():
         key = None if target.is_unordered else find_overwritten(config, target)
@@ -60,7 +63,9 @@ def find_overwritten(config: Config, target: TargetSpec) -> OverwrittenKey | Non
 
 
 def takes_repeats(config: Config, target: TargetSpec) -> bool:
-    """Whether a delivery that comes again leaves the target as it is. In a group that must hold for each member."""
+    """Whether a target is idempotent: a delivery that comes again leaves it as it is. In a group that must hold for
+    each member.
+    """
     if target.members:
         return all(name in config.targets and takes_repeats(config, config.targets[name]) for name in target.members)
     key = _own_key(target)
@@ -68,7 +73,9 @@ def takes_repeats(config: Config, target: TargetSpec) -> bool:
 
 
 def _own_key(target: TargetSpec) -> OverwrittenKey | None:
-    """No message overwrites another one at an address with its own id."""
+    """Returns the key by which this target itself overwrites, or None. An address with the message's own id is none,
+    since no other message overwrites it.
+    """
     key = None if target.only_reads or not target.component.overwrites else target.component.overwrites(target.options)
     if not key or callable(key):
         return key or None
@@ -102,7 +109,9 @@ def has_key_in_query(address: Sequence[str]) -> bool:
 
 
 def key_values(address: Sequence[str]) -> list[str]:
-    """The expressions that name the place. The query counts only if the path has none."""
+    """Returns the placeholder expressions that identify the record at an address. The query counts only if the path has
+    none.
+    """
     return _path_values(address) or _values(" ".join(address))
 
 

@@ -45,9 +45,12 @@ class DefinedNames(NamedTuple):
 
 @dataclass(eq=False)
 class ParseContext:
-    """Reports problems, and collects the expressions outside of components' options for a later check. `incomplete`
-    are the routes and targets with an invalid step; checks that depend on all steps skip them. `base_folder`
-    contains the folder `lookups`."""
+    """The state that the readers of routes, targets and steps share. It reports problems, and collects the expressions
+    outside of components' options for a later check.
+
+    `incomplete` are the routes and targets with an invalid step; checks that depend on all steps skip them.
+    `base_folder` contains the folder `lookups`.
+    """
 
     diagnostics: Diagnostics
     components: ComponentReader
@@ -98,7 +101,9 @@ class ParseContext:
         return found
 
     def read_form(self, value: Mapping[str, Any], key: str, place: Place, parse: Callable[[Any], T]) -> T | None:
-        """Reads a short form; None when there is none, or it is invalid."""
+        """Parses the short form under a key with `parse`. Returns None when the key is absent, or after reporting an
+        invalid value.
+        """
         if key not in value:
             return None
         return forms.parse_or_report(lambda: parse(value[key]), (*place, key), self.diagnostics)

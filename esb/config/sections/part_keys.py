@@ -103,7 +103,9 @@ def is_streamed(route: RouteSpec) -> bool:
 
 
 def move_keys_to_split(route: RouteSpec) -> RouteSpec:
-    """The route with the keys that read fields of a part beside its split."""
+    """Returns the route in which each `once`, `order_by` and business key that reads fields of a part is moved to its
+    split.
+    """
     split = find_split(route)
     if split is None:
         return route
@@ -124,7 +126,9 @@ def move_keys_to_split(route: RouteSpec) -> RouteSpec:
 
 
 def _fields_of_whole(before: Sequence[StepSpec], path: str) -> set[str] | None:
-    """The top fields of the whole message, by the steps before the split and its path; None when it can have any."""
+    """Returns the top fields that the message can have before it is split, judged by the earlier steps and the path of
+    the split. Returns None when it can have any.
+    """
     read = next((step for step in before if step.effect.body == "read"), None)
     if read is None:
         return set()
@@ -146,7 +150,9 @@ def _reads_part(text: str, fields_of_whole: set[str] | None) -> bool:
 
 
 def with_whole_read_cause(error: MessageError, cause: str) -> MessageError:
-    """Adds to the error of a size limit why the split does not stream. Its user expects that it does."""
+    """Returns a size-limit error (M215) with the reason why the split does not stream, since its user expects that it
+    does. Other errors stay as they are.
+    """
     if error.code != "M215":
         return error
     text = f"{error}. The split reads the message as a whole, because {cause}; change that, or raise max_size"

@@ -25,8 +25,11 @@ _ONLY_DIGITS: Final = re.compile(r"\{[\d\s.-]+\}(?!\})")
 
 
 def with_plain_texts(config: Config, registry: Registry, diagnostics: Diagnostics) -> Config:
-    """The configuration in which each of the `texts_in_format_1` that is no valid template is a `str`, which nothing
-    fills or checks as a template. A text with a brace gets a warning, however it is read."""
+    """Keeps format 1's plain strings in target options that have since become templates.
+
+    In the returned configuration each of the `texts_in_format_1` that is no valid template is a `str`, which nothing
+    fills or checks as a template. A text with a brace gets a warning, however it is read.
+    """
     has_texts = any(target.component.texts_in_format_1 for target in config.targets.values())
     if ConfigFormat(config.format).applies("plain_options") or not has_texts:
         return config
@@ -35,8 +38,9 @@ def with_plain_texts(config: Config, registry: Registry, diagnostics: Diagnostic
 
 
 def with_plain_folders(config: Config, registry: Registry, diagnostics: Diagnostics) -> Config:
-    """The configuration in which each folder of a target that cannot be filled is a `str`. Folders were plain texts in
-    both formats, so that is no error."""
+    """Returns the configuration in which a target's folder is a plain `str` unless it can be filled as a template.
+    Folders were plain texts in both formats, so that is no error.
+    """
     targets = dict(config.targets)
     for name, target in config.targets.items():
         text = target.main_value

@@ -13,7 +13,7 @@ from esb.config.ways import BY_TARGETS, targets_of
 
 
 def with_sole_readers(config: Config) -> Config:
-    """The configuration in which these sources have `is_sole_reader`."""
+    """Returns the configuration in which each queue source whose messages lead to an order has `is_sole_reader`."""
     routes = dict(config.routes)
     graph = RouteGraph(config.routes)
     for name, route in config.routes.items():
@@ -24,13 +24,17 @@ def with_sole_readers(config: Config) -> Config:
 
 
 def _competes(source: SourceSpec) -> bool:
-    """Whether a broker deals its messages out, and the configuration leaves the number of readers open."""
+    """Whether a source would have competing consumers: a broker deals its messages out, and the configuration leaves
+    the number of readers open.
+    """
     is_placed = source.placement is not None or "/" in (source.node or "")
     return source.component.lag is not None and "partitions" not in source.traits and not is_placed
 
 
 def _keeps_order(config: Config, route: RouteSpec) -> bool:
-    """A group has the order for its members, and a question is part of its delivery."""
+    """Whether the route, one of its targets or one of its topics keeps messages in order. A group has the order for its
+    members, and a question is part of its delivery.
+    """
     return (
         has_order(route)
         or any(target.keeps_order for target in targets_of(config, [route], without=BY_TARGETS))

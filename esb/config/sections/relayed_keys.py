@@ -21,8 +21,9 @@ from esb.plugin.option_types import Template
 
 
 def with_relayed_keys(config: Config, diagnostics: Diagnostics) -> Config:
-    """The configuration in which each target that names no key has that of its sources. In format 1, and for a batch,
-    there is a warning instead."""
+    """Returns the configuration in which each broker target without a message key passes on the key of its sources. In
+    format 1, and for a batch, there is a warning instead.
+    """
     targets = dict(config.targets)
     for name, target in config.targets.items():
         option = target.component.key_option and target.component.key_option(target.options)
@@ -64,8 +65,11 @@ def _routes_before(config: Config, name: str) -> list[RouteSpec]:
 
 
 def _key_expressions(config: Config, routes: Sequence[RouteSpec]) -> list[str]:
-    """A key from a step comes before one from a source. The order does not depend on that of the routes: a waiting
-    delivery has its value under the text of the expression."""
+    """Returns the expressions for the message keys that the steps and sources of these routes give, those of steps
+    first.
+
+    The order does not depend on that of the routes: a waiting delivery has its value under the text of the expression.
+    """
     # A key that a copy or a request gets is not that of its message.
     steps = [step for route in routes for step in steps_of(route, config.targets, without=BY_STEPS)]
     sources = [source for route in routes for source in route.sources]
@@ -77,7 +81,9 @@ def _keys_of(specs: Sequence[ComponentSpec]) -> list[str]:
 
 
 def _may_have_order(config: Config, routes: Sequence[RouteSpec], name: str) -> bool:
-    """A group has the order for its members, and a routing slip for its stops. A delay changes the order anyway."""
+    """Whether a target may get a default order by its relayed key. It may not as a member of a group or a stop of a
+    routing slip, which keep the order for it, nor behind a delay, which changes the order anyway.
+    """
     # The delay of a copy or a request does not hold up its message.
     steps = [step for route in routes for step in steps_of(route, config.targets, without=BY_STEPS)]
     return not (
@@ -88,7 +94,9 @@ def _may_have_order(config: Config, routes: Sequence[RouteSpec], name: str) -> b
 
 
 def _with_key(target: TargetSpec, option: str, expressions: Sequence[str], *, is_ordered: bool) -> TargetSpec:
-    """The first expression with a value gives the key."""
+    """Returns the target with a key template that takes the first of these expressions with a value. With `is_ordered`
+    that key is also its default `order_by`.
+    """
     key = Template("{" + "".join(f'({text}) != "" ? ({text}) : ' for text in expressions[:-1]) + expressions[-1] + "}")
     target = replace(target, options=replace(target.options, **{option: key}))
     if not is_ordered or target.is_unordered or target.order_by is not None:

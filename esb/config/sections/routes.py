@@ -38,7 +38,9 @@ _PLACEMENTS = ("every node", "one node")
 
 
 def with_terms(context: ParseContext, spec: SourceSpec, value: Mapping[str, Any]) -> SourceSpec:
-    """The source with the terms in `value`. Invalid ones are reported and left out."""
+    """Returns the source with its terms for callers from `value`: `limit`, `quota`, `deprecated`, `sunset` and
+    `successor`. Invalid ones are reported and left out.
+    """
     place = spec.place
     limit = context.read_form(value, "limit", place, forms.parse_limit)
     if limit is not None and max(limit[0].count, limit[1] or 0) > MAX_COUNT:
@@ -178,7 +180,7 @@ def _read_retention(context: ParseContext, value: Mapping[str, Any], place: Plac
 
 
 def _read_keys(context: ParseContext, value: Any, place: Place) -> Mapping[str, Template]:
-    """Business keys by which a message can be searched."""
+    """Reads the `keys` of a route: the business keys by which a message can be searched."""
     if not isinstance(value, Mapping) or not all(isinstance(item, str) for item in value.values()):
         context.report_invalid(place, "keys must be { NAME = STRING, ... }", 'write keys = { order = "{body.id}" }')
         return {}
@@ -200,7 +202,10 @@ def _suggest_source(value: Any) -> str:
 def _read_sources(
     context: ParseContext, route: Mapping[str, Any], place: Place
 ) -> tuple[tuple[SourceSpec, ...], bool, Template | None]:
-    """The sources, whether other routes may hand messages over, and the first `once` of a source."""
+    """Reads `from`.
+
+    Returns the sources, whether other routes may hand messages over, and the first `once` of a source.
+    """
     value = route.get("from", [])
     items = value if isinstance(value, list) else [value]
     result: list[SourceSpec] = []

@@ -17,7 +17,9 @@ Quantity = type[Duration] | type[Size] | type[Rate] | type[OpenAfter]
 
 
 class SectionReader(Struct, frozen=True):
-    """Reads one section or `{ ... }`. An invalid value is reported, and the default is returned instead."""
+    """Reads typed values from one section or `{ ... }` by key. An invalid value is reported, and the default is
+    returned instead.
+    """
 
     value: Mapping[str, Any]
     place: Place
@@ -35,7 +37,7 @@ class SectionReader(Struct, frozen=True):
         return bool(self._read(key, bool, default, "true or false", "bool"))
 
     def number(self, key: str, default: Any) -> Any:
-        """A whole number of 1 or more."""
+        """Reads the whole number under a key, which must be 1 or more."""
         found = self._read(key, int, default, "an integer", "int")
         if found is not default and found < 1:
             self._report(key, "E112", f"is {found}", "it must be 1 or more")

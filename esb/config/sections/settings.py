@@ -155,7 +155,9 @@ class SettingsChecker:
                 self._diagnostics.add(("bus", "egress", index), "E681", "this entry of egress names no hosts", hint)
 
     def _check_approvals(self, bus: BusSettings) -> None:
-        """Approvals need the keys of the approvers, and a reload that waits for them."""
+        """Reports `approve` without an api-key login for the approvers, or with `reload = "watch"`, which cannot wait
+        for them.
+        """
         login = self._config.auth.get(bus.approvers)
         if (bus.approve or bus.approvers) and (login is None or login.kind != "api-key"):
             hint = 'write approvers = "NAME", and [auth.NAME] with api-key = "file:approvers"'
@@ -166,8 +168,9 @@ class SettingsChecker:
             self._diagnostics.add(("bus", "reload"), "E264", message, "remove one of them")
 
     def _check_digests(self) -> None:
-        """A source with a `sender` needs `[defaults] digests`, the route that sends the digests of quarantined
-        messages."""
+        """Reports E711 if `[defaults] digests` names no route, or is missing although a source has a `sender`. That
+        route sends the digests of quarantined messages.
+        """
         to = self._config.defaults.digests
         routes = self._config.routes
         if to and to not in routes and to not in self._config.stopped_routes:
@@ -199,7 +202,7 @@ class SettingsChecker:
             check_reference(bus.broker_password, self._config.secrets, ("bus", "broker_password"), self._diagnostics)
 
     def _check_admin(self, admin: str, key: str | None) -> None:
-        """A TCP address needs a key or a user."""
+        """Checks the address of the admin API. On TCP it needs a key, a user or a group."""
         if admin in ("", LOCAL_ADMIN) or admin.startswith("unix:"):
             return
         self._check_address(admin, ("bus", "admin"))

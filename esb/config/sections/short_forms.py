@@ -27,7 +27,9 @@ _REPLY_HINT: Final = (
 
 
 class ShortFormError(Exception):
-    """An invalid value: at the character `offset` of its text, or at one `key` of its long form."""
+    """A short or long form cannot be parsed. The fault is at the character `offset` of its text, or at one `key` of its
+    long form.
+    """
 
     def __init__(self, code: str, message: str, hint: str = "", *, offset: int | None = None, key: str = "") -> None:
         super().__init__(message)

@@ -102,7 +102,9 @@ def _is_recipient(context: ParseContext, name: str) -> bool:
 
 
 def _read_promises(context: ParseContext, step: ComponentSpec) -> dict[str, Promise]:
-    """The promises of a step about its targets. The requests of a called route have their own."""
+    """Returns what a step promises about its requests, such as `only_reads`, by target. A promise about a route or a
+    lookup gets a warning: the requests of a called route have their own.
+    """
     declared = {} if step.component.promises is None else step.component.promises(step.options)
     promises: dict[str, Promise] = {}
     for name, promise in declared.items():

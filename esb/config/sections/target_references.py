@@ -69,5 +69,7 @@ def _member_conflict(member: TargetSpec) -> str:
 
 
 def order_origin(target: TargetSpec) -> str:
-    """An addition to an error about an order that the configuration does not name."""
+    """Returns the remark for an error message that a target's order is a default and how to end it; "" if the
+    configuration names the order.
+    """
     return ' (by default; order_by = "none" ends it)' if target.has_default_order else ""

@@ -121,12 +121,16 @@ def _default_order(component: Component[Any], options: Any) -> Template | None:
 
 
 def _default_concurrency(component: Component[Any]) -> int:
-    """It applies to each node, and does not change the queues of a group as a configured one does."""
+    """Returns the concurrency of a target that sets none. It applies to each node, and does not change the queues of a
+    group as a configured one does.
+    """
     return component.concurrency or (1 if component.blocking else DEFAULT_CONCURRENCY)
 
 
 def _read_contract_check(context: ParseContext, section: SectionReader, place: Place, key: str) -> tuple[StepSpec, ...]:
-    """The contract under this key, as a check after all other steps."""
+    """Turns the contract under this key into a check step, which runs after all other steps. Returns no step without a
+    contract.
+    """
     contract = section.text(key, None)
     if contract is None:
         return ()
@@ -186,7 +190,9 @@ def _is_choice(item: Any) -> bool:
 
 
 def _read_choice(context: ParseContext, value: Mapping[str, Any], place: Place) -> Sequence[RecipientSpec]:
-    """The allowed recipients, among which a message selects its own."""
+    """Reads a `{ from = ..., allow = [...] }` or a routing slip, and returns the allowed recipients, among which a
+    message selects its own.
+    """
     keys.check_keys(context.diagnostics, place, value, _CHOICE_KEYS, suggest_word, message_prefix(place))
     selector_key = "slip" if "slip" in value else "from"
     if "from" in value and "slip" in value:
@@ -263,7 +269,7 @@ def _read_response(context: ParseContext, item: Any, name: str, place: Place) ->
 def _read_topic_recipient(
     context: ParseContext, name: str, place: Place, where: Place, do: tuple[StepSpec, ...]
 ) -> Sequence[RecipientSpec]:
-    """A topic, with the check of its contract."""
+    """Reads a recipient `topic:NAME`, and adds the check of the topic's contract to its steps."""
     if not is_topic_name(name):
         context.diagnostics.add(
             where,

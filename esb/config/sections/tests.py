@@ -41,14 +41,14 @@ KEYS_BY_TARGET: Final = ("delivered", "tries", "ends", "bodies", "holds")
 def read_tests(
     tests: Any, routes: Mapping[str, RouteSpec], targets: Mapping[str, Any], context: ParseContext
 ) -> tuple[TestSpec, ...]:
-    """All tests of the configuration. Their names must be unique."""
+    """Reads and checks each `[[test]]`. Their names must be unique."""
     return _read_scenarios(tests, TestSpec, "test", routes, targets, context)
 
 
 def read_probes(
     probes: Any, routes: Mapping[str, RouteSpec], targets: Mapping[str, Any], context: ParseContext
 ) -> tuple[ProbeSpec, ...]:
-    """All probes of the configuration. Their names must be unique."""
+    """Reads and checks each `[[probe]]`. Their names must be unique."""
     found = _read_scenarios(probes, ProbeSpec, "probe", routes, targets, context)
     for probe in found:
         values.check_name(probe.name, (*probe.place, "name"), context.diagnostics)

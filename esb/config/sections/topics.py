@@ -52,7 +52,9 @@ def retention_by_name(config: Config) -> dict[str, Retention]:
 
 
 def limit_retention(retain: Retention, limit: ClassRetention) -> Retention:
-    """The shorter times. No body outlasts the class's journey, and no sent record its body unless the class says so."""
+    """Returns the retention with each time cut to the limit of a data class. No body outlasts the class's journey, and
+    no sent record its body unless the class says so.
+    """
 
     def shortest(*times: Any) -> Any:
         return min((time for time in times if time is not None), default=None)

@@ -53,7 +53,9 @@ def _routes_into_stopped(routes: Mapping[str, RouteSpec], stopped: Mapping[str, 
 def required_places(
     route: RouteSpec, targets: Mapping[str, TargetSpec | None], maps: Mapping[str, MapSpec], names: Names = NO_NAMES
 ) -> Iterator[Place]:
-    """Every section that planning a message of the route depends on. It goes on without its copies."""
+    """Yields each section that planning a message of the route depends on. Targets of copies are left out, since the
+    message goes on without them.
+    """
     yield route.place
     for step in steps_of(route, targets, without=("copy",)):
         yield step.place[:2]

@@ -81,7 +81,7 @@ def first_not_waived(problems: Sequence[Problem], config: Config, today: date) -
 
 
 def _matches(problem: Problem, waiver: Waiver, config: Config) -> bool:
-    """The waiver of a connection also covers its uses."""
+    """Whether a waiver has the code and the place of a problem. The waiver of a connection also covers its uses."""
     at = waiver.at.strip()
     uses = (use for name, spec in config.connections.items() if at == f"connection.{name}" for use in spec.uses)
     places = (at, *(".".join(map(str, use)) for use in uses))

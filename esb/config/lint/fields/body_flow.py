@@ -53,8 +53,11 @@ _MAX_MAP_DEPTH: Final = 6
 
 
 class BodyFlow:
-    """Follows one route, from its source to every recipient. `header_once_places` are the places of reads and writes
-    whose format writes its header only once a file."""
+    """Follows the body through one route, from its source to every recipient, and reports steps and expressions that
+    cannot work on it.
+
+    `header_once_places` are the places of reads and writes whose format writes its header only once a file.
+    """
 
     def __init__(
         self,
@@ -289,7 +292,7 @@ class BodyFlow:
                 self._advise(place, (advice._replace(offset=None) for advice in found) if template else found)
 
     def _shaped(self, body: BodyState) -> ShapedBody | None:
-        """The body, if a read of the route has given it the types of a schema."""
+        """Returns the body with the types that a read of the route has taken from a schema, or None if it has none."""
         if not self._schema_reads or body.fields is None or body.fields.origin.startswith("map "):
             return None
         types = (
@@ -509,8 +512,9 @@ class BodyFlow:
         return next((field for field in fields if field.startswith(("body.", "body["))), "")
 
     def check_output(self, to: RecipientSpec, body: BodyState) -> None:
-        """A mapped body needs a write. A changed one is written in the format of the last read, which is worth a
-        warning."""
+        """Checks that the body has a format in which it can be sent to a recipient. A mapped body needs a write. A
+        changed one is written in the format of the last read, which is worth a warning.
+        """
         name = to.target or to.name.replace(":", " ")
         target = self._config.targets.get(to.target or "")
         if body.header_once and not (target and target.joins_lines):

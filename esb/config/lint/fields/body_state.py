@@ -14,7 +14,7 @@ from esb.config.specs.components import StepSpec
 
 
 class BodyState(Struct, frozen=True):
-    """The certain facts about the body.
+    """What the linter knows for certain about the body of a message at one step.
 
     `kind`: `bytes` as received, a `tree`, `mapped` (no format yet), `written` (bytes whose tree is still readable),
     `left` in the store because it is large, or `unknown`. `changed`: it differs from what was read as `format`.
@@ -37,7 +37,9 @@ class BodyState(Struct, frozen=True):
     output: Output = Output()
 
     def is_like(self, other: BodyState) -> bool:
-        """Whether the facts are the same, apart from the rows of tables: a row that is there has its columns."""
+        """Whether two states have the same facts, apart from `added_rows` and `output`. A row of a table that is there
+        has its columns.
+        """
         return replace(self, added_rows=other.added_rows, output=other.output) == other
 
 

@@ -14,7 +14,7 @@ MAX_NAMED_FIELDS: Final = 3
 
 
 def boolean_warning(route: str, values: Sequence[TextValue], format: str) -> Problem:
-    """The warning for the booleans that one line of the configuration passes on."""
+    """Returns the warning W446 for the declared booleans that one line of the configuration sends as strings."""
     declared_by = values[0].declared_by
     names = list(dict.fromkeys(map(_dotted_path, values)))
     kind = "a boolean, but it leaves as a string" if len(names) == 1 else "booleans, but they leave as strings"
@@ -26,7 +26,9 @@ def boolean_warning(route: str, values: Sequence[TextValue], format: str) -> Pro
 
 
 def _cure(values: Sequence[TextValue]) -> str:
-    """Names the conversion at the copy where that is enough, or else at the step that has made the strings."""
+    """Returns the hint on how to convert these strings to booleans: at the expression that copies them where that is
+    enough, or else at the step that has made the strings.
+    """
     first = values[0]
     if len(values) == 1 and first.copy is not None and first.copy.path and _is_always_one_string(first):
         return f"write bool({first.copy.path}), or string({first.copy.path}) to keep the string"

@@ -40,9 +40,11 @@ _CONVERTING: Final = frozenset({"arranges xml", "typed columns"})
 
 
 class _State(Struct, frozen=True):
-    """A message on its way through the `routes`. `format` is the one in which its body would be sent now, and
-    `has_booleans` whether that format has them. `written_at` is the place of its write. `senders` are the steps that
-    have sent it as a copy or a request."""
+    """What is known about the strings in a message, on its way through the `routes`.
+
+    `format` is the one in which its body would be sent now, and `has_booleans` whether that format has them.
+    `written_at` is the place of its write. `senders` are the steps that have sent it as a copy or a request.
+    """
 
     routes: tuple[str, ...]
     body: TextValue = NO_TEXT
@@ -75,7 +77,9 @@ class _State(Struct, frozen=True):
 
 
 def find_boolean_texts(config: Config, registry: Registry, peers: Mapping[Place, DescribedPeer]) -> list[Problem]:
-    """The warnings for all routes. `peers` describe the XML that the sources and targets at these places receive."""
+    """Returns a warning W446 for each place where a declared boolean is sent as a string, in all routes. `peers`
+    describe the XML that the sources and targets at these places receive.
+    """
     if not peers and not any(step.effect.contract for step in steps_of_config(config)):
         return []
     expressions = ExpressionChecker(config, registry, Diagnostics(SourceMap()))
@@ -83,7 +87,9 @@ def find_boolean_texts(config: Config, registry: Registry, peers: Mapping[Place,
 
 
 class _BooleanFlow:
-    """Follows each route to its receivers, also through other routes and topics."""
+    """Follows each route to its receivers, also through other routes and topics, to find declared booleans that are
+    sent as strings.
+    """
 
     def __init__(self, config: Config, tracer: ValueTracer, peers: Mapping[Place, DescribedPeer]) -> None:
         self._config = config
@@ -154,7 +160,9 @@ class _BooleanFlow:
         return next((self._received_by(member) for member in members if member.place in self._peers), NO_TEXT)
 
     def _after_steps(self, steps: Sequence[StepSpec], state: _State) -> _State:
-        """A step with an `if` is taken to run."""
+        """Returns the state of a message after these steps, and follows their copies and requests. A step with an `if`
+        is taken to run.
+        """
         for step in steps:
             self._follow_side_ways(step, state)
             state = self._after_inner_steps(step, state) if step.inner else self._after_step(step, state)
@@ -246,7 +254,9 @@ class _BooleanFlow:
             self._check_reply(step, state)
 
     def _request_of(self, step: StepSpec, name: str, state: _State) -> _State:
-        """The request of a step. A single value, and the fields for a GET, go into the address."""
+        """Returns the state of the request that a step sends to a target. A single value, and the fields for a GET, go
+        into the address, so they are not in its body.
+        """
         target = self._config.targets.get(name)
         contents = [value for _, value in leaves(step.options) if isinstance(value, RequestTemplate)]
         if not contents:
@@ -260,7 +270,9 @@ class _BooleanFlow:
         return state.as_json(body if is_known and not is_in_address else NO_TEXT)
 
     def _check_reply(self, step: StepSpec, state: _State) -> None:
-        """The whole body is returned in its own format, and any other value as JSON."""
+        """Reports the booleans that a reply step would return as strings. The whole body is returned in its own format,
+        and any other value as JSON.
+        """
         route = self._config.routes[state.routes[0]]
         template = getattr(step.options, "value", None)
         if not isinstance(template, str) or any(_CONVERTING & source.traits for source in route.sources):
@@ -274,7 +286,9 @@ class _BooleanFlow:
             self._report(reply, place)
 
     def _report(self, sent: _State, place: Place) -> None:
-        """Warns at each expression that has copied such booleans, and at this place of all others."""
+        """Warns of the booleans that are strings in a sent body: at the expression that has copied them, or else at
+        `place`.
+        """
         booleans = ((value.copy.place if value.copy else place, value) for value in sent.body.booleans())
         for here, values in group_pairs(booleans).items():
             self._found.append(self._config.locate(here, boolean_warning(sent.routes[-1], values, sent.format)))

@@ -54,7 +54,9 @@ class Classified(Struct, frozen=True):
         return (path.root, *TreeRules.of(self.format).resolved(path)[0].keys)
 
     def with_contract(self, fields: Labels) -> Classified:
-        """With the fields of a contract, unless they are protected already or cannot be there."""
+        """Returns a copy that also has the classified fields of a contract, unless they are protected already or cannot
+        be there.
+        """
         safe = [keys for keys, label in self.labels.items() if label == SAFE]
         new = {
             keys: label
@@ -66,7 +68,7 @@ class Classified(Struct, frozen=True):
         return replace(self, labels={**received, **new, **self.labels})
 
     def with_values(self, keys: Keys, values: Labels) -> Classified:
-        """With a new value at a path. `values` has the labels within the value."""
+        """Returns a copy in which a new value is set at a path. `values` has the labels within that value."""
         if not keys:
             return self
         others = {path: label for path, label in self.labels.items() if not _covers(keys, path)}
@@ -74,7 +76,9 @@ class Classified(Struct, frozen=True):
         return replace(self, labels=others | {(*keys, *path): label for path, label in values.items()}, names=names)
 
     def with_parts(self, keys: Keys) -> Classified:
-        """After a split at a path. The fields around the parts are in `parent`."""
+        """Returns the classified fields of a part, after a split at a path. The fields around the parts are in
+        `parent`.
+        """
         around = {("parent", ANYWHERE, path[-1]): label for path, label in self.labels.items() if label != SAFE}
         anywhere = {path[1:]: label for path, label in self.labels.items() if path[:2] == ("body", ANYWHERE)}
         inner = dict(self._below(keys)) | anywhere
@@ -83,7 +87,9 @@ class Classified(Struct, frozen=True):
         return replace(self, labels={**self.labels, **around}).with_values(("body",), inner)
 
     def in_expression(self, text: str, item: Keys = ()) -> Labels:
-        """The labels within the value of an expression. `item` is the path that this variable stands for."""
+        """Returns the labels of the classified fields that end up in the value of an expression. `item` is the path
+        that this variable stands for.
+        """
         found: dict[Keys, str] = {}
         for match in _REFERENCE.finditer(text):
             names = tuple(dotted or quoted for dotted, quoted in re.findall(_KEY, re.sub(_SELECTOR, "", match[2])))
@@ -97,8 +103,9 @@ class Classified(Struct, frozen=True):
         return found
 
     def in_map(self, name: str, maps: Mapping[str, MapSpec], depth: int = 0) -> Labels:
-        """The labels within the result of a map. It is left out of `maps` for its inner maps, since it may use
-        itself."""
+        """Returns the labels of the classified fields that end up in the result of a map. The map is left out of `maps`
+        for its inner maps, since it may use itself.
+        """
         if name not in maps:
             return {}
         others = {key: spec for key, spec in maps.items() if key != name}

@@ -26,7 +26,9 @@ MAX_NAMED_FIELDS: Final = 3
 
 
 class ContractFlow:
-    """Checks the recipients of one route. `fields` knows the fields of a body after a contract or a map."""
+    """Compares the body that one route sends with the contract that each recipient accepts. `fields` knows the fields
+    of a body after a contract or a map.
+    """
 
     def __init__(self, config: Config, route: RouteSpec, diagnostics: Diagnostics, fields: FieldAccessChecker) -> None:
         self._config = config

@@ -24,7 +24,9 @@ class FieldPath(NamedTuple):
 
 
 def fields_read(tree: Any, root: str = "body") -> list[FieldPath]:
-    """The longest paths below `root` in an expression. The variable of a loop stands for the items of its list."""
+    """Returns the longest field paths below `root` that an expression reads. The variable of a loop stands for the
+    items of its list.
+    """
     return list(_walk(tree, {_ROOT: (root,)}, guarded=False, negated=False))
 
 

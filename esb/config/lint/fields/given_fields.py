@@ -47,7 +47,7 @@ _GIVERS: Final = {
 
 
 class Unknown(NamedTuple):
-    """A warning, with the position of the field's name in its expression."""
+    """A warning about a field that nothing provides, with the position of its name in the expression."""
 
     message: str
     hint: str
@@ -64,7 +64,9 @@ def fields_of_source(source: SourceSpec) -> frozenset[str]:
 
 
 def check_given_fields(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
-    """Warns of each such field in the expressions of the configuration."""
+    """Reports W470 for each field of `source`, `part`, `parent` or `var` that an expression reads and that nothing
+    provides.
+    """
     given = GivenFields(config)
     for route, (text, place, _, is_template, _) in given.readings:
         if isinstance(text, str):
@@ -76,7 +78,9 @@ def check_given_fields(config: Config, diagnostics: Diagnostics, expressions: Ex
 
 
 class GivenFields:
-    """The fields that the messages of each route can have. Only for parts the order of the steps counts."""
+    """Knows which fields of `source`, `part`, `parent` and `var` the messages of each route can have. Only for parts
+    the order of the steps counts.
+    """
 
     def __init__(self, config: Config) -> None:
         self._config = config
@@ -84,7 +88,9 @@ class GivenFields:
 
     @cached_property
     def readings(self) -> list[tuple[RouteSpec, Reading]]:
-        """The steps of all routes, and their texts that name one of the variables."""
+        """The steps of all routes, and their texts that mention `source`, `part`, `parent` or `var`, each with its
+        route.
+        """
         return [
             (route, reading)
             for route, reading in route_readings(self._config)
@@ -121,7 +127,7 @@ class GivenFields:
         return frozenset(to.response for route in routes for to in route.recipients if to.response)
 
     def warnings_of_step(self, step: StepSpec, programs: Sequence[Program]) -> Iterator[Problem]:
-        """The warnings for expressions that are known only when their step is opened."""
+        """Yields W470 for the unknown fields in expressions that are known only when their step is opened."""
         for program in (program for program in programs if _MENTION.search(program.text)):
             for route in self._users[step.place].values():
                 for message, hint, _ in self.unknown_in(program, route, step.place):
@@ -159,7 +165,9 @@ class GivenFields:
         return self._by_route[route.name]
 
     def _source_fields(self, route: RouteSpec, seen: set[str]) -> set[str]:
-        """Any field is possible in a route that nothing in this configuration sends to."""
+        """Returns the fields of `source` that a route's messages can have, also from other routes and from steps. Any
+        field is possible in a route that nothing in this configuration sends to.
+        """
         seen.add(route.name)
         config = self._config
         senders = self._senders.get(route.name, ())

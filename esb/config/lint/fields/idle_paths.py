@@ -39,7 +39,9 @@ _OTHER_FIELD: Final = "writes another field"
 
 
 class IdlePaths:
-    """Checks the paths of `Component.path_options`, of steps, field lists, `hide`, logins and `parseXml`."""
+    """Reports W956 for paths that are spelt so that they match nothing. It checks those of `Component.path_options`, of
+    steps, field lists, `hide`, logins and `parseXml`.
+    """
 
     def __init__(
         self, config: Config, diagnostics: Diagnostics, components: ComponentReader, fields: FieldAccessChecker
@@ -57,7 +59,9 @@ class IdlePaths:
         self._reported: set[tuple[Place, str]] = set()
 
     def check(self, bodies: Mapping[tuple[str, Place], BodyState], expressions: ExpressionChecker) -> None:
-        """Runs the checks. `bodies` has the body in front of each step, by the route and the place."""
+        """Checks all paths of the configuration. `bodies` has the body in front of each step, by the route and the
+        place.
+        """
         self._check_hidden_names()
         for auth in self._config.auth.values():
             self._check_login(auth)
@@ -72,7 +76,9 @@ class IdlePaths:
                 self._check_step(step, self._names_of_format.get(format))
 
     def _check_hidden_names(self) -> None:
-        """`hide` takes names. A path is harmless if the name at its end is hidden too."""
+        """Warns of a path in `[bus] hide`, which takes only names. A path is harmless if the name at its end is hidden
+        too.
+        """
         mask = Mask(self._config.hidden_fields)
         for index, text in enumerate(self._config.bus.hide):
             found = find_misspelling(text, "name")
@@ -105,7 +111,9 @@ class IdlePaths:
                 self._warn(spec.option_place((option, *keys)), option, text, found, effect)
 
     def _check_step(self, step: StepSpec, names: FormatNames | None) -> None:
-        """`names` is None when the format of the body is not known."""
+        """Warns of misspelt paths that a step removes, protects, sets or splits at, and of those in its field list.
+        `names` is None when the format of the body is not known.
+        """
         effect = step.effect
         key = step.component.name
         for text in filter(body_path, effect.removes + effect.protects + effect.reveals):
@@ -123,7 +131,9 @@ class IdlePaths:
             self._check_field_list((*step.place, "shape"), effect.shape, self._names_at.get(step.place))
 
     def _check_written_paths(self, step: StepSpec, names: FormatNames | None) -> None:
-        """A new element may get a prefix, and a new column any name. Only a path in the main option takes brackets."""
+        """Warns of misspelt paths that a step writes to. A new element may get a prefix, and a new column any name.
+        Only a path in the main option takes brackets.
+        """
         names = replace(names or _MAY_BE_COLUMNS, has_prefixes=True)
         places = {text: option_place(step, text) for text in step.effect.sets}
         for option, form in step.component.path_options.items():

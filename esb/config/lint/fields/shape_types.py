@@ -25,13 +25,17 @@ _WRITTEN_NUMBER: Final = re.compile(r"-?[0-9]+(?:\.([0-9]+))?")
 
 
 class ShapedBody(Struct, frozen=True):
-    """The body of a read with a schema. `typed` are the last names of the paths in its `types`."""
+    """A body that a read has typed by a schema, with the checks for surprising types. `typed` are the last names of the
+    paths in the read's `types`.
+    """
 
     shape: Shape
     typed: Collection[str]
 
     def advise(self, tree: Any, known: Mapping[str, Names], *, is_text: bool = False) -> Iterator[Advice]:
-        """The warnings for an expression. `is_text`: it is a placeholder."""
+        """Yields W443 where an expression compares amounts that are strings, or uses as text a code that has lost its
+        leading zeros. `is_text` says that the expression is a placeholder.
+        """
         if is_text and _needs_zeros(self._shape_of(tree, known)):
             yield _lost_zeros(tree)
         for node, variables in nodes_of(tree, known):
@@ -51,7 +55,9 @@ class ShapedBody(Struct, frozen=True):
         return bool(_decimal_places(self._shape_of(tree, known)))
 
     def copied_list(self, tree: Any, known: Mapping[str, Names], listed: Collection[str]) -> str:
-        """Like `first_list`, for the element that an expression copies, and for those within it."""
+        """Returns the name of an element that may repeat and is not `listed`, in the value that an expression copies;
+        "" if there is none.
+        """
         names = field_names(tree, known) if type(tree) in (Select, Name) else ()
         field = self.shape.at(names[1:-1]).field(names[-1]) if names else None
         if field is not None and field.most > 1 and type(tree) is Select and field.name not in listed:
@@ -59,7 +65,7 @@ class ShapedBody(Struct, frozen=True):
         return "" if field is None else first_list(field.shape, listed)
 
     def amount_columns(self) -> list[str]:
-        """The columns of the rows that have such an amount."""
+        """The columns that hold an amount which the schema declares as a string."""
         fields = self.shape.at(["rows"] if "rows" in self.shape.fields() else []).fields()
         return [name for name, field in fields.items() if name not in self.typed and _decimal_places(field.shape)]
 
@@ -81,7 +87,9 @@ def written_in_two_forms(name: str) -> Advice:
 
 
 def written_as_text(column: str) -> Advice:
-    """The warning for a column with such an amount, in a format with numbers of its own."""
+    """Returns the warning W443 for a column whose amount the schema declares as a string, and that is written in a
+    format with numbers of its own.
+    """
     message = f"the shape declares the amount in {column} as a string, so it stays a string with a decimal point"
     return Advice("W443", message, 'write decimal(x) or string(x), or give it the type "decimal" or "text" in types')
 
@@ -104,8 +112,12 @@ def _unequal_amount(sides: list[tuple[Any, Shape]]) -> Any:
 
 
 def _decimal_places(shape: Shape) -> set[int]:
-    """The numbers of places that a string can have, if its format or pattern is that of an amount. A position such as
-    1.10 needs its point and can have one place, and a diagnosis such as 250.00 has a fixed width."""
+    """Returns the numbers of decimal places that a string field can have, if its format or pattern is that of an
+    amount, and else none.
+
+    Two look-alikes are no amounts: a position such as 1.10 needs its point and can have one place, and a diagnosis such
+    as 250.00 has a fixed width.
+    """
     if shape.type != "text" or (
         shape.limits.get("format") not in _NUMBER_FORMATS and _allows(shape, "1.1.1", "A1", "A")
     ):

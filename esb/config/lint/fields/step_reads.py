@@ -27,7 +27,9 @@ _PART_OPTIONS: Final = ("once", "keys", "order_by")
 def reads_of_step(
     step: StepSpec, config: Config, environment: Environment, members: StepMembers = StepMembers()
 ) -> tuple[Read, ...]:
-    """The reads of a step, without those of its `if` and its inner steps. `members` are those of the opened step."""
+    """Returns the fields of the body that a step reads, without those of its `if` and its inner steps. `members` are
+    those of the opened step.
+    """
     collector = StepReads(config, environment)
     collector.add_step(step)
     if members.add_reads is not None:
@@ -40,7 +42,9 @@ def reads_of_step(
 
 
 class StepReads(ReadCollector):
-    """Collects the reads of texts of the configuration. An invalid text has none."""
+    """Collects the fields of the body that the expressions, templates and maps of steps read. An invalid text reads
+    none.
+    """
 
     def __init__(self, config: Config, environment: Environment) -> None:
         super().__init__()
@@ -88,7 +92,9 @@ class StepReads(ReadCollector):
         return self.items(tree, variables) if is_list else self.follow(tree, variables)
 
     def _chosen_item(self, text: str) -> Value:
-        """The `item` of a path with choices, which also read the fields that they compare."""
+        """Returns what `item` stands for in the value of a path that selects items. Also notes the fields that its
+        selectors compare as read.
+        """
         if not (text.startswith("body") and chooses_items(text)):
             return COMPUTED
         path = TreePath.parse(text, ("body",), choices=True)

@@ -58,8 +58,11 @@ class Copy(NamedTuple):
 
 
 class TextValue(Struct, frozen=True):
-    """A value or an object, or a list of those. With an `origin` its values are strings, apart from the `fields` that
-    steps have set. `declared_by` is the file or contract that has the `shape`. `path` leads to it in its document."""
+    """Describes a value, an object or a list in a message, and which of its parts are still untyped strings.
+
+    With an `origin` its values are strings, apart from the `fields` that steps have set. `declared_by` is the file or
+    contract that has the `shape`. `path` leads to it in its document.
+    """
 
     origin: Origin | None = None
     shape: Shape = UNKNOWN_SHAPE
@@ -135,7 +138,9 @@ Variables = Mapping[str, TextValue]
 
 
 def either_value(values: Sequence[TextValue]) -> TextValue:
-    """Stands for a value that is one of several: the first with a declared boolean."""
+    """Picks one value to stand for several alternatives: the first with a declared boolean, or else the first that is
+    known.
+    """
     known = [value for value in values if value != NO_TEXT]
     if len(known) > 1:
         known = [value for value in known if value.booleans()] or known

@@ -41,7 +41,9 @@ class _Way(Struct, frozen=True):
 
 
 class UnencryptedFields:
-    """Follows each route to its targets, also through other routes and topics."""
+    """Finds the fields with a data class that reach a target without TLS (W680). It follows each route to its targets,
+    also through other routes and topics.
+    """
 
     def __init__(self, config: Config, contract_of: Callable[[str], Contract], context_of: ContextOf) -> None:
         self._config = config
@@ -104,7 +106,9 @@ class UnencryptedFields:
         return None
 
     def _original_of(self, way: _Way) -> Classified:
-        """The message before its steps, which may have the fields of any contract of its route."""
+        """Returns the classified fields of the message as it entered the route, which may have the fields of any
+        contract of that route.
+        """
         state = way.entered
         for step in steps_of(way.route, self._config.targets):
             if step.effect.contract is not None:
@@ -123,7 +127,9 @@ class UnencryptedFields:
         return state
 
     def _follow_requests(self, step: StepSpec, state: Classified, way: _Way) -> None:
-        """A lookup sends only its key, and a masked copy has no hidden values."""
+        """Follows the requests and copies of a step to their targets. A lookup sends only its key, and a masked copy
+        has no hidden values.
+        """
         if step.effect.lookup is not None:
             sent = _read_by(step, state)
             for request in step.request_maps:

@@ -41,7 +41,7 @@ _COMPARISONS: Final = frozenset(("==", "<", "<=", ">", ">="))
 
 
 class Doubt(NamedTuple):
-    """A warning about a read."""
+    """A warning about a field that an expression reads, with its place."""
 
     place: Place
     code: str
@@ -50,7 +50,9 @@ class Doubt(NamedTuple):
 
 
 def doubts_about_reads(collector: ReadCollector, body: KnownFields) -> Iterator[Doubt]:
-    """The names that the body cannot have or that probably mean another field, and the codes that it cannot have."""
+    """Yields a warning for each field name that the body cannot have or that probably means another field, and for each
+    comparison with a code that the field cannot have.
+    """
     yield from _unknown_names(collector.reads, body)
     for path, value, place in collector.comparisons:
         shape = body.shape.at(path)
@@ -60,7 +62,9 @@ def doubts_about_reads(collector: ReadCollector, body: KnownFields) -> Iterator[
 
 
 def _unknown_names(reads: Sequence[Read], body: KnownFields) -> Iterator[Doubt]:
-    """Each name is given once, at its first place."""
+    """Yields W471 for each field that is read although the body's shape does not define it. Each name is reported once,
+    at its first place.
+    """
     use = BodyUse(reads)
     gaps = dict[Keys, tuple[Place, Shape]]()
     lists = {path for read in reads if read.use == "list" for path in read.paths}
@@ -109,7 +113,9 @@ class LocatedText(NamedTuple):
 
 
 class FieldAccessChecker:
-    """Checks fields against contracts and maps. The shape of each contract is read once."""
+    """Checks the fields that expressions read against the contract or map that describes the body. The shape of each
+    contract is read once.
+    """
 
     def __init__(self, config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
         self._config = config

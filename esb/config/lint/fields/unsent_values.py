@@ -37,7 +37,7 @@ class Use(NamedTuple):
 
 
 class UnsentValues:
-    """Checks one configuration."""
+    """Reports W822 for each body or field that steps build for a target which never sends it."""
 
     def __init__(self, config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
         self._config = config
@@ -54,7 +54,9 @@ class UnsentValues:
                     self._check_requests(step)
 
     def _check_target(self, target: TargetSpec) -> Use | None:
-        """Returns the use of the body that the target gets."""
+        """Checks a target and its steps for unsent values, and returns which fields they use of the body that the
+        target gets.
+        """
         if target.batch is not None and not target.takes_body:
             self._report((*target.place, "batch"), [], Use(targets=frozenset({target.name})))
         question = target.ask_first
@@ -96,7 +98,9 @@ class UnsentValues:
         return use
 
     def _check_requests(self, step: StepSpec) -> None:
-        """A `with` is for the callees that its own table names. `page` may add a field to it."""
+        """Checks that the callees of a step use what its `with` gives them. A `with` is for the callees that its own
+        table names. `page` may add a field to it.
+        """
         options = list(leaves(step.options, all_fields=True))
         for path, content in options:
             if isinstance(content, RequestTemplate):
@@ -138,7 +142,9 @@ class UnsentValues:
         return use
 
     def _use_by_target(self, target: TargetSpec) -> Use | None:
-        """The use behind the steps of a target, by itself, its members and its question."""
+        """Returns the fields that a target, its members and its question use of the body after the target's steps; None
+        if any may be used.
+        """
         config = self._config
         uses: list[Use | None] = []
         for part in config.find_targets(with_linked_targets([target.name], config.targets)):

@@ -48,7 +48,10 @@ def check_untyped_columns(config: Config, diagnostics: Diagnostics, expressions:
 def _check_read(
     read: StepSpec, later: Sequence[Reading], has_table: bool, diagnostics: Diagnostics, expressions: ExpressionChecker
 ) -> None:
-    """The check cannot know all columns of a file. So one declared text shows that the codes have their type."""
+    """Reports W444 if the columns of a read lack a type, so that a later writer may take a code for a number.
+
+    The check cannot know all columns of a file. So one declared text shows that the codes have their type.
+    """
     options = read.options.codec_options
     mark = options.get("decimal")
     types = {**getattr(read.options, "types", {}), **options.get("types", {})}
@@ -114,7 +117,9 @@ def _check_lookups(
     diagnostics: Diagnostics,
     expressions: ExpressionChecker,
 ) -> None:
-    """A text such as 10.20 of a lookup is written as a number, also if it is a code."""
+    """Reports W444 if a lookup has an untyped text such as 10.20, which this write turns into a number even if it is a
+    code.
+    """
     if "own numbers" not in write.codec_traits or write.options.codec_options.get("decimal") == ".":
         return
     if write.options.text_columns:

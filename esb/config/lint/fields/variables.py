@@ -80,7 +80,9 @@ def _unset(programs: Sequence[Program], known: Names) -> Iterator[OptionError]:
 
 
 def route_readings(config: Config) -> Iterator[tuple[RouteSpec, Reading]]:
-    """The readings of all routes. A route that gets responses begins with the variables of their requests."""
+    """Yields each step, expression and template of every route, with the `local` variables that may be set there. A
+    route that gets responses begins with the variables of their requests.
+    """
     flows = {name: _Flow(config, route, frozenset()) for name, route in config.routes.items()}
     pending = list(flows.values())
     while pending:
@@ -94,7 +96,9 @@ def route_readings(config: Config) -> Iterator[tuple[RouteSpec, Reading]]:
 
 
 class _Flow:
-    """The readings of one route. `handed_on` are the routes that get responses, with the variables for them."""
+    """Walks one route and collects its steps and texts in `readings`, each with the variables that may be set there.
+    `handed_on` are the routes that get responses, with the variables for them.
+    """
 
     def __init__(self, config: Config, route: RouteSpec, initial: Names) -> None:
         self._config = config

@@ -40,7 +40,9 @@ class ResultShapes:
         self._shapes: dict[str, Shape] = {}
 
     def of_map(self, name: str) -> Shape:
-        """Nothing is known of a map within itself, or of an object into which other fields are copied."""
+        """Returns the shape of a map's result. Nothing is known of a map within itself, or of an object into which
+        other fields are copied.
+        """
         if name not in self._maps or name in self._shapes:
             return self._shapes.get(name, UNKNOWN_SHAPE)
         self._shapes[name] = UNKNOWN_SHAPE
@@ -84,7 +86,9 @@ def _only_constants(value: Shape) -> Shape:
 
 
 def _is_calculation(node: Any) -> bool:
-    """`+` also joins lists."""
+    """Whether an expression is arithmetic, and so gives a single value. `+` also joins lists, so it counts only beside
+    a constant or another calculation.
+    """
     if isinstance(node, Call) and node.name == "+":
         return any(isinstance(part, Constant) or _is_calculation(part) for part in node.arguments)
     return isinstance(node, Call) and node.name in ("-", "*", "/", "%", "round", "sum")
@@ -108,9 +112,12 @@ def _constants(node: Any) -> Iterator[Any]:
 
 
 class Output(Struct, frozen=True):
-    """The paths that steps have set, each with the shape of its value, the removed paths, the `root` of a write and
+    """What the steps since the last map or read have changed in a body, for the comparison with a contract.
+
+    It has the paths that steps have set, each with the shape of its value, the removed paths, the `root` of a write and
     its `namespaces` if it writes XML, and the `source` that the last map has read. With `gets_namespaces` a schema
-    gives the names without a prefix their namespaces."""
+    gives the names without a prefix their namespaces.
+    """
 
     sets: Mapping[Keys, Shape] = {}
     removed: frozenset[Keys] = frozenset()
@@ -145,7 +152,9 @@ class Output(Struct, frozen=True):
 
 
 class ContractMismatch(NamedTuple):
-    """`origin` is the map, or "set". `is_certain`: it holds for every message."""
+    """A difference between the written body and a contract, at one field. `origin` is the map, or "set". `is_certain`
+    says that it holds for every message.
+    """
 
     origin: str
     path: Keys
@@ -158,7 +167,9 @@ class ContractMismatch(NamedTuple):
 def find_differences(
     body: KnownFields | None, output: Output, contract: KnownFields, prefixes: Mapping[str, str]
 ) -> list[ContractMismatch]:
-    """The fields that are missing or too many, and the constants that are no codes."""
+    """Compares the output of a map and of `set` steps with a contract. Returns the fields that are missing or not
+    allowed, and the constants that are none of its codes.
+    """
     given = [("set", _holding(path, value)) for path, value in output.sets.items()]
     if body is not None and body.origin.startswith("map "):
         given.insert(0, (body.origin, body.shape))
@@ -187,7 +198,9 @@ def _holding(path: Keys, value: Shape) -> Shape:
 
 
 def _is_in_choice(name: str, particle: Particle | None) -> bool:
-    """Earlier releases have started a file without such an element. Each element is a choice of its substitutes."""
+    """Whether an element is within a choice of the content model. Its absence is then only a warning, because earlier
+    releases have started such a file. The choice that each element forms with its substitutes does not count.
+    """
     parts = [part for part in particle.parts if part.kind != "element"] if particle else []
     holders = [part for part in parts if name in map(local_name, part.names)]
     is_choice = particle is not None and particle.kind == "choice"
@@ -195,7 +208,9 @@ def _is_in_choice(name: str, particle: Particle | None) -> bool:
 
 
 class _Comparison:
-    """Walks a result along a contract. A map that is used twice for one type is compared once."""
+    """Compares the shape of a result with a contract, field by field. A map that is used twice for one type is compared
+    once.
+    """
 
     def __init__(
         self, origin: str, contract: KnownFields, namespaces: Mapping[str, str] | None, gets_namespaces: bool
@@ -211,7 +226,9 @@ class _Comparison:
     def differences(
         self, given: Shape, wanted: Shape, above: Keys, scope: Mapping[str, Shape], *, is_sure: bool
     ) -> Iterator[ContractMismatch]:
-        """`scope` has the shapes of the variables that the map reads."""
+        """Yields the mismatches between a given and a wanted shape, at the path `above` and below it. `scope` has the
+        shapes of the variables that the map reads.
+        """
         if (key := (given.fields if "each" in given.limits else given, wanted)) in self._seen:
             return
         self._seen.add(key)
@@ -239,7 +256,9 @@ class _Comparison:
                 yield ContractMismatch(self._origin, (*above, name), "present", "is not allowed", is_certain, hint)
 
     def _other_namespace(self, field: Field, declared: Field, owner: Shape, above: Keys) -> Iterator[ContractMismatch]:
-        """Each namespace is reported once. A schema without one may have inherited it."""
+        """Yields a mismatch if an XML element is written in another namespace than the contract has. Each namespace is
+        reported once. A schema without one may have inherited it.
+        """
         if any(key.startswith("@xmlns") for key in field.shape.fields()):
             self._namespaces = None
         known = self._namespaces
@@ -264,7 +283,9 @@ class _Comparison:
     def _missing(
         self, given: Shape, fields: Mapping[str, Field], wanted: Shape, above: Keys, *, is_sure: bool
     ) -> Iterator[ContractMismatch]:
-        """An object whose fields are all optional is left out with them."""
+        """Yields the required fields and choices that an object lacks or may lack. An object whose fields are all
+        optional is left out with them.
+        """
         if self._is_xml and wanted.nullable and "@nil" in fields:
             return
         is_whole = given.closed or (self._is_xml and bool(given.type))

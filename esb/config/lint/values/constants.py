@@ -23,7 +23,9 @@ def is_digits_and_signs(text: str) -> bool:
 
 
 def is_calculated_code(program: Program) -> bool:
-    """Whether `check_calculated` reports this expression."""
+    """Whether an expression looks like a code or a date, such as `0100` or `9999-12-31`, but is evaluated as a
+    number.
+    """
     return bool(_as_number(program.text.strip(), program))
 
 
@@ -39,7 +41,9 @@ def check_calculated(program: Program, place: Place, diagnostics: Diagnostics, f
 
 
 def _as_number(text: str, program: Program) -> str:
-    """The spelling that can only mean a number; "" when the text has no other meaning."""
+    """For an expression that may be meant as a string, returns the spelling that can only mean a number. Returns ""
+    when the text has no other meaning.
+    """
     tree = program.tree
     if isinstance(tree, Constant) and tree.type in ("int", "uint", "double") and re.fullmatch(r"-?[0-9][\w.]*", text):
         plain = f"{Decimal(repr(float(tree.value))):f}" if tree.type == "double" else str(int(tree.value))

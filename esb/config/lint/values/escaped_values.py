@@ -23,7 +23,9 @@ from esb.plugin.option_types import QUOTING, RequestTemplate, Template
 def check_escaped_values(
     config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker, components: Sequence[ComponentSpec]
 ) -> None:
-    """Runs after all expressions are checked. `components` are all of the configuration, with the formats."""
+    """Warns of values that are escaped by hand where esb escapes them again. It runs after all expressions are checked.
+    `components` are all of the configuration, with the formats.
+    """
     trees: dict[Place, list[Any]] = defaultdict(list)
     for place, _, program in expressions.checked:
         trees[place].append(program.tree)
@@ -36,7 +38,7 @@ def check_escaped_values(
 
 
 def _escaped_places(config: Config, components: Sequence[ComponentSpec]) -> Iterator[tuple[Place, str]]:
-    """Each place with the pattern of its escapes."""
+    """Yields each place whose value a template or a later write escapes, with the pattern of these escapes."""
     for text, place in (item for spec in components for item in expressions_in(spec)):
         if isinstance(text, Template):
             yield place, ESCAPES.get(QUOTING.get(type(text)) or "", "")

@@ -18,8 +18,11 @@ _PLACEHOLDER: Final = re.compile(f"{_EXPRESSION}|{_NAME}")
 
 
 def check_idle_braces(spec: ComponentSpec, diagnostics: Diagnostics) -> None:
-    """Warns of each such option. Templates, expressions and secrets have types of their own. Inner steps and the
-    options of a format are checked as components themselves."""
+    """Reports W950 for a placeholder in an option that is a plain string, where it would stay as it is.
+
+    Templates, expressions and secrets have types of their own. Inner steps and the options of a format are checked as
+    components themselves.
+    """
     component = spec.component
     inner = () if component.inner is None else component.inner(spec.options)
     exempt = {"codec_options", *component.own_braces, *component.texts_in_format_1}

@@ -21,7 +21,9 @@ _TEXTS_AND_NUMBERS: Final = ("string", "int", "uint", "double", "decimal")
 
 
 def check_idle_spellings(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
-    """Warns of each such option. The write of a target gets the values of all its routes."""
+    """Reports W309 for a `dates`, `true` or `false` option of a write that never gets a date or a boolean. The write of
+    a target gets the values of all its routes.
+    """
     is_idle: dict[Place, bool] = {}
     for route in config.routes.values():
         steps = steps_of(route, config.targets)

@@ -21,13 +21,17 @@ _OF_NUMBERS: Final = frozenset((*CEL_FUNCTIONS, *_ROUNDINGS, "-_", "decimal", "d
 
 
 def lost_values(program: Program) -> list[Finding]:
-    """The warnings for an expression. One such as `12/31/2026` is no calculation, and has a finding of its own."""
+    """Returns warnings for the parts of an expression that silently lose a value, such as a division that drops its
+    remainder. An expression such as `12/31/2026` is no calculation, and has a finding of its own.
+    """
     is_worth_a_walk = any(sign in program.text for sign in ("/", "default", "[*]"))
     return list(_findings(program, program.tree)) if is_worth_a_walk and not is_calculated_code(program) else []
 
 
 def _findings(program: Program, node: Any, *, is_rounded: bool = False) -> Iterator[Finding]:
-    """`is_rounded`: the call around the part asks for a whole number."""
+    """Yields the warnings about lost values in one node of an expression and below it. `is_rounded` says that the call
+    around the node asks for a whole number.
+    """
     match node:
         case Call(name="/", type="int" | "uint", arguments=(left, right)) if not is_rounded:
             if _drops_remainder(program, node):

@@ -28,7 +28,9 @@ _CHECKED_ELSEWHERE = (Secret, Expression, RequestMap)
 
 
 class SecretNames:
-    """Checks options, expressions, maps, templates and variables. It runs after the checks of the expressions."""
+    """Reports each `secret:NAME` that would be used literally instead of as the secret, in options, expressions, maps,
+    templates and variables. It runs after the checks of the expressions.
+    """
 
     def __init__(self, config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
         self._config = config
@@ -58,7 +60,9 @@ class SecretNames:
                 self._check_plain(value, ("var", *path))
 
     def _check_options(self, spec: ComponentSpec, components: set[Place]) -> None:
-        """The options of a format, and those of the steps within a step, are checked with their own component."""
+        """Checks the references to secrets in the options of a component. The options of a format, and those of the
+        steps within a step, are checked with their own component.
+        """
         component = spec.component
         for path, value in leaves(spec.options, all_fields=True):
             if not isinstance(value, str) or "secret:" not in value or isinstance(value, _CHECKED_ELSEWHERE):

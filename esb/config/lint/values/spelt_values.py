@@ -35,7 +35,9 @@ _TO_FORMAT_2: Final = "or change to esb = 2"
 
 
 def check_spelt_values(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker, seen: Bodies) -> None:
-    """Checks all expressions of the configuration."""
+    """Reports the operators in all expressions whose result depends on how the sender spells a value, such as a `+`
+    that may add or join.
+    """
     bodies: dict[Place, list[BodyState]] = defaultdict(list)
     of_step = BodyState("unknown")
     gets_own_days: set[Place] = set()
@@ -67,7 +69,9 @@ def _day_in_format_2(node: Any) -> Advice:
 
 
 def doubts_about(program: Program, config: Config, bodies: Sequence[BodyState] = ()) -> Iterator[Advice]:
-    """The errors and warnings for one expression. `bodies` are all that it can see, as far as they are known."""
+    """Yields the errors and warnings for the ambiguous operators of one expression. `bodies` are all that it can see,
+    as far as they are known.
+    """
     operators = Operators(program.text, config, bodies)
     for node in _calls(program.tree):
         if node.name == "+":
@@ -89,7 +93,7 @@ def _calls(node: Any, *, is_list: bool = False) -> Iterator[Call]:
 
 
 class Operators:
-    """Checks the operators of one expression."""
+    """Checks one expression for operators whose result depends on whether a value is a string or a number."""
 
     def __init__(self, text: str, config: Config, bodies: Sequence[BodyState]) -> None:
         self._text = text
@@ -98,7 +102,9 @@ class Operators:
         self._has_texts = any(body.text_format or TreeRules.of(body.format).numbered for body in bodies)
 
     def check_plus(self, node: Call) -> Iterator[Advice]:
-        """Asks what `+` of two fields means. Format 1 is asked only where their values are texts."""
+        """Reports a `+` of two fields that may add or join them. In format 1 it is a warning, and only where their
+        values are texts.
+        """
         if node.type not in ("dyn", "string") or meaning_of_plus(*node.arguments) != "unknown":
             return
         if any(map(self._is_certain, node.arguments)) or (self._config.format == 1 and not self._has_texts):
@@ -189,6 +195,8 @@ def _is_field(node: Any) -> bool:
 
 
 def _is_number_text(node: Any) -> bool:
-    """A code with a leading zero and a compact day have a fixed width, for which the letters have the right order."""
+    """Whether a node is a string constant with a number that would be sorted wrongly as text. A code with a leading
+    zero and a compact day have a fixed width, for which the letters have the right order.
+    """
     text = node.value if isinstance(node, Constant) and type(node.value) is str else ""
     return number_in(None, text) is not None and not text.startswith("0") and len(text) < 8

@@ -33,8 +33,11 @@ class Reading(NamedTuple):
 
 
 def two_meanings(tree: Any, reading: Reading, known: Mapping[str, Names], *, is_list: bool) -> Iterator[Advice]:
-    """Finds the parts whose meaning for a single value would be guessed. `known` has the paths of the variables.
-    `is_list`: the value of the whole expression must be a list."""
+    """Yields a warning or an error for each part of an expression that means one thing for a single value, and another
+    when the field repeats.
+
+    `known` has the paths of the variables. `is_list` says that the value of the whole expression must be a list.
+    """
     nodes = list(nodes_of(tree, known))
     compared = dict(compared_sizes(tree))
     lists = {id(part) for node, _ in nodes for part in _parts_used_as_lists(node)} | ({id(tree)} if is_list else set())

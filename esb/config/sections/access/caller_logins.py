@@ -52,7 +52,9 @@ _DISTINGUISHED_NAME: Final = re.compile(r"[^=]+=.+,.+=.+")
 
 
 def read_caller_check(kind: str, content: Mapping[str, Any], place: Place, diagnostics: Diagnostics) -> CallerCheck:
-    """Reads the keys that only these kinds have, and reports their faults."""
+    """Reads the keys of an `[auth.NAME]` that checks callers, such as `users`, `issuer` or `scopes`, and reports their
+    faults.
+    """
     prefix = message_prefix(place)
     texts = {"caller_claim", "groups_claim", "ca", *_DIRECTORY_KEYS}
     fields = {key: content[key] for key in texts if isinstance(content.get(key), str)}
@@ -89,7 +91,7 @@ def with_plugin(spec: AuthSpec, registry: Registry, diagnostics: Diagnostics) ->
 
 
 def _find_faults(kind: str, content: Mapping[str, Any], check: CallerCheck) -> Iterator[tuple[str, str, str]]:
-    """The key, the fault and the hint of each."""
+    """Yields the key, the message and the hint for each invalid value of an `[auth.NAME]` that checks callers."""
     for key in sorted(CALLER_KEYS[kind] - {"scopes", "options"}):
         value = content.get(key)
         if value in ("", [], {}) or (isinstance(value, list) and "" in value):

@@ -25,8 +25,11 @@ _SERVER: Final = re.compile(r"://[^/]|:\d+$")
 
 
 def join_address(base: Any, added: Mapping[str, Any], *, is_local: bool) -> str:
-    """The address of a use. `added` has its `method`, and its path under `path` or under the key of the address. A
-    slash or a question mark ends the base, so no path changes the server. Raises OptionError."""
+    """Appends the method and path that a source or target adds to the address of its connection. Raises OptionError.
+
+    `added` has the `method`, and the path under `path` or under the key of the address. A slash or a question mark ends
+    the base, so no path changes the server.
+    """
     key, *others = sorted(added.keys() - {"method"}) or ["method"]
     for name, value in added.items():
         if not isinstance(value, str):
@@ -88,7 +91,9 @@ def move_paths(
 
 
 def _read_reach(adapter: Component[Any], values: Mapping[str, Any]) -> Reach:
-    """Empty for invalid options, which are reported later."""
+    """Returns the files and programs that an adapter would use with these raw options. The result is empty for invalid
+    options, which are reported later.
+    """
     options = {key: item for key, item in values.items() if key in adapter.options.__struct_encode_fields__}
     options[adapter.main] = values.get(adapter.name)
     with suppress(msgspec.ValidationError, OptionError):

@@ -39,7 +39,9 @@ BUS_KEYS: Final = {
 
 
 class Connections:
-    """Resolves the key `connection`."""
+    """Resolves the key `connection`: gives each source, target, lookup and channel the values of the
+    `[connection.NAME]` that it names.
+    """
 
     def __init__(self, merged: Values, diagnostics: Diagnostics, components: ComponentNames) -> None:
         self._merged = merged
@@ -59,7 +61,9 @@ class Connections:
         return result, {name: self._read(name, section) for name, section in self._sections.items()}
 
     def _read(self, name: str, section: Values) -> ConnectionSpec:
-        """Reports unknown and idle keys. The uses report an unknown adapter, since only this machine may lack it."""
+        """Builds the spec of one connection, and reports its unknown and unused keys. The uses report an unknown
+        adapter, since only this machine may lack it.
+        """
         place = (CONNECTION, name)
         adapter = ""
         address = ""
@@ -117,7 +121,7 @@ class Connections:
         return any(CONNECTION in {item.name, *_option_keys(item)} for item in named)
 
     def _resolve(self, kind: Kind, own: dict[str, Any], place: Place, name: str) -> Values:
-        """Raises OptionError."""
+        """Returns the values of a source, target or lookup, merged over those of its connection. Raises OptionError."""
         section = self._sections[name]
         adapters = self._adapters[name]
         source_map = self._diagnostics.source_map
@@ -147,7 +151,7 @@ class Connections:
         return merge.apply(own, given, place, origin, [adapter])
 
     def _resolve_channel(self, own: dict[str, Any], place: Place, name: str) -> Values:
-        """Raises OptionError."""
+        """Returns the values of a `[notify.NAME]`, merged over those of its connection. Raises OptionError."""
         section = self._sections[name]
         adapter = next((key for key in CHANNEL_KIND_OF_ADAPTER if key in section), None)
         if adapter is None:
@@ -168,7 +172,9 @@ class Connections:
         return merge.apply(own, given, place, origin)
 
     def _select_adapter(self, kind: Kind, own: Values, name: str) -> Component[Any]:
-        """The adapter that the use names. Otherwise a URL is for one that calls it. Raises OptionError."""
+        """Chooses the adapter for a source or target that uses a connection: the one that it names, or else, for a URL,
+        one that calls it. Raises OptionError.
+        """
         first = self._adapters[name][0].name
         fitting = [item for item in self._adapters[name] if item.kind == kind]
         if not fitting:
@@ -192,7 +198,9 @@ def find_adapters(section: Iterable[str], known: ComponentNames) -> list[Compone
 
 
 def _record_address(merge: KeyMerge, place: Place, origin: Place, added: Values) -> None:
-    """An address with a path has two lines. Errors are at the path, and name the other line."""
+    """Records in the source map where the address of a connection's use is written. An address with a path has two
+    lines: errors are at the path, and name the other line.
+    """
     if key := next((key for key in added if key != "method"), None):
         base, path = map(merge.source_map.require_location, (origin, (*place[:-1], key)))
         merge.source_map.add(place, *path, Expansion(base, path, given=True, exact=False))

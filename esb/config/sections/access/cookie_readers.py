@@ -24,7 +24,9 @@ _READS_COOKIE: Final = re.compile(
 
 
 def routes_without_cookie(config: Config, registry: Registry) -> frozenset[str]:
-    """The routes for which nothing can read the header. A reader that several routes may share counts for all."""
+    """Returns the routes in which nothing can read the header `Cookie`. A reader that several routes may share counts
+    for all.
+    """
     if not any("callers" in source.traits for source in config.sources):
         return frozenset()
     of_others = {name for plugin in registry.plugins for name in plugin.components} - registry.shipped_components()
@@ -53,7 +55,9 @@ def _follows_routes(spec: RouteSpec) -> bool:
 
 
 def _may_read(sections: list[Any], code: set[str]) -> bool:
-    """`code` names the components whose reads are unknown. So are those of a template in a file."""
+    """Whether anything in these raw sections may read the header `Cookie`. `code` names the components whose reads are
+    unknown. So are those of a template in a file.
+    """
     for path, value in leaves(sections):
         text = value if isinstance(value, str) and path[-1] not in _PROSE_KEYS else ""
         is_unknown = not code.isdisjoint(path) or (path[-1] == "file" and "maps/" in text)

@@ -43,7 +43,9 @@ _BASE_KINDS: Final = ("basic", "bearer", "header", "oauth2")
 def with_request(
     spec: AuthSpec, content: Mapping[str, Any], secrets: Mapping[str, str], diagnostics: Diagnostics
 ) -> AuthSpec:
-    """The login with its `call` or `token_request`. Reports their faults."""
+    """Reads the request by which a `login` or `oauth2` gets its token, and returns the spec with it as `call` or
+    `token_request`. Reports its faults.
+    """
     faults: list[Fault] = []
     call = _convert(content, LoginCall, spec.place, diagnostics) if spec.kind == "login" else None
     if call is not None:
@@ -63,7 +65,9 @@ def with_request(
 
 
 def with_base(spec: AuthSpec, logins: Mapping[str, AuthSpec], diagnostics: Diagnostics) -> AuthSpec:
-    """A login call with the login that its `auth` names, so that a change of that one is a change of both."""
+    """Returns a login call with the other login that its `auth` names as its `base`, so that a change of that one is a
+    change of both. Reports a login that cannot serve as one.
+    """
     name = spec.call.auth
     place = (*spec.place, "auth")
     if name is None or not diagnostics.check_defined(name, logins, place, "auth", "E209"):

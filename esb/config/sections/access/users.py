@@ -23,7 +23,9 @@ _KINDS_WITH_GROUPS: Final = ("ldap", "oidc", "jwks", "introspection", "plugin")
 
 
 def without_default_role(specs: Mapping[str, S], sections: Mapping[str, Any]) -> dict[str, S]:
-    """A section with `rights` and no `role` gets the lowest role: a viewer would see every route."""
+    """Returns the users or groups, with the lowest role for each that has `rights` and no `role`. With the default
+    role, viewer, it would see every route.
+    """
     return {
         name: replace(spec, role="editor") if "rights" in sections[name] and "role" not in sections[name] else spec
         for name, spec in specs.items()

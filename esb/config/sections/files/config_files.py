@@ -49,10 +49,11 @@ def is_format(version: Any) -> TypeGuard[int]:
 
 
 class ConfigFiles:
-    """The main file, its includes and the file of the environment.
+    """Reads and merges the main file, its includes and the file of the environment.
 
-    `text_overrides` replaces files, by their name relative to the main file's folder; with it nothing is read from
-    the disk. `folder` has the contracts and the other companion files."""
+    `text_overrides` replaces files, by their name relative to the main file's folder; with it nothing is read from the
+    disk. `folder` has the contracts and the other companion files.
+    """
 
     def __init__(
         self,
@@ -230,7 +231,9 @@ def _matches(name: Path, pattern: Path) -> bool:
 
 
 def _shared_values(merged: Mapping[str, Any]) -> dict[str, Any]:
-    """Leaves out the tests too, because only some commands read their files."""
+    """Returns the raw values that all nodes of a group must agree on: all but the addresses and the data folder in
+    `[bus]`. It leaves out the tests too, because only some commands read their files.
+    """
     bus = merged["bus"] if isinstance(merged.get("bus"), dict) else {}
     return {**merged, "test": None, "bus": {key: bus[key] for key in sorted(bus) if key not in _NODE_SETTINGS}}
 

@@ -44,7 +44,9 @@ class SharedFile(Struct, frozen=True):
 
 
 class SharedLibrary:
-    """The shared folders of one configuration. When two folders have a file of the same name, the first one wins."""
+    """Lists the files in the shared folders of one configuration, and copies them beside it. When two folders have a
+    file of the same name, the first one wins.
+    """
 
     def __init__(self, main_file: Path, folders: Sequence[Path], plugins: Path | None) -> None:
         self._main_file = main_file

@@ -50,7 +50,9 @@ def fill_placeholders(value: Any, known: Mapping[str, Any]) -> Any:
 
 
 def format_template_route(route: str, template: str, spec: TemplateSpec, given: Mapping[str, Any]) -> str:
-    """The route and its test as TOML."""
+    """Returns the TOML text for a route that uses a template with the `given` parameters, and for the template's test
+    of it.
+    """
     text = f"[route.{format_key(route)}]\ntemplate = {format_value(template)}\nwith = {format_value(given)}\n"
     if spec.test:
         arguments = {name: given.get(name, parameter.default) for name, parameter in spec.params.items()}
@@ -73,7 +75,7 @@ def _as_text(value: Any) -> str:
 
 
 class RouteTemplates:
-    """The templates of a configuration. `specs` has the valid ones by name."""
+    """Reads each `[template.NAME]`, and expands the routes that use one. `specs` has the valid templates by name."""
 
     def __init__(self, merged: Mapping[str, Any], diagnostics: Diagnostics, components: ComponentNames) -> None:
         self._merged = merged
@@ -93,7 +95,7 @@ class RouteTemplates:
         return {**self._merged, "route": {name: value for name, value in result.items() if value is not None}}
 
     def _read_template(self, name: str, value: Any) -> TemplateSpec | None:
-        """One template. None when something is wrong, which is reported."""
+        """Reads and checks one `[template.NAME]`. Returns None when something is wrong, which is reported."""
         place: Place = ("template", name)
         if not isinstance(value, Mapping):
             self._diagnostics.add(
