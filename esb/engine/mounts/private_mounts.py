@@ -11,7 +11,8 @@ from msgspec import Struct
 
 from esb.engine.mounts.mount_table import AUTOFS, ROOT, MountTable, parse_mounts
 from esb.engine.store.sqlite.locations import find_stores
-from esb.engine.store.sqlite.open_checks import NETWORK_FILE_SYSTEMS, find_lock_holder
+from esb.engine.store.sqlite.machine_needs import NETWORK_FILE_SYSTEMS
+from esb.engine.store.sqlite.open_checks import find_lock_holder
 
 PROCESSES: Final = Path("/proc")
 DEVICES: Final = Path("/dev")
