@@ -67,6 +67,7 @@ CAUSES = {
     "a lookup has no row": ["a string finds the row"],
     "a decision table": ["a string matches the cell"],
     "the string `1067`": ["a range of codes of another length"],
+    "a number meets a column": ["a number has no leading zeros"],
     "CSV with `decimal`": ["such as +1.25"],
     "a date of the source": ["a date without a declared type"],
     "CSV with `escape`": ["an escape before", "a quote within a cell"],

@@ -14,27 +14,31 @@ ParseNumber = Callable[[str], Decimal | None]
 """Returns None for a text that is not a number."""
 
 NO_VALUE_CELL: Final = "(empty)"
-_EXACTLY: Final = "(exactly) "
+EXACTLY: Final = "(exactly) "
 """The rest of the cell is one value, whatever signs it has."""
+STARTS_WITH: Final = "(starts with) "
+"""The items in the rest of the cell are prefixes."""
 
+_PREFIX_MARK: Final = re.compile(r"\(starts with\)", re.IGNORECASE)
+_FIRST_PREFIX: Final = re.compile(r"(?:^|[|,;])\s*(\(starts with\)\s*[^\s|,;][^|]*)", re.IGNORECASE)
 _COMPARISON: Final = re.compile(r"(>=|<=|>|<)\s*([^\s<>=]+)\s*")
 _COMMA_NUMBER: Final = re.compile(r"[\d.,']*,[\d.,']*")
 _DASH_RANGE: Final = re.compile(r"([\d.,']+)\s*[-\u2013\u2014]\s*([\d.,']+)")
 _DOTS_RANGE: Final = re.compile(r"([\d.,'-]*\d)\s*(?:\.\.\.?|\u2026)\s*(-?\d[\d.,'-]*)")
 _LOCAL_DATE: Final = re.compile(r"\d{1,2}([./])\d{1,2}\1\d{2,4}")
 _SLASH_LIST: Final = re.compile(r"[^\W\d_]{2,}(\s*/\s*[^\W\d_]{2,})+")
-_SIGNS: Final = str.maketrans({"\u2265": ">=", "\u2264": "<=", "\u2260": "!=", "\u00a0": " ", "\u202f": " "})
+TYPOGRAPHIC_SIGNS: Final = str.maketrans({"\u2265": ">=", "\u2264": "<=", "\u2260": "!=", "\u00a0": " ", "\u202f": " "})
 """Word processors and spreadsheets replace `>=` by one sign."""
 
 
 def parse_condition(text: str, parse_number: ParseNumber, *, lists_ranges: bool = True) -> Condition:
-    """Reads a cell: `DE`, `DE | AT`, `! DE | AT`, `>= 100`, `>= 100 < 500`, `100-500`, `*`, `(empty)`. Raises
-    ValueError.
+    """Reads a cell: `DE`, `DE | AT`, `! DE | AT`, `>= 100`, `>= 100 < 500`, `100-500`, `(starts with) 50`, `*`,
+    `(empty)`. Raises ValueError.
 
     Without `lists_ranges`, `0..1` in a list is only a text. Decision tables rely on that."""
-    if text.strip().startswith(_EXACTLY):
-        return Condition(frozenset([text.strip().removeprefix(_EXACTLY).lstrip()]))
-    text = text.translate(_SIGNS).strip()
+    if text.strip().startswith(EXACTLY):
+        return Condition(frozenset([text.strip().removeprefix(EXACTLY).lstrip()]))
+    text = text.translate(TYPOGRAPHIC_SIGNS).strip()
     if text in ("", "*"):
         return Condition()
     if text[0] in "<>":
@@ -47,25 +51,27 @@ def parse_condition(text: str, parse_number: ParseNumber, *, lists_ranges: bool 
     names = [part.strip() for part in text.removeprefix("!").split("|")]
     if not all(names):
         raise ValueError(f'"{text}" contains an empty value; write DE | AT')
+    head, prefix_text, prefixes = split_prefixes(text.removeprefix("!"))
+    if prefixes:
+        names = [part.strip() for part in head.split("|") if part.strip()]
     values = frozenset([value for name in names for value in _values_of(name, parse_number)])
     low, high = _limits(_DASH_RANGE.fullmatch(text), parse_number)
     if low is not None:
         return Condition(values, low=low, high=high)
     ranges = tuple(_listed_ranges(values, parse_number)) if lists_ranges else ()
+    if prefixes:
+        return Condition(values | {prefix_text}, negated, ranges=ranges, prefixes=prefixes, prefix_text=prefix_text)
     return Condition(values, negated, ranges=ranges)
 
 
-def write_condition(value: str, parse_number: ParseNumber) -> str:
-    """The cell for this text alone: `DE`, but `(exactly) A|B`."""
-    value = value.strip()
-    if not value:
-        return NO_VALUE_CELL
-    try:
-        condition = parse_condition(value, parse_number)
-    except ValueError:
-        return _EXACTLY + value
-    texts = {item for item in condition.values if isinstance(item, str)}
-    return value if texts == {value} and not condition.is_range else _EXACTLY + value
+def split_prefixes(text: str) -> tuple[str, str, tuple[str, ...]]:
+    """Splits a list at `(starts with)`. Returns the text before it, the item that has this mark, and the prefixes."""
+    found = _FIRST_PREFIX.search(text)
+    if found is None:
+        return text, "", ()
+    items = re.split(r"[|,;]", _PREFIX_MARK.sub("", text[found.start(1) :]))
+    prefixes = dict.fromkeys(item.strip() for item in items if item.strip())
+    return text[: found.start()], found[1].strip(), tuple(prefixes)
 
 
 def _values_of(name: str, parse_number: ParseNumber) -> list[Any]:
@@ -80,11 +86,17 @@ def _values_of(name: str, parse_number: ParseNumber) -> list[Any]:
         return [name, "true" if boolean else "false"]
     if _COMMA_NUMBER.fullmatch(name):
         raise _not_a_number(name)
-    separators = r"[,;/]" if _SLASH_LIST.fullmatch(name) else r"[,;]"
-    items = [item.strip() for item in re.split(separators, name)]
-    if len(items) == 1 or not all(items):
+    items = list_items(name)
+    if len(items) == 1:
         return [name]
     return [name, *[value for item in items for value in _values_of(item, parse_number)]]
+
+
+def list_items(name: str) -> list[str]:
+    """The items of a list such as `DE, AT` or `DE/AT`. Any other text is its only item."""
+    separators = r"[,;/]" if _SLASH_LIST.fullmatch(name) else r"[,;]"
+    items = [item.strip() for item in re.split(separators, name)]
+    return items if all(items) else [name]
 
 
 def _listed_ranges(values: frozenset[Any], parse_number: ParseNumber) -> Iterator[Condition]:
@@ -93,11 +105,6 @@ def _listed_ranges(values: frozenset[Any], parse_number: ParseNumber) -> Iterato
         low, high = _limits(_DOTS_RANGE.fullmatch(name), parse_number)
         if low is not None:
             yield Condition(frozenset([name]), low=low, high=high)
-
-
-def has_range_dots(text: str) -> bool:
-    """Whether a text has the form `1..5`."""
-    return _DOTS_RANGE.fullmatch(text) is not None
 
 
 def _limits(found: re.Match[str] | None, parse_number: ParseNumber) -> tuple[Bound | None, Bound | None]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
+from datetime import date
 from decimal import Decimal
 from typing import Any, Final, Literal
 
@@ -12,7 +13,8 @@ from msgspec.structs import replace
 
 from esb.errors import MessageError
 from esb.message.csv.column_names import spell_columns
-from esb.message.values.readings import read_number
+from esb.message.values.readings import is_number, read_number
+from esb.message.values.value_rules import key_of
 
 _ISO_DATE: Final = re.compile(r"\d{4}-\d{2}-\d{2}.*")
 _LOCAL_DATE: Final = re.compile(r"\d{1,2}([./-])\d{1,2}\1\d{2,4}\b.*")
@@ -70,6 +72,10 @@ class Condition(Struct, frozen=True):
     high: Bound | None = None
     ranges: tuple[Condition, ...] = ()
     """The items of a list that are ranges of numbers. `values` has their texts."""
+    prefixes: tuple[str, ...] = ()
+    """The items of a list with which a value may begin."""
+    prefix_text: str = ""
+    """The text `(starts with) 50`. `values` has it too, so that a value that is written like the cell meets it."""
 
     @property
     def is_range(self) -> bool:
@@ -86,14 +92,27 @@ class Condition(Struct, frozen=True):
         """The number of digits of both limits, if the range begins with leading zeros; else 0."""
         return self.low.padded_to if self.low and self.high and len(str(self.high)) == self.low.padded_to else 0
 
+    @property
+    def outer_codes(self) -> tuple[str, ...]:
+        """The first and the last code in a range, if both have the same number of digits. Else it is empty."""
+        if self.low is None or self.high is None or type(self.low.value) is not Decimal:
+            return ()
+        if not f"{self.low}{self.high}".isdecimal():
+            return ()
+        first = replace(self.low, value=self.low.value + (not self.low.included))
+        last = replace(self.high, value=self.high.value - (not self.high.included))
+        return (str(first), str(last)) if len(str(first)) == len(str(last)) else ()
+
     def listed_ranges_with(self, value: Any) -> list[Condition]:
         """The ranges of this list in which a value lies."""
         number = finite_number(value) if self.ranges else None
         return [] if number is None else [item for item in self.ranges if item.holds(number, "")]
 
-    def meets_list(self, normalized: Any, value: Any) -> bool:
-        """Whether a value meets a cell that lists values."""
+    def meets_list(self, normalized: Any, value: Any, sent: Any) -> bool:
+        """Whether a value meets a cell that lists values. Prefixes are compared with the value as it was `sent`."""
         is_listed = normalized in self.values or bool(self.listed_ranges_with(value))
+        if self.prefixes and not is_listed:
+            is_listed = characters_of(sent).startswith(self.prefixes)
         return is_listed is not self.negated
 
     def holds(self, value: Any, name: str, order_keys: OrderKeys = as_written) -> bool:
@@ -104,13 +123,17 @@ class Condition(Struct, frozen=True):
             if self.values and is_label(value):
                 return value.strip() in self.values
             return _is_between(value, self.low, self.high, name, order_keys)
-        return not self.values or self.meets_list(normalize(value), value)
+        return not self.values or self.meets_list(normalize(value), value, value)
 
     def covers(self, other: Condition) -> bool:
         """Whether every value that meets the other condition certainly meets this one."""
         if self.is_empty or self == other:
             return True
         if other.is_empty or self.negated or other.negated:
+            return False
+        if self.prefixes and self._covers_by_prefixes(other):
+            return True
+        if other.prefixes:
             return False
         if other.ranges and len(other.ranges) == len(other.values):
             return all(map(self.covers, other.ranges))
@@ -124,6 +147,15 @@ class Condition(Struct, frozen=True):
             return False
         return _bound_covers(other.low, self.low, 1) and _bound_covers(other.high, self.high, -1)
 
+    def _covers_by_prefixes(self, other: Condition) -> bool:
+        """Whether each item of the other cell begins with one of these prefixes, or is listed here."""
+        if other.is_range:
+            return _are_codes_with_prefixes(other, self.prefixes)
+        others = other.values.difference([other.prefix_text], self.values, *(item.values for item in other.ranges))
+        texts = [value for value in others if isinstance(value, str)]
+        has_all = all(text.startswith(self.prefixes) for text in (*other.prefixes, *texts))
+        return has_all and all(map(self.covers, other.ranges))
+
     def _covers_numbers(self, values: Collection[Any]) -> bool:
         """Whether a cell lists only numbers, and all lie in this range. It has each of them as a text too."""
         numbers = [Bound(value, True) for value in values if type(value) is Decimal]
@@ -135,6 +167,27 @@ class Condition(Struct, frozen=True):
     def may_be_one_code(self) -> bool:
         """The Polish postcode `00-950` is written like a range."""
         return bool(self.values) and self.is_range and 1 < len(str(self.low)) < len(str(self.high))
+
+
+def characters_of(value: Any) -> str:
+    """The text whose beginning `(starts with)` compares. It is empty for no value, a boolean, a list and a map."""
+    if isinstance(value, str):
+        return value.strip()
+    if is_number(value):
+        return key_of(value)
+    return value.isoformat() if isinstance(value, date) else ""
+
+
+def _are_codes_with_prefixes(cell: Condition, prefixes: Collection[str]) -> bool:
+    """Whether the limits of a range are codes of one length, and each code between them has one of the prefixes."""
+    if not cell.outer_codes:
+        return False
+    first, last = cell.outer_codes
+    for length in {len(prefix) for prefix in prefixes if len(prefix) <= len(first)}:
+        areas = range(int(first[:length]), int(last[:length]) + 1)
+        if all(str(area).zfill(length) in prefixes for area in areas):
+            return True
+    return False
 
 
 def finite_number(value: Any) -> Decimal | None:

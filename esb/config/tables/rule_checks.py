@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Sequence
 from decimal import Decimal
-from typing import Any, Final
+from typing import Any
 
 from msgspec.structs import replace
 
-from esb.config.tables.condition_parser import has_range_dots
 from esb.config.tables.decision import Bound, Condition, Rule
 from esb.config.tables.rule_index import ColumnIndex, limit_type, positions_in
-
-_CODE_RANGE: Final = re.compile(r"(\d{4,})\s*[-\u2013\u2014]\s*(\d{4,})")
 
 
 def find_unreachable(rules: Sequence[Rule]) -> Iterator[tuple[Rule, Rule]]:
@@ -33,30 +29,13 @@ def _all_covered(conditions: Sequence[Condition], covering: Sequence[Condition])
     return all(one.covers(other) for one, other in zip(covering, conditions, strict=True))
 
 
-def find_listed_ranges(rules: Sequence[Rule]) -> Iterator[tuple[Rule, int, str]]:
-    """Ranges in a list or behind `!`, where they are only texts: the rule, its column, and the range."""
-    for rule in rules:
-        for column, cell in enumerate(rule.conditions):
-            is_list = cell.negated or len(cell.values) > 1
-            texts = cell.values.difference(*(item.values for item in cell.ranges))
-            ranges = list(filter(_looks_like_range, texts)) if is_list else []
-            if ranges:
-                yield rule, column, min(ranges)
-
-
-def _looks_like_range(value: Any) -> bool:
-    if has_range_dots(str(value)):
-        return True
-    found = _CODE_RANGE.fullmatch(str(value))
-    return found is not None and len(found[1]) == len(found[2]) and found[1] < found[2]
-
-
 def find_gaps(rules: Sequence[Rule], text_columns: Collection[int] = ()) -> Iterator[tuple[Rule, int, str]]:
     """Gaps between the ranges of rules that are the same otherwise: the rule after the gap, its column, and the values
     that no rule covers."""
     for column in range(len(rules[0].conditions) if rules else 0):
         cells = [rule.conditions[column] for rule in rules]
         has_codes = column in text_columns or any(item.padded_to for cell in cells for item in (cell, *cell.ranges))
+        has_codes = has_codes or any(cell.prefixes for cell in cells)
         similar: dict[Any, list[Rule]] = {}
         for rule in rules:
             cell = rule.conditions[column]

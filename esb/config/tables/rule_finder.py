@@ -29,7 +29,7 @@ from esb.errors import ExpressionError, MessageError
 from esb.message.config_format import ConfigFormat
 from esb.message.guesses import note_guess, without_guesses
 from esb.message.values.days import day_in
-from esb.message.values.readings import is_word, read_day, read_number
+from esb.message.values.readings import is_number, is_word, read_day, read_number
 from esb.message.values.typed_keys import TypedFrom, may_be_respelled, note_missed_key, sent_key
 from esb.message.values.typed_values import DeclaredText, SchemaText, TimeText, with_decimal_mark
 from esb.message.values.value_equality import ValueIndex
@@ -38,6 +38,7 @@ from esb.message.values.value_rules import is_number_key, key_of
 
 _ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _PADDED_NUMBER: Final = re.compile(r"\+[\d.,]+|-?0\d[\d.,]*")
+_PADDED_PREFIX: Final = re.compile(r"0\d*$")
 
 
 class Column:
@@ -53,6 +54,7 @@ class Column:
         """Texts with one key, such as `1.1` and `1.10`."""
         limits = [end.value for item in conditions for end in (item.low, item.high) if end is not None]
         self.has_padded_ranges = any(item.padded_to for cell in conditions for item in (cell, *cell.ranges))
+        self.has_padded_prefixes = any(_PADDED_PREFIX.match(text) for cell in conditions for text in cell.prefixes)
         self._has_number_ranges = Decimal in map(type, limits)
         days = [text for text in (*names, *limits) if type(text) is str and _ISO_DAY.match(text)]
         self._has_days = bool(days) and all(map(_ISO_DAY.fullmatch, days))
@@ -156,6 +158,7 @@ class RuleFinder:
         self._compared_rules = 1 if decision.match == "first" else None
         self._columns = [Column([rule.conditions[at] for rule in rules], zone) for at in range(len(decision.when))]
         self._padded_columns = [at for at, column in enumerate(self._columns) if column.has_padded_ranges]
+        self._padded_prefixes = [at for at, column in enumerate(self._columns) if column.has_padded_prefixes]
         self._index = RuleIndex(replace(decision, rules=rules), partial(_by_readings, zone))
         self._is_by_value = format.applies("decision tables")
         self._own_index = self._index if self._is_by_value else RuleIndex(decision)
@@ -166,17 +169,22 @@ class RuleFinder:
         """The rules whose conditions all hold, in the order of the file. `typed_from` is that of the message. Raises
         MessageError."""
         values = [column.as_sent(value, typed_from) for column, value in zip(self._columns, values, strict=True)]
+        for at in self._padded_prefixes:
+            if is_number(values[at]):
+                meaning = "a number has no leading zeros, so it cannot meet a cell such as (starts with) 01"
+                remedy = 'write padLeft(x, 5, "0") in when, with the length of its codes'
+                note_guess(meaning, remedy, is_information="unless strict")
         if all(map(Column.is_plain, self._columns, values)):
-            return self._own_index.match(values, values)
+            return self._own_index.match(values, values, values)
         if self._is_by_value:
             return self._match(values, decimal_mark)
         written = tuple(map(_read_in_format_1, values))
         old = tuple(map(normalize, written))
         if not self._format.is_noted(self._place):
-            lines = self._lines(lambda: self._own_index.match(old, written))
+            lines = self._lines(lambda: self._own_index.match(old, written, written))
             if lines is not None and lines != without_guesses(self._lines, lambda: self._match(values, decimal_mark)):
                 self._format.note("decision tables", self._place)
-        return self._own_index.match(old, written)
+        return self._own_index.match(old, written, written)
 
     def _match(self, values: Sequence[Any], mark: str) -> Iterator[Rule]:
         """The rules of format 2."""
@@ -190,7 +198,8 @@ class RuleFinder:
                 read.append(column.read(DeclaredText(value) if is_text else value, mark))
             except ExpressionError as error:
                 raise MessageError(f"{name}: {error}", code="M353", place=name) from None
-        rules = self._index.match(*zip(*read, strict=True))
+        listed, compared = zip(*read, strict=True)
+        rules = self._index.match(listed, compared, values)
         return self._noting_lengths(rules, values) if self._padded_columns else rules
 
     def _noting_lengths(self, rules: Iterator[Rule], values: Sequence[Any]) -> Iterator[Rule]:

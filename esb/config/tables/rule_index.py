@@ -22,6 +22,7 @@ from esb.config.tables.decision import (
     OrderKeys,
     Rule,
     as_written,
+    characters_of,
     finite_number,
     is_label,
     normalize,
@@ -113,8 +114,24 @@ class _Ranges:
         return (begun | self._without_start) & ~ended
 
 
+class _RowsByKey:
+    """The rows that have each key. It is built from the keys of each row."""
+
+    def __init__(self, keys_of_rows: Iterable[Iterable[Any]]) -> None:
+        self._positions: dict[Any, list[int]] = {}
+        for position, keys in enumerate(keys_of_rows):
+            for key in keys:
+                self._positions.setdefault(key, []).append(position)
+        self._frequent = {
+            key: _rows_at(positions) for key, positions in self._positions.items() if len(positions) > _MAX_RARE_ROWS
+        }
+
+    def find(self, key: Any) -> Rows:
+        return self._frequent.get(key) or _rows_at(self._positions.get(key, ()))
+
+
 class ColumnIndex:
-    """The cells of one column of conditions, by the values that they list and by their limits."""
+    """The cells of one column of conditions, by the values that they list, by their prefixes and by their limits."""
 
     def __init__(self, cells: Sequence[Condition]) -> None:
         self._empty = _rows_at(at for at, cell in enumerate(cells) if cell.is_empty)
@@ -127,19 +144,15 @@ class ColumnIndex:
         nth_items = zip_longest(*(cell.ranges for cell in cells), fillvalue=Condition())
         self._listed_ranges = [_Ranges(items, Decimal) for items in nth_items]
         """The first range of each list, the second one, and so on."""
-        self._positions: dict[Any, list[int]] = {}
-        for position, cell in enumerate(cells):
-            for value in cell.values:
-                self._positions.setdefault(value, []).append(position)
-        self._frequent = {
-            value: _rows_at(positions)
-            for value, positions in self._positions.items()
-            if len(positions) > _MAX_RARE_ROWS
-        }
+        self._by_value = _RowsByKey(cell.values for cell in cells)
+        self._by_prefix = _RowsByKey(cell.prefixes for cell in cells)
+        self._prefix_lengths = {len(prefix) for cell in cells for prefix in cell.prefixes}
 
-    def may_match(self, normalized: Any, value: Any, order_keys: OrderKeys) -> Rows:
+    def may_match(self, normalized: Any, value: Any, sent: Any, order_keys: OrderKeys) -> Rows:
         """The rows that a value may meet, and those that cannot be compared with it."""
-        rows = self._empty | (self._negated ^ self._listing(normalized))
+        rows = self._empty | (self._negated ^ self._by_value.find(normalized))
+        if self._prefix_lengths:
+            rows |= self._beginning(characters_of(sent))
         number = finite_number(value) if self._listed_ranges else None
         if number is not None:
             rows |= self._lists_containing(number)
@@ -151,8 +164,17 @@ class ColumnIndex:
         """The rows that may cover a cell of this column."""
         if cell.is_empty:
             return self._empty
+        if cell.prefixes:
+            return self._empty | self._beginning(cell.prefixes[0])
+        rows = self._may_cover_without_prefixes(cell)
+        if self._prefix_lengths:
+            for text in (*cell.values, *cell.outer_codes):
+                rows |= self._beginning(str(text))
+        return rows
+
+    def _may_cover_without_prefixes(self, cell: Condition) -> Rows:
         if cell.ranges:
-            return self.may_cover(cell.ranges[0]) | self._listing(min(cell.values, key=str))
+            return self.may_cover(cell.ranges[0]) | self._by_value.find(min(cell.values, key=str))
         if cell.is_range:
             first = (cell.low.value, 0 if cell.low.included else 1) if cell.low else None
             last = (cell.high.value, 0 if cell.high.included else -1) if cell.high else None
@@ -160,11 +182,13 @@ class ColumnIndex:
             rows = self._empty | ranges.spanning(first, last)
             if first and ranges is self._numbers:
                 rows |= self._lists_containing(first[0])
-            return (rows & ~self._codes) | self._listing(min(cell.values, key=str)) if cell.may_be_one_code else rows
+            return (
+                (rows & ~self._codes) | self._by_value.find(min(cell.values, key=str)) if cell.may_be_one_code else rows
+            )
         listing = -1  # all rows
         containing = 0
         for value in cell.values:
-            listing &= self._listing(value)
+            listing &= self._by_value.find(value)
             if type(value) is Decimal:
                 containing = self._numbers.containing(value) | self._lists_containing(value)
         return self._empty | listing | containing
@@ -175,12 +199,16 @@ class ColumnIndex:
             rows |= ranges.containing(number)
         return rows
 
-    def _listing(self, value: Any) -> Rows:
-        return self._frequent.get(value) or _rows_at(self._positions.get(value, ()))
+    def _beginning(self, text: str) -> Rows:
+        """The rows with a prefix of this text."""
+        rows = 0
+        for length in self._prefix_lengths:
+            rows |= self._by_prefix.find(text[:length])
+        return rows
 
     def _ranges_for(self, value: Any, order_keys: OrderKeys) -> Rows:
         if is_label(value):
-            return self._comparisons | self._listing(value.strip())
+            return self._comparisons | self._by_value.find(value.strip())
         if type(value) is date and self._texts.are_days:
             return self._texts.containing(value.isoformat()) | self._numbers.rows
         number = _as_number(value, order_keys)
@@ -213,20 +241,21 @@ class RuleIndex:
     def matching_rules(self, values: Sequence[Any]) -> Iterator[Rule]:
         """The rules whose conditions all hold, in the order of the file. `values` are the results of the `when`
         expressions. Raises MessageError."""
-        return self.match([normalize(value) for value in values], values)
+        return self.match([normalize(value) for value in values], values, values)
 
-    def match(self, normalized: Sequence[Any], values: Sequence[Any]) -> Iterator[Rule]:
-        """Like `matching_rules`. Cells that list values get the `normalized` ones, and ranges get the `values`."""
+    def match(self, normalized: Sequence[Any], values: Sequence[Any], sent: Sequence[Any]) -> Iterator[Rule]:
+        """Finds the matching rules for values that are already read. Cells that list values get the `normalized` ones,
+        ranges get the `values`, and prefixes get them as they were `sent`."""
         rows = self._all_rows
         for at, column in enumerate(self._columns):
-            rows &= column.may_match(normalized[at], values[at], self._order_keys)
+            rows &= column.may_match(normalized[at], values[at], sent[at], self._order_keys)
         for position in positions_in(rows):
             rule = self._rules[position]
             for at, test in enumerate(rule.conditions):
                 if test.is_range:
                     if not test.holds(values[at], self._names[at], self._order_keys):
                         break
-                elif test.values and not test.meets_list(normalized[at], values[at]):
+                elif test.values and not test.meets_list(normalized[at], values[at], sent[at]):
                     break
             else:
                 yield rule

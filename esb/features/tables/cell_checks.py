@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final
@@ -13,6 +14,7 @@ from esb.config.sections.tables.table_uses import TableUse
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import cell_value
 from esb.config.toml.diagnostics import suggest_word
+from esb.features.tables.column_hints import describe_condition_column
 from esb.features.tables.conditions import UNKNOWN_CELL
 from esb.features.tables.files import encoding_of
 from esb.features.tables.responses import CellProblem, ColumnJson
@@ -39,10 +41,15 @@ def _recipients(config: Config) -> list[str]:
 
 
 def _choices(table: Table) -> list[str]:
-    """The recipients that every route with this table allows."""
+    """The recipients that every route with this table allows. Those that its rows name most often come first."""
     limits = [use.options["allow"] for use in table.uses if "allow" in use.options]
     known = limits[0] if limits else _recipients(table.config)
-    return [name for name in known if all(name in allowed for allowed in limits)]
+    choices = [name for name in known if all(name in allowed for allowed in limits)]
+    if "to" not in table.columns:
+        return choices
+    at = table.columns.index("to")
+    uses = Counter(name for _, cells in table.rows for name in NAME_SEPARATOR.split(cells[at]))
+    return sorted(choices, key=lambda name: -uses[name])
 
 
 def _describe_type(table: Table, kind: str) -> str:
@@ -51,11 +58,12 @@ def _describe_type(table: Table, kind: str) -> str:
 
 
 def describe_columns(table: Table) -> list[ColumnJson]:
+    """The columns of a table, with their hints and choices. Blocks."""
     options = table.uses[0].options
     is_routing = table.kind == "routing"
     about = {name: _describe_type(table, kind) for name, kind in options.get("types", {}).items()}
     about |= _ABOUT.get(table.kind, {})
-    about |= dict.fromkeys(options.get("when", ()), "a condition: DE | AT, 100-199, >= 100, or empty for any value")
+    about |= {name: describe_condition_column(table, name) for name in options.get("when", ())}
     if is_routing and "on" in options:
         about["key"] = f"the value of {options['on']}"
     choices = {"to": _choices(table), "map": list(table.config.named_maps)} if is_routing else {}
@@ -142,7 +150,9 @@ class _RowCheck:
             try:
                 parse_condition(row[column], self._table.parse_number)
             except ValueError:
-                examples = f"DE, DE | AT, ! DE, >= 100 < 500, > 12{self._mark or '.'}50 or >= 2026-12-31"
+                examples = (
+                    f"DE, DE | AT, ! DE, (starts with) 50, >= 100 < 500, > 12{self._mark or '.'}50 or >= 2026-12-31"
+                )
                 yield column, f'"{row[column]:.60}" is not a condition that a value can meet; write {examples}'
         for column, kind in self._use.options.get("types", {}).items():
             try:

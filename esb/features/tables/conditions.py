@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import tzinfo
 from decimal import Decimal
-from functools import cache, partial
+from functools import cache
 from itertools import islice
 from typing import Any, Final
 
@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from esb.admin.request_parsing import BadRequest
 from esb.config.sections.tables.decisions import MAX_COMPARED_ROWS, describe_unreachable
 from esb.config.sections.tables.table_uses import TableUse
-from esb.config.tables.condition_parser import parse_condition, write_condition
 from esb.config.tables.decision import Decision, Rule, normalize
+from esb.config.tables.misread_cells import CellReader
 from esb.config.tables.rule_checks import find_unreachable
 from esb.config.tables.rule_finder import Column, RuleFinder
 from esb.engine.routing.table_rules import find_needed_columns
@@ -36,10 +36,15 @@ UNKNOWN_CELL: Final = "<fill in>"
 _PADDED: Final = re.compile(r"\+|-?0\d")
 
 
+def open_reader(table: Table, use: TableUse) -> CellReader:
+    """The reader of conditions for one use of a table."""
+    return CellReader(table.parse_number, lists_ranges=use.kind == "routing")
+
+
 def _read_rules(table: Table, use: TableUse, rows: Sequence[Row]) -> Iterator[Rule]:
     """A draft has no lines, so the numbers stand for them. Leaves out blank rows, and those with a wrong condition."""
     places = [table.columns_of(use).index(name) for name in use.options["when"]]
-    parse = cache(partial(parse_condition, parse_number=table.parse_number, lists_ranges=use.kind == "routing"))
+    parse = cache(open_reader(table, use).parse)
     for number, (_, cells) in enumerate(rows, 1):
         if not is_blank(cells):
             with suppress(ValueError):
@@ -141,6 +146,6 @@ def write_cell(table: Table, column: str, value: Any, zone: tzinfo) -> str:
     """The condition that this value meets, and no other. Blocks."""
     listed = normalize(without_guesses(_as_compared, table, column, value, zone))
     if isinstance(listed, str):
-        return write_condition(str(listed), table.parse_number)
+        return CellReader(table.parse_number).write_exactly(str(listed))
     number = Decimal(str(listed))
     return write_number(table, number) if abs(number.adjusted()) < MAX_DIGITS else UNKNOWN_CELL

@@ -23,12 +23,12 @@ from esb.features.drafts.draft import actor_of
 from esb.features.tables import history
 from esb.features.tables.cell_checks import check_cells
 from esb.features.tables.changes import TableConflict
-from esb.features.tables.conditions import warn_of_unreachable
 from esb.features.tables.conflicts import read_version
 from esb.features.tables.differences import align_rows, compare_rows, count_changes, find_moved, merge_order, merge_rows
 from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows, save_draft
 from esb.features.tables.number_marks import with_marks_of_table
 from esb.features.tables.open_edits import read_disk
+from esb.features.tables.readings import cells_of_edits, find_warnings, read_cells
 from esb.features.tables.requests import EditRequest, MergeRequest, UndoRequest
 from esb.features.tables.responses import Edited, RowChange
 from esb.features.tables.rights import open_table, require_editor
@@ -186,7 +186,9 @@ async def edit_table(control: ControlBus, request: EditRequest) -> Edited:
         if "upload" in request:
             draft, content = await _take_upload(control, table, draft, b64decode(request["upload"]))
         content, inserted = await asyncio.to_thread(_edit_rows, table, content, request)
-        return {**await save_rows(control, request, table, draft, content), "inserted": inserted}
+        edited = await save_rows(control, request, table, draft, content)
+    readings = await asyncio.to_thread(read_cells, table, cells_of_edits(table, request.get("edits", ())))
+    return {**edited, "inserted": inserted, "readings": readings}
 
 
 async def _take_upload(control: ControlBus, table: Table, draft: Draft, data: bytes) -> tuple[Draft, DraftRows]:
@@ -240,8 +242,14 @@ async def save_rows(control: ControlBus, caller: OnBehalf, table: Table, draft: 
     draft = draft.reopened(note).with_author(actor_of(caller))
     draft = replace(draft, edited=control.current_time, counts=count_changes(changes), error_count=len(errors))
     draft = await save_draft(control, draft, replace(content, errors=errors, changed=[item["row"] for item in changes]))
-    warnings = await asyncio.to_thread(warn_of_unreachable, table, content.rows)
-    return {"draft": draft_json(caller, table, draft), "inserted": [], "errors": errors, "warnings": warnings}
+    warnings = await asyncio.to_thread(find_warnings, table, content.rows)
+    return {
+        "draft": draft_json(caller, table, draft),
+        "inserted": [],
+        "errors": errors,
+        "warnings": warnings,
+        "readings": [],
+    }
 
 
 def based_on(table: Table, base: Sequence[Cells], rows: Sequence[Cells]) -> DraftRows:

@@ -1,8 +1,6 @@
 """The responses for tables. Rows are numbered from 1, without the header."""
 
-from __future__ import annotations
-
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from esb.admin.api.merge_rules import Identity
 from esb.admin.changes.impact_view import ImpactJson
@@ -84,6 +82,25 @@ class CellProblem(TypedDict):
     number: int
     column: str
     text: str
+    is_misread: NotRequired[bool]
+    """Whether the cell is used as text, although it looks like a condition."""
+
+
+class CellOffer(TypedDict):
+    """A text that can replace a cell, with its meaning in words."""
+
+    cell: str
+    meaning: str
+
+
+class CellReading(TypedDict):
+    """How esb reads the text `cell` in a column. `meaning` is empty if the text is not a valid condition."""
+
+    column: str
+    cell: str
+    meaning: str
+    warning: str
+    offers: list[CellOffer]
 
 
 class RowJson(TypedDict):
@@ -101,7 +118,8 @@ class RowJson(TypedDict):
 
 
 class Rows(TypedDict):
-    """`total` counts all rows, `found` those that the request selects. `warnings` name rows that never match."""
+    """`total` counts all rows, `found` those that the request selects. `warnings` name rows that never match, and
+    cells that are misread. `readings` explain the conditions in `rows`."""
 
     table: TableJson
     draft: DraftJson | None
@@ -112,6 +130,7 @@ class Rows(TypedDict):
     offset: int
     errors: list[CellProblem]
     warnings: list[CellProblem]
+    readings: list[CellReading]
 
 
 class MatchingRow(TypedDict):
@@ -135,12 +154,13 @@ class Download(TypedDict):
 
 
 class Edited(TypedDict):
-    """`inserted` are the ids of the new rows."""
+    """`inserted` are the ids of the new rows. `readings` explain the conditions that the edits have written."""
 
     draft: DraftJson
     inserted: list[int]
     errors: list[CellProblem]
     warnings: list[CellProblem]
+    readings: list[CellReading]
 
 
 class RowChange(TypedDict):
@@ -197,6 +217,8 @@ class Review(TypedDict):
     draft: DraftJson
     columns: list[str]
     changes: list[RowChange]
+    readings: list[CellReading]
+    """The meaning of each condition that `changes` has added or changed."""
     errors: list[CellProblem]
     warnings: list[CellProblem]
     conflicts: list[ConflictJson]

@@ -17,6 +17,7 @@ from esb.admin.messages.message_names import name_messages
 from esb.admin.messages.past_configs import running_replanner
 from esb.admin.request_parsing import BadRequest, parse_limit
 from esb.admin.store_access import open_read_access
+from esb.config.tables.misread_cells import MISREAD_CODE
 from esb.dry_run.impact import ImpactComparison, compare_newest
 from esb.dry_run.replan import Replanner
 from esb.engine.store.sqlite.locations import find_stores
@@ -29,6 +30,7 @@ from esb.features.tables.conditions import warn_of_unreachable
 from esb.features.tables.conflicts import find_conflicts
 from esb.features.tables.differences import compare_rows
 from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_rows
+from esb.features.tables.readings import cells_of_changes, read_cells
 from esb.features.tables.requests import ReviewRequest
 from esb.features.tables.responses import CellProblem, Review, RowChange
 from esb.features.tables.slips import find_slips, find_taken_back
@@ -52,11 +54,13 @@ async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
     table, draft = await open_draft(control, request, request["draft"])
     content = await read_rows(control, table, draft)
     changes = await asyncio.to_thread(compare_rows, table, content.base, content.rows)
+    shown = changes[: parse_limit(request, 500)]
     review: Review = {
         "table": (await describe_tables(control, request, [table]))[0],
         "draft": draft_json(request, table, draft),
         "columns": table.columns,
-        "changes": changes[: parse_limit(request, 500)],
+        "changes": shown,
+        "readings": await asyncio.to_thread(read_cells, table, cells_of_changes(table, shown)),
         "errors": await asyncio.to_thread(check_cells, table, content.rows),
         "warnings": [],
         "conflicts": await find_conflicts(control, table, draft, content),
@@ -117,7 +121,10 @@ def _at_cells(table: Table, rows: Sequence[Row], data: bytes, problems: Sequence
             if problem.code == "W350" and id in unreachable:  # the file lacks the blank rows that the grid numbers
                 found["text"] = unreachable[id]
             columns = {file.position_of(record, at)[1]: name for at, name in enumerate(table.columns)}
-            yield {**found, "row": id, "number": number, "column": columns.get(problem.column or 0, table.columns[0])}
+            column = columns.get(problem.column or 0, table.columns[0])
+            if problem.code == MISREAD_CODE:  # the place names the column already
+                found["text"] = found["text"].removeprefix(f"{column}: ")
+            yield {**found, "row": id, "number": number, "column": column}
         elif is_own or problem.severity == "error":
             yield found
 

@@ -21,11 +21,12 @@ from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER, CsvFile
 from esb.features.tables import history, rights
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.cell_checks import describe_columns
-from esb.features.tables.conditions import find_matching_rows, warn_of_unreachable
+from esb.features.tables.conditions import find_matching_rows
 from esb.features.tables.deployments import read_undecided
 from esb.features.tables.differences import changed_cells
 from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows
 from esb.features.tables.files import WORKBOOK_SUFFIX, refusing_as_decode_error, sheet_name
+from esb.features.tables.readings import cells_of_rows, find_warnings, read_cells
 from esb.features.tables.requests import DownloadRequest, HistoryRequest, MatchRequest, RowsRequest, UseRequest
 from esb.features.tables.responses import (
     Download,
@@ -143,13 +144,14 @@ async def show_rows(control: ControlBus, request: RowsRequest) -> Rows:
     return {
         "table": (await describe_tables(control, request, [table]))[0],
         "draft": None if draft is None else draft_json(request, table, draft),
-        "columns": describe_columns(table),
+        "columns": await asyncio.to_thread(describe_columns, table),
         "rows": rows,
         "total": len(content.rows),
         "found": len(found),
         "offset": offset,
         "errors": content.errors,
-        "warnings": await asyncio.to_thread(warn_of_unreachable, table, content.rows),
+        "warnings": await asyncio.to_thread(find_warnings, table, content.rows),
+        "readings": await asyncio.to_thread(read_cells, table, cells_of_rows(table, [row["cells"] for row in rows])),
     }
 
 

@@ -38,7 +38,7 @@ when = { postcode = 'body.zip' }
 csv = "FILE"
 """
 TEXT = 'types = { postcode = "text" }'
-LISTED = "postcode: in a list or behind !, 01067-01328 is one value and not a range"
+LISTED = 'postcode: "{}" looks like a range, but is used as text'
 NEVER = "this row never matches: row {} matches the same messages first"
 
 
@@ -123,7 +123,16 @@ def test_a_refusal_names_the_limit_with_its_zeros(tmp_path: Path) -> None:
         (["01000..01999 | 02000..03999", "03100-03199", "01067"], "", [NEVER.format(1)] * 2),
         (["01000-09999", "01000..01999 | 03000..03999", "01000..01999 | 20095"], "", [NEVER.format(1)]),
         (["01000-01999", "03000-03999", "02000..02999 | 04000..04999"], "", []),
-        (["! 01067-01328", "2026-01 | 2026-02"], "", [LISTED]),
+        (["! 01067-01328", "2026-01 | 2026-02"], "", [LISTED.format("! 01067-01328")]),
+        (["(starts with) 5", "(starts with) 50 | 51", "50667, 51103", "50000-50999"], "", [NEVER.format(1)] * 3),
+        (
+            ["(starts with) 50 | 51", "50000..51999 | 51500", "(starts with) 5", "50000-52000"],
+            "",
+            [NEVER.format(1), NEVER.format(3)],
+        ),
+        (["50000-59999", "(starts with) 50", "50667 | 60311", "(starts with) 50 | 6", "! (starts with) 5"], "", []),
+        (["(starts with) 5", "50-5999", "50667 | 60311", "60311 | (starts with) 50"], "", []),
+        (["40000-49999", "51000-51999", "(starts with) 50"], "", []),
         (["00-950", "01-234"], "", []),
         ([f"{area:03}00-{area:03}99" for area in range(600)] + ["01067"], "", [NEVER.format(11)]),
     ],
@@ -132,7 +141,7 @@ def test_warnings_keep_zeros_and_count_rows(
     cells: list[str], types: str, warnings: list[str], suffix: str, tmp_path: Path
 ) -> None:
     problems = find_problems(write_table(tmp_path, cells, types, suffix), REGISTRY)
-    assert [problem.message for problem in problems] == warnings
+    assert [problem.message.split(". ")[0] for problem in problems] == warnings
 
 
 @pytest.mark.parametrize(("cell", "inside"), [("0..1 | 1..5", ["0..1"]), ("0..1, 7", ["0..1"]), ("! 0..1", ["1", 0])])
@@ -140,4 +149,50 @@ def test_a_decision_table_keeps_dots_in_a_list_as_text_and_warns(cell: str, insi
     file = write_table(tmp_path, [cell], use=DECISION)
     finder = open_finder(file)
     assert [value for value in ("0..1", "1", 0) if list(finder.matching_rules([value]))] == inside
-    assert [problem.message for problem in find_problems(file, REGISTRY)] == [LISTED.replace("01067-01328", "0..1")]
+    assert [problem.message.split(". ")[0] for problem in find_problems(file, REGISTRY)] == [LISTED.format(cell)]
+
+
+@pytest.mark.parametrize(
+    ("use", "suffix", "types"), [(ROUTING, "csv", ""), (DECISION, "xlsx", ""), (DECISION, "csv", TEXT)]
+)
+@pytest.mark.parametrize(
+    ("cell", "inside", "outside"),
+    [
+        ("(starts with) 50", ["50667", " 50", "50-1", 50667, 50667.0], ["5", "150", "050", "", None, ["50"]]),
+        ("(starts with) 01,A-1 | t", ["01067", "A-100", "two"], ["1067", "a-100", True]),
+        ("10115 | (Starts with)50.10", ["10115", "50.100"], ["101150", "50.1"]),
+        ("! (starts with) 50 | (starts with) 51", ["52062", ""], ["50667", "51103"]),
+        ("(exactly) (starts with) 50", ["(starts with) 50"], ["50667"]),
+        ("(starts with) 50", ["(starts with) 50"], []),
+    ],
+)
+def test_a_prefix_is_compared_with_the_characters_that_were_sent(
+    cell: str, inside: list[Any], outside: list[Any], use: str, suffix: str, types: str, tmp_path: Path
+) -> None:
+    finder = open_finder(write_table(tmp_path, [cell], types, suffix, use))
+    assert [value for value in inside + outside if list(finder.matching_rules([value]))] == inside
+
+
+def test_a_prefix_keeps_its_zero_beside_ranges_and_a_number_is_reported(tmp_path: Path) -> None:
+    finder = open_finder(write_table(tmp_path, ["(starts with) 01", "(starts with) 10", "20000-29999"]))
+    guesses: list[Guess] = []
+
+    def match(value: Any) -> list[int]:
+        rules = call_with(WORK, Work(guesses.append, is_strict=True), lambda: list(finder.matching_rules([value])))
+        return [rule.number for rule in rules]
+
+    assert (match("01067"), guesses) == ([1], [])
+    assert match(1067) == [2]
+    assert [guess.is_information for guess in guesses] == [False]
+
+
+@pytest.mark.parametrize("use", [ROUTING, DECISION])
+@pytest.mark.parametrize("suffix", ["csv", "xlsx"])
+def test_each_misread_cell_is_named_with_its_spelling(use: str, suffix: str, tmp_path: Path) -> None:
+    cells = [f"{area}*" for area in range(10, 22)]
+    problems = find_problems(write_table(tmp_path, [*cells, "A-100", "(exactly) 9*"], "", suffix, use), REGISTRY)
+    assert [(problem.code, problem.severity) for problem in problems] == [("W351", "warning")] * len(cells)
+    assert problems[0].message == (
+        'postcode: "10*" looks like a pattern, but is used as text. Its meaning is: exactly the text 10*. '
+        'Write "(starts with) 10". If you mean the text, write "(exactly) 10*"'
+    )

@@ -1,13 +1,14 @@
 """Editors change a routing table with condition columns."""
 
 import json
+import re
 
 import pytest
 from support.table_bus import open_table_bus
 from support.table_depots import CONFIG, DEPOTS
 from support.waiting import until
 
-from esb.features.tables.output import print_edited
+from esb.features.tables.output import print_edited, print_review
 
 pytestmark = pytest.mark.slow
 TABLE = "depots.csv"
@@ -76,7 +77,24 @@ async def test_cells_are_checked_and_a_wrong_condition_has_no_winner(tmp_path):
 
 @pytest.mark.parametrize("mark", [".", ","])
 async def test_an_offered_row_matches_its_message_and_no_other_value(tmp_path, mark):
-    values = ["> 5", "A|B", "*", "! C", "D, E", "10-20", "30..40", "(empty)", "=1", "007", "1,5", 2.125, True, None]
+    values = [
+        "> 5",
+        "A|B",
+        "*",
+        "! C",
+        "D, E",
+        "10-20",
+        "30..40",
+        "(empty)",
+        "=1",
+        "007",
+        "50*",
+        "(starts with) 3",
+        "1,5",
+        2.125,
+        True,
+        None,
+    ]
     text = CONFIG.replace("otherwise", f'decimal = "{mark}"\notherwise')
     async with open_depots(tmp_path, text) as tables:
         for number, value in enumerate(values):
@@ -153,3 +171,50 @@ async def test_only_those_who_may_read_the_rows_can_try_values(tmp_path, hidden,
         for user, status in (("edda", 200), ("nils", 403), ("vera", for_viewer), ("otto", for_viewer)):
             await tables.post("/match", user, status, table=TABLE, values=HEAVY)
             await tables.post("/match", user, status, table=TABLE, values=HEAVY, draft=draft)
+
+
+async def test_the_draft_and_its_review_say_how_a_cell_is_read_and_offer_its_spelling(tmp_path, capsys):
+    async with open_depots(tmp_path) as tables:
+        edited = await edit(tables, {"op": "set", "row": 1, "cells": {"postcode": "50*", "kg": "10-30", "note": "5*"}})
+        pattern, weight = edited["readings"]
+        assert (pattern["meaning"], weight["meaning"], weight["warning"]) == ("exactly the text 50*", "10 to 30", "")
+        assert [offer["cell"] for offer in pattern["offers"]] == ["(starts with) 50", "(exactly) 50*"]
+        review = await tables.get("/review", draft=edited["draft"]["id"])
+        assert review["readings"] == edited["readings"] and review["can_apply"]
+        (warning,) = edited["warnings"]
+        assert [(item["column"], item["text"]) for item in review["warnings"]] == [("postcode", warning["text"])]
+        print_review(review)
+        assert 'kg "10-30" means: 10 to 30' in capsys.readouterr().out
+        wrong = await edit(tables, {"op": "set", "row": 1, "cells": {"kg": "> 30 kg"}})
+        assert wrong["readings"][0]["offers"] == [{"cell": "> 30", "meaning": "more than 30"}]
+
+
+async def test_a_prefix_is_tried_applied_and_routes_messages(tmp_path):
+    async with open_depots(tmp_path) as tables:
+        edited = await edit(tables, {"op": "set", "row": 1, "cells": {"postcode": "(starts with) 01 | 50"}})
+        assert await winners(tables, HEAVY | {"postcode": "50667"}, draft=edited["draft"]["id"]) == [1]
+        await tables.act("/apply", edited["draft"])
+        for number, code in enumerate(["01067", "50667", "10115"]):
+            await tables.order(number, country="DE", zip=code, kg=31)
+        assert (sent(tables, "leipzig"), sent(tables, "hamburg")) == ([0, 1], [2])
+
+
+async def test_hints_fit_their_columns_and_used_targets_come_first(tmp_path):
+    async with open_depots(tmp_path, rows=DEPOTS.replace("leipzig", "lyon") + "FR,,,lyon,\n") as tables:
+        country, postcode, kg, to, _ = (await tables.get("/rows", table=TABLE))["columns"]
+        assert country["about"].startswith("a text: DE, DE | AT, ! DE")
+        assert postcode["about"].startswith("a code: 01000, 01000..01999, (starts with) 01")
+        assert kg["about"].startswith("a number without its unit: > 30, 0..30")
+        assert to["choices"] == ["lyon", "hamburg", "leipzig"]
+
+
+async def test_a_key_that_looks_like_a_condition_gets_the_warning(tmp_path):
+    text = re.sub("when = .*", 'on = "body.zip"', CONFIG)
+    async with open_depots(tmp_path, text, "key,to\n10-19,lyon\nA-100,lyon\n") as tables:
+        edited = await edit(
+            tables, *({"op": "insert", "cells": {"key": key, "to": "lyon"}} for key in ("50*", "*", ">3"))
+        )
+        review = await tables.get("/review", draft=edited["draft"]["id"])
+        assert [item["number"] for item in edited["warnings"]] == [3, 4, 5]
+        assert [item["text"] for item in review["warnings"]] == [item["text"] for item in edited["warnings"]]
+        assert [item["offers"] for item in review["readings"] if item["warning"]] == [[], [], []]

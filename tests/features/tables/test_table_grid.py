@@ -204,3 +204,39 @@ async def test_a_depot_is_added_and_an_area_is_moved_tried_and_undone(browser: B
         await tab.get_by_role("button", name="Undo…").first.click()
         await apply_draft(tab)
     assert (tmp_path / "lookups/depots.csv").read_text() == table_depots.DEPOTS + "FR,69000-69999,(empty),lyon,\n"
+
+
+async def test_a_cell_says_its_meaning_and_a_misread_one_is_corrected_by_a_click(
+    browser: Browser, tmp_path: Path
+) -> None:
+    async with (
+        open_page_bus(tmp_path, table_depots.CONFIG, {"lookups/depots.csv": table_depots.DEPOTS}) as bus,
+        open_tab(browser, bus.url) as tab,
+    ):
+        await sign_in(tab, "/ui/tables/depots.csv/edit", "edda")
+        await expect(tab.get_by_label("country, row 2")).to_have_accessible_description("DE or AT")
+        postcode = tab.get_by_label("postcode, row 1")
+        await postcode.fill("50*")
+        await expect(postcode).to_have_accessible_description(re.compile(r"exactly the text 50\*.*like a pattern"))
+        await tab.get_by_label("kg, row 1").fill(">30kg")
+        await tab.get_by_label("kg, row 2").fill("bis 31,5 kg")
+        await tab.get_by_label("postcode, row 2").fill("<img src=x> 5*")
+        await expect(tab.locator("#saved")).to_have_text("1 error to correct")
+        await tab.get_by_label("postcode, row 2").fill("5*<img src=x>")
+        await expect(tab.locator("#saved")).to_have_text("Draft saved")
+        await expect(tab.locator(".grid img")).to_have_count(0)
+        await check_accessibility(tab)
+        await take_screenshots(tab, "depots-misread")
+        await tab.get_by_role("button", name="Write (starts with) 50").click()
+        await expect(postcode).to_have_value("(starts with) 50")
+        await expect(postcode).to_have_accessible_description("starts with 50")
+        await keys(tab, "Control+z")
+        await tab.get_by_role("button", name="Write (exactly) 50*").click()
+        await expect(postcode).to_have_accessible_description("exactly the text 50*")
+        await tab.get_by_role("button", name="Write <= 31.5").click()
+        await keys(tab, "Control+s")
+        await expect(tab.locator("#changes")).to_contain_text("31.5 or less")
+        await expect(tab.locator("#changes")).to_contain_text("looks like a limit")
+        await expect(tab.locator("#changes img")).to_have_count(0)
+        await check_accessibility(tab)
+        await take_screenshots(tab, "depots-misread-review")

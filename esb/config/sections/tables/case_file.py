@@ -19,12 +19,13 @@ from esb.config.sections.tables.csv_file import (
     warn_about_cells,
     warn_about_equal_keys,
 )
-from esb.config.sections.tables.decisions import DecisionOptions, build_decision, read_rules
+from esb.config.sections.tables.decisions import DecisionOptions, build_decision, read_rules, warn_about_misread
 from esb.config.sections.tables.lookups import check_columns
 from esb.config.sections.targets import read_recipients
 from esb.config.specs.components import Place
 from esb.config.tables.csv_cells import CellType, Mark
 from esb.config.tables.decision import Decision, Rule
+from esb.config.tables.misread_cells import CellReader
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import TomlFile, message_prefix, suggest_name
 from esb.message.csv.csv_reader import CsvRecord
@@ -169,6 +170,7 @@ def _check_options(context: ParseContext, options: CaseFileOptions, place: Place
 def _read_key_rows(file: CsvFile, on: str) -> CaseFile:
     keys = [(row, row.cells[file.columns.index("key")].strip()) for row in file.rows]
     warn_about_equal_keys(file, "key", keys, "with esb = 2 a message matches both rows")
+    warn_about_misread(file, ["key"], CellReader(file.parse_number).find_misread_key)
     return CaseFile([_build_case(file, row, key, f"({on}) == {_quote_cel(key)}") for row, key in keys])
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.config.tables.csv_cells import CellType, Mark, cell_number, cell_value
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
@@ -311,10 +312,16 @@ class CsvFile:
         self._fault_count += 1
         self._error_count += severity == "error"
         if self._fault_count <= MAX_REPORTED_FAULTS:
-            line, column = self.position_of(row, index)
-            place = f"{self.name}:{line}"
-            problem = Problem(code, message, hint, str(self._path), line, column, place, severity=severity)
-            self._diagnostics.problems.append(problem)
+            self._add_problem(row, index, Problem(code, message, hint, severity=severity))
+
+    def warn_of_cell(self, row: CsvRecord, index: int, code: str, message: str) -> None:
+        """Warns of one cell, however many problems the file has. The caller limits the number of these warnings."""
+        self._add_problem(row, index, Problem(code, message, severity="warning"))
+
+    def _add_problem(self, row: CsvRecord, index: int, problem: Problem) -> None:
+        line, column = self.position_of(row, index)
+        placed = replace(problem, file=str(self._path), line=line, column=column, place=f"{self.name}:{line}")
+        self._diagnostics.problems.append(placed)
 
     def number_of(self, row: CsvRecord) -> int:
         """The number of a row as the web UI shows it: from 1, without the header and blank lines."""

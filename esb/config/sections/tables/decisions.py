@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any, Final, Literal
@@ -17,10 +17,10 @@ from esb.config.sections.tables.csv_file import (
 )
 from esb.config.sections.tables.lookups import check_columns
 from esb.config.specs.components import Place
-from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import CellType, Mark
 from esb.config.tables.decision import Condition, Decision, Rule
-from esb.config.tables.rule_checks import find_gaps, find_listed_ranges, find_unreachable
+from esb.config.tables.misread_cells import MISREAD_CODE, CellReader, MisreadCell
+from esb.config.tables.rule_checks import find_gaps, find_unreachable
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.message.csv.csv_reader import CsvRecord
@@ -30,6 +30,8 @@ MAX_COMPARED_ROWS: Final = 20_000
 """Rows are compared with each other up to this number. In longer files only the cells are checked."""
 MAX_ROWS_WITH_GAPS: Final = 500
 """A longer table is not searched for gaps."""
+MAX_MISREAD_CELLS: Final = 100
+"""So many cells of a file get their own warning. The last warning counts the others."""
 
 
 class DecisionOptions(FileForm, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -73,14 +75,26 @@ def read_decision(folder: Path, name: str, value: Mapping[str, Any], diagnostics
 
 
 def read_rules(file: CsvFile, options: DecisionOptions, results: Sequence[str], *, lists_ranges: bool) -> list[Rule]:
-    """One rule for each row, which gives the columns `results`. Wrong cells are reported."""
+    """One rule for each row, which gives the columns `results`. Wrong and misread cells are reported."""
     others = [column for column in file.columns if column not in results]
+    reader = CellReader(file.parse_number, lists_ranges=lists_ranges)
+    parse = cache(reader.parse)  # most cells of a long table are repeated
+    rules = [_build_rule(file, row, options, others, parse) for row in file.rows]
+    if not file.has_errors():
+        warn_about_misread(file, options.when, reader.find_misread)
+    return rules
 
-    @cache  # most cells of a long table are repeated
-    def parse(cell: str) -> Condition:
-        return parse_condition(cell, file.parse_number, lists_ranges=lists_ranges)
 
-    return [_build_rule(file, row, options, others, parse) for row in file.rows]
+def warn_about_misread(file: CsvFile, columns: Iterable[str], find: Callable[[str], MisreadCell | None]) -> None:
+    """Warns of the cells in these columns that look like a condition, but are used as text."""
+    find_once = cache(find)
+    places = [file.columns.index(name) for name in columns]
+    cells = [(row, at, found) for row in file.rows for at in places if (found := find_once(row.cells[at]))]
+    for number, (row, at, misread) in enumerate(cells[:MAX_MISREAD_CELLS], 1):
+        message = f"{file.columns[at]}: {misread.message}"
+        if number == MAX_MISREAD_CELLS < len(cells):
+            message += f". The file has {len(cells):,} such cells"
+        file.warn_of_cell(row, at, MISREAD_CODE, message)
 
 
 def build_decision(name: str, file: CsvFile, rules: Sequence[Rule], options: DecisionOptions) -> Decision:
@@ -140,11 +154,6 @@ def _warn_about_gaps(file: CsvFile, rules: Sequence[Rule], options: DecisionOpti
             message = describe_unreachable(above.number)
             hint = "move the more specific row up, or remove it"
             file.report_fault(rows[rule.line], 0, "W350", message, hint, severity="warning")
-    for rule, column, text in find_listed_ranges(rules):
-        name = list(options.when)[column]
-        message = f"{name}: in a list or behind !, {text} is one value and not a range"
-        hint = "give a range a row of its own; only a routing table can list ranges, as in 1..5 | 8..9"
-        file.report_fault(rows[rule.line], file.columns.index(name), "W351", message, hint, severity="warning")
     if len(rules) > MAX_ROWS_WITH_GAPS:
         return
     text_columns = [at for at, name in enumerate(options.when) if options.types.get(name) == "text"]

@@ -64,9 +64,10 @@ class Grid {
   drawCell(row, at, field) {
     const error = element("p", { id: `error-${this.made++}` });
     const list = this.columns[at].choices.length ? [this.drawChoices(row, at)] : [];
-    const cell = element("td", {}, element("div", {}, field, ...list, error));
+    const reading = element("div", { id: `reading-${this.made++}`, className: "reading" });
+    const cell = element("td", {}, element("div", {}, field, ...list, reading, error));
     cell.dataset.column = this.columns[at].name;
-    field.setAttribute("aria-describedby", error.id);
+    field.setAttribute("aria-describedby", `${reading.id} ${error.id}`);
     field.onfocus = () => this.enter(row, at);
     field.addEventListener("keydown", (event) => !event.isComposing && this.press(event, field) && event.preventDefault());
     field.onpaste = (event) => this.paste(event);
@@ -75,6 +76,7 @@ class Grid {
       if (!this.isTyping) this.steps.push([]);
       this.isTyping = true;
       this.set(row, at, field.value);
+      this.showReading(row, at);
       this.showSaving();
     };
     return cell;
@@ -123,11 +125,11 @@ class Grid {
     const others = this.draft.warnings.filter((warning) => !shown.has(warning.row));
     const box = document.getElementById("warnings");
     box.hidden = !others.length;
-    fillList(box.querySelector("ul"), others.map(({ number, text }) => `Row ${number}: ${text}`));
+    fillList(box.querySelector("ul"), others.map(({ number, column, text, is_misread }) => `Row ${number}${is_misread ? `, ${column}` : ""}: ${text}`));
   }
 
   showRow(row, errors) {
-    const warning = this.draft.warnings.find((item) => item.row === row.id);
+    const warning = this.draft.warnings.find((item) => item.row === row.id && !item.is_misread);
     row.line.classList.toggle("unreachable", Boolean(warning));
     row.line.classList.toggle("winner", Boolean(this.match?.winners.includes(row.id)));
     row.line.firstChild.textContent = row.number?.toLocaleString("en") ?? "new";
@@ -139,7 +141,30 @@ class Grid {
       field.title = isChanged && !row.is_new ? `Before: ${row.original[at]}` : "";
       field.closest("td").classList.toggle("changed", row.is_new || isChanged);
       field.parentElement.lastChild.textContent = errors.get(name) ?? (warning?.column === name ? warning.text : "");
+      this.showReading(row, at);
     });
+  }
+
+  // Shows how the bus reads a cell. An unchanged reading is not drawn again, because a click on its button may be under way.
+  showReading(row, at) {
+    const { name, is_condition } = this.columns[at];
+    const box = row.fields[at].parentElement.querySelector(".reading");
+    const reading = this.draft.readingOf(name, row.cells[at]) ?? { meaning: is_condition ? "…" : "", warning: "", offers: [] };
+    const shown = JSON.stringify(reading);
+    if (box.shown === shown) return;
+    box.shown = shown;
+    box.classList.toggle("misread", Boolean(reading.warning));
+    const lines = [reading.meaning, reading.warning].filter(Boolean).map((text) => element("small", {}, text));
+    box.replaceChildren(...lines, ...reading.offers.map((offer) => this.drawOffer(row, at, offer)));
+  }
+
+  drawOffer(row, at, { cell, meaning }) {
+    const button = element("button", { type: "button", className: "button", title: meaning, ariaLabel: `Write ${cell}` }, cell);
+    button.onclick = () => this.step(() => {
+      this.set(row, at, cell);
+      this.focus(row, at);
+    });
+    return button;
   }
 
   showSaving() {

@@ -9,11 +9,22 @@ class Draft {
   // `onChange` is called whenever the state of saving changes.
   constructor(found, address, csrf, onChange) {
     Object.assign(this, { address, csrf, onChange, columns: found.columns, queue: [], sending: 0, failure: null });
+    this.readings = new Map();
     this.adopt(found);
   }
 
   adopt(found) {
     Object.assign(this, { stored: found.draft, version: found.table.version, errors: found.errors, warnings: found.warnings });
+    this.learn(found.readings);
+  }
+
+  // A reading belongs to a text in a column, so it never describes what a cell had before.
+  learn(readings) {
+    for (const reading of readings) this.readings.set(JSON.stringify([reading.column, reading.cell]), reading);
+  }
+
+  readingOf(column, cell) {
+    return this.readings.get(JSON.stringify([column, cell]));
   }
 
   add(edit) {
@@ -76,6 +87,7 @@ class Draft {
       row.saved = { ...row.saved, ...cells };
     }
     Object.assign(this, { stored: edited.draft, errors: edited.errors, warnings: edited.warnings, sending: 0 });
+    this.learn(edited.readings);
   }
 
   // Throws with the `fresh` rows when the draft or the table is no longer the one that the grid shows.

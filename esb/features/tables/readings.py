@@ -1,0 +1,103 @@
+"""Tells an editor how esb reads the cells with conditions, and which cells are used as text against their look."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cache
+from itertools import islice
+
+from esb.config.tables.condition_parser import EXACTLY
+from esb.config.tables.misread_cells import CellReader, MisreadCell
+from esb.features.tables.conditions import MAX_NAMED_ROWS, open_reader, warn_of_unreachable
+from esb.features.tables.responses import CellOffer, CellProblem, CellReading, RowChange
+from esb.features.tables.table import Cells, Row, Table
+from esb.message.csv.column_names import spell_columns
+
+Cell = tuple[str, str]
+"""The name of a column, and a text in it."""
+
+
+def _readers_of(table: Table) -> dict[str, CellReader]:
+    """The reader of each column with conditions. The first use that names a column counts."""
+    readers: dict[str, CellReader] = {}
+    for use in table.uses:
+        for name, spelled in zip(table.columns, table.columns_of(use), strict=True):
+            if spelled in use.options.get("when", ()):
+                readers.setdefault(name, open_reader(table, use))
+    return readers
+
+
+def _searches_of(table: Table) -> dict[str, Callable[[str], MisreadCell | None]]:
+    """The search for a misread cell in each column that a route or a decision compares."""
+    searches = {name: reader.find_misread for name, reader in _readers_of(table).items()}
+    if table.kind == "routing" and "on" in table.use.options:
+        searches.setdefault("key", open_reader(table, table.use).find_misread_key)
+    return searches
+
+
+def read_cells(table: Table, cells: Iterable[Cell]) -> list[CellReading]:
+    """One reading for each different cell that is compared. Blocks."""
+    readers = _readers_of(table)
+    searches = _searches_of(table)
+    readings = []
+    for column, text in dict.fromkeys(cell for cell in cells if cell[0] in searches):
+        misread = searches[column](text)
+        if column in readers or misread:
+            readings.append(_read_cell(column, text, readers.get(column), misread))
+    return readings
+
+
+def _read_cell(column: str, text: str, reader: CellReader | None, misread: MisreadCell | None) -> CellReading:
+    """The reading of one cell. The key of a table with `on` has no `reader`."""
+    meaning = "only this exact key" if reader is None else reader.describe(text)
+    offers: list[CellOffer] = []
+    if reader is not None and (misread or not meaning):
+        cells = [*misread.spellings, EXACTLY + text.strip()] if misread else reader.find_spellings(text)
+        offers = [{"cell": cell, "meaning": reader.describe(cell)} for cell in cells]
+    warning = ""
+    if misread:
+        warning = f"This looks like {misread.sign}, but is used as text."
+        warning += f" {misread.advice}." if misread.advice else ""
+    return {"column": column, "cell": text, "meaning": meaning, "warning": warning, "offers": offers}
+
+
+def cells_of_rows(table: Table, rows: Iterable[Cells]) -> Iterator[Cell]:
+    """All cells of these rows."""
+    for cells in rows:
+        yield from zip(table.columns, cells, strict=True)
+
+
+def cells_of_changes(table: Table, changes: Iterable[RowChange]) -> Iterator[Cell]:
+    """The changed cells, and all cells of added rows."""
+    for change in changes:
+        cells = cells_of_rows(table, [change["cells"]])
+        yield from (cell for cell in cells if change["kind"] == "added" or cell[0] in change["before"])
+
+
+def cells_of_edits(table: Table, edits: Iterable[Mapping[str, object]]) -> Iterator[Cell]:
+    """The cells that these valid edits have written."""
+    for edit in edits:
+        cells = edit.get("cells")
+        if isinstance(cells, Mapping):
+            yield from zip(spell_columns(list(cells), table.columns), cells.values(), strict=True)
+
+
+def find_warnings(table: Table, rows: Sequence[Row]) -> list[CellProblem]:
+    """The first rows that never match, and the first cells that are misread. Blocks."""
+    return [*warn_of_unreachable(table, rows), *islice(_warn_of_misread(table, rows), MAX_NAMED_ROWS)]
+
+
+def _warn_of_misread(table: Table, rows: Sequence[Row]) -> Iterator[CellProblem]:
+    searches = [(table.columns.index(name), cache(find)) for name, find in _searches_of(table).items()]
+    for number, (id, cells) in enumerate(rows if searches else (), 1):
+        for at, find in searches:
+            misread = find(cells[at])
+            if misread:
+                yield {
+                    "table": table.name,
+                    "row": id,
+                    "number": number,
+                    "column": table.columns[at],
+                    "text": misread.message,
+                    "is_misread": True,
+                }
