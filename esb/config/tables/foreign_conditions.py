@@ -137,9 +137,9 @@ def _build_number_range(found: re.Match[str], parse_number: ParseNumber) -> Resp
     if low.isdecimal() and high.isdecimal():
         return _judge_dash(low, high, is_spaced=between != "-")
     first, last = (Decimal(re.sub(r"[^\d-]", "", re.split(r"[.,]\d\d?\b", end)[0])) for end in (low, high))
-    is_phone_number = re.match(r"0\d", low) is not None and len(low) != len(high)
+    is_code = any(re.match(r"0\d", end) for end in (low, high)) and len(low) != len(high)
     has_two_units = has_unit(low) and has_unit(high)
-    return result if has_two_units or (first <= last and not is_phone_number) else None
+    return result if has_two_units or (first <= last and not is_code) else None
 
 
 def _judge_dash(low: str, high: str, *, is_spaced: bool) -> Respelling | None:
