@@ -83,11 +83,11 @@ class AuthSpec(Struct, frozen=True, kw_only=True):
 
     @property
     def keeps_refresh_token(self) -> bool:
-        """Whether it has a refresh token in the data folder."""
+        """Whether this login, or the one that it builds on, keeps a refresh token in the data folder."""
         own = self.refresh_token is not None or self.token_request.authorize is not None
         return own or (self.base is not None and self.base.keeps_refresh_token)
 
     @property
     def checks_callers(self) -> bool:
-        """Whether it is for sources that listen, and not a login to another system."""
+        """Whether this `[auth.NAME]` authenticates the callers of a source, and is no login to another system."""
         return self.kind in get_args(CallerKind)

@@ -121,10 +121,12 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 
     @property
     def has_homes(self) -> bool:
-        """Whether each route that remembers has a home node."""
+        """Whether each route that keeps order or state has a home node. That needs `homes` and a broker."""
         return bool(self.homes) and self.broker != "embedded"
 
     @property
     def spreads_routes(self) -> bool:
-        """Whether the messages of a route that remembers can be in the stores of several nodes."""
+        """Whether the messages of a route that keeps order or state can be in the stores of several nodes: the bus has
+        a broker, and no `homes`.
+        """
         return not self.homes and self.broker != "embedded"

@@ -69,7 +69,9 @@ class ComponentSpec(Struct, frozen=True, kw_only=True):
 
     @property
     def source_fields(self) -> frozenset[str] | None:
-        """The fields of `source` that it declares; None when it declares nothing, or its options are invalid."""
+        """The fields of `source` that the component declares to set; None when it declares nothing, or its options are
+        invalid.
+        """
         try:
             declared = self.component.source_fields
             return None if declared is None else frozenset(declared(self.options))
@@ -81,7 +83,9 @@ class ComponentSpec(Struct, frozen=True, kw_only=True):
         return frozenset(() if self.component.traits is None else self.component.traits(self.options))
 
     def place_in(self, name: str) -> Place:
-        """Its place behind the route or target with which a `Context.name` begins. Several can share one step."""
+        """Returns the component's place, prefixed with the route or target with which a `Context.name` begins. This
+        tells apart the uses of a step that several share.
+        """
         return (*name.split(".")[:2], *self.place)
 
     def option_place(self, path: Place) -> Place:
@@ -89,7 +93,7 @@ class ComponentSpec(Struct, frozen=True, kw_only=True):
         return (*self.place, self.component.name if path[0] == self.component.main else path[0], *path[1:])
 
     def option(self, name: BusOption, default: Any = None) -> Any:
-        """An option that the bus reads of any component that has it."""
+        """Returns an option that the bus itself reads, or the default if this component has no such option."""
         return getattr(self.options, name, default)
 
     @property
@@ -124,6 +128,9 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
 
     @property
     def properties(self) -> Mapping[str, str]:
+        """The field of `source` that holds each broker property of a message, by its role, such as `reply_to` or
+        `expiration`.
+        """
         return {} if self.component.properties is None else self.component.properties(self.options)
 
     @property
@@ -141,24 +148,30 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
 
     @property
     def has_shared_position(self) -> bool:
-        """Whether it has one position for the group. The broker of a source with `seek` keeps that itself."""
+        """Whether the source has one reading position for the whole group of nodes. The broker of a source with `seek`
+        keeps that itself.
+        """
         is_pinned = self.node is not None and self.component.position is not None
         return (self.runs_on_one_node or is_pinned) and self.component.seek is None
 
     @property
     def rereads(self) -> bool | None:
-        """The component's declaration for these options; None if it has none."""
+        """Whether the component declares that it would read its input again without its stored position; None if it
+        declares nothing.
+        """
         declared = self.component.rereads
         return None if declared is None else bool(declared(self.options))
 
     @property
     def may_reread(self) -> bool:
-        """Whether only its position keeps it from reading its input again. A plugin need not declare that."""
+        """Whether only its stored position may keep the source from reading its input again. That is assumed of another
+        author's plugin that declares nothing.
+        """
         return not self.component.trusted if self.rereads is None else self.rereads
 
     @property
     def version(self) -> Version | None:
-        """The days of its end; None when it has none."""
+        """The days of the source's deprecation and sunset, as senders are told; None when it has neither."""
         return dated_version("", self.deprecated, self.sunset) if self.deprecated or self.sunset else None
 
     @property

@@ -124,7 +124,9 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
 
     @property
     def taken_fields(self) -> frozenset[str] | None:
-        """The only fields of the body that it takes besides its placeholders; None for the whole body."""
+        """The only fields of the body that the target uses besides those in its placeholders; None if it sends the
+        whole body.
+        """
         declared = self.component.takes_fields
         try:
             fields = None if declared is None else declared(self.options)
@@ -134,7 +136,7 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
 
     @property
     def takes_body(self) -> bool:
-        """Whether it takes more than its placeholders."""
+        """Whether the target uses more of the body than the values of its placeholders."""
         return self.taken_fields != frozenset()
 
     @property
@@ -155,7 +157,9 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
 
     @property
     def responds(self) -> str:
-        """`Component.responds` for its options; "" when that is unknown."""
+        """Whether the target gives a response, as `Component.responds` declares it for these options; "" when that is
+        unknown.
+        """
         return "" if self.component.responds is None else self.component.responds(self.options)
 
     @property

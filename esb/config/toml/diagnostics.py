@@ -94,7 +94,8 @@ class Location(NamedTuple):
 
 
 class Expansion(NamedTuple):
-    """The origin of a value at a place of the merged configuration where no file has it.
+    """Says where a value of the merged configuration comes from, when a template, a policy, `like` or a connection has
+    put it there.
 
     The value is in `template`, or `route` has passed it to the template (`given`). `exact` means that the value is
     unchanged, so that an offset into its text is valid.
@@ -106,7 +107,9 @@ class Expansion(NamedTuple):
     exact: bool
 
     def describe(self, *, key: bool) -> str:
-        """Names the other one of the two places, for a message that is shown at the first."""
+        """Returns "used in FILE:LINE" or "goes into FILE:LINE", to name the second place of a value in a message that
+        is shown at the first.
+        """
         return f"goes into {self.template}" if self.given and not key else f"used in {self.route}"
 
 
@@ -180,8 +183,9 @@ class SourceMap:
         return Path() if found is None else found[0].folder
 
     def relative_folder(self, place: Place) -> Path | None:
-        """`folder`, counted from the main file's folder, so that it does not depend on where a command is typed. None
-        for the main file's folder."""
+        """Returns the folder for relative paths at a place, counted from the main file's folder, so that it does not
+        depend on where a command is typed. None stands for the main file's folder.
+        """
         folder = self.folder(place)
         main = self.folder(())
         name = "." if folder == main else relative_name(folder, main)
@@ -219,7 +223,10 @@ class SourceMap:
         return replace(problem, file=file.name, line=line, column=column, place=".".join(map(str, path)))
 
     def without_repeats(self, problems: Iterable[Problem]) -> list[Problem]:
-        """Each problem once. One in a value of a connection is kept for its first use."""
+        """Returns the problems without duplicates.
+
+        A problem in a value of a connection is kept only for its first use.
+        """
         first: dict[object, Problem] = {}
         for item in problems:
             position = item.file, item.line, item.column
@@ -232,8 +239,10 @@ _ABSENT_VALUE_CODES = ("E216", "E224", "E355", "E821")
 
 
 class Diagnostics:
-    """The problems found so far, in the order in which they were added. In one of the `folder_templates` an absent
-    value is a warning: earlier releases have started with any text there."""
+    """Collects the errors and warnings of a configuration in order, each with its file, line and column.
+
+    In one of the `folder_templates` an absent value is a warning: earlier releases have started with any text there.
+    """
 
     def __init__(self, source_map: SourceMap) -> None:
         self.source_map = source_map

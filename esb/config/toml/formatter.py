@@ -18,7 +18,7 @@ _INDENT: Final = "  "
 
 
 class Line(NamedTuple):
-    """One line: its code, the comment after it, and the column of that comment."""
+    """A line of a TOML file: its code, the comment after it, and the column of that comment."""
 
     code: str
     comment: str = ""
@@ -27,7 +27,9 @@ class Line(NamedTuple):
 
 
 def format_toml(text: str, file: str) -> str:
-    """The formatted text; formatting it again changes nothing. Raises ConfigError when the text is not valid TOML."""
+    """Returns a TOML text with normalised spaces, indentation and blank lines. Formatting it again changes nothing.
+    Raises ConfigError when the text is not valid TOML.
+    """
     text = text.replace("\r\n", "\n")
     before = syntax.parse(text, file)
     formatted = "".join(f"{line}\n" for line in _align_comments(_space_sections(list(_split_lines(text)))))

@@ -85,7 +85,9 @@ SCHEDULE: Final = frozenset({"every", "cron"})
 
 
 class Meaning(NamedTuple):
-    """Usual `words`, our `keys` for them in the order of preference, and the advice where none of these keys exists."""
+    """Translates the `words` that other products use for one setting. `keys` are esb's keys for it, in the order of
+    preference. `advice` is for a section that has none of these keys.
+    """
 
     words: str
     keys: str
@@ -150,7 +152,9 @@ _MEANING_OF_WORD: Final = {_fold(word): meaning for meaning in _MEANINGS for wor
 
 
 def find_own_key(word: str, known: Collection[str]) -> str:
-    """The known key that stands for a usual word, or ""."""
+    """Returns the key among the `known` ones that esb has for a word of other products, such as `match` for `glob`; or
+    "".
+    """
     meaning = _MEANING_OF_WORD.get(_fold(word))
     if meaning is None:
         return ""
@@ -158,7 +162,7 @@ def find_own_key(word: str, known: Collection[str]) -> str:
 
 
 def explain_usual_word(word: str) -> str:
-    """The advice for a usual word, or ""."""
+    """Returns advice on how to write in esb what other products call by this word, such as `dlq`; or ""."""
     meaning = _MEANING_OF_WORD.get(_fold(word))
     return "" if meaning is None else meaning.advice
 

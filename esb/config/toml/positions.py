@@ -33,7 +33,8 @@ class Offsets(NamedTuple):
 
 
 class Positions:
-    """The offsets of one text by path. Lines and columns count from 1.
+    """Scans a TOML text, and finds the line and column of each key and value by its path. Lines and columns count from
+    1.
 
     `current_section` is the one in which the text ends, `last_statement` the offset of the last statement. A `broken`
     text is scanned up to the error.

@@ -83,7 +83,7 @@ def line_and_column(text: str, offset: int) -> tuple[int, int]:
 
 
 class SyntaxProblem:
-    """Explains one syntax error."""
+    """Turns a syntax error of the TOML parser into a problem with its line, its column and a hint."""
 
     def __init__(self, text: str, file: str, error: tomli.TOMLDecodeError) -> None:
         self._text = text

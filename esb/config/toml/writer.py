@@ -14,12 +14,12 @@ _BARE: Final = re.compile(r"[A-Za-z0-9_-]+")
 
 
 def format_key(name: str) -> str:
-    """A key, in quotes if it needs them."""
+    """Returns a name as a TOML key, in quotes if it needs them."""
     return name if _BARE.fullmatch(name) else _format_text(name)
 
 
 def format_value(value: Any) -> str:
-    """A value on one line."""
+    """Returns a value as TOML, on one line."""
     match value:
         case bool():
             return str(value).lower()
@@ -36,8 +36,9 @@ def format_value(value: Any) -> str:
 
 
 def format_document(values: Mapping[str, Any], model: Positions, path: KeyPath = ()) -> str:
-    """A whole file, with headers for the first two levels. A deeper table has braces only if it has them in `model`:
-    in a map they have a meaning."""
+    """Returns values as a whole TOML file, with headers for the first two levels. A deeper table has braces only if it
+    has them in `model`: in a map they have a meaning.
+    """
     tables = {key: value for key, value in values.items() if isinstance(value, Mapping) and len(path) < 2}
     lines = list(_format_pairs({key: value for key, value in values.items() if key not in tables}, model, path))
     header = [f"\n[{'.'.join(format_key(str(key)) for key in path)}]"] if path and (lines or not tables) else []
@@ -62,7 +63,7 @@ def _format_like(value: Any, model: Positions, path: KeyPath) -> str:
 
 
 def format_expression(text: str) -> str:
-    """An expression, in single quotes where they can hold it."""
+    """Returns an expression as a TOML string, in single quotes where they can hold it."""
     return f"'{text}'" if "'" not in text and text.isprintable() else format_value(text)
 
 

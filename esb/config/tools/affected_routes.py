@@ -60,7 +60,9 @@ def routes_reaching(config: Config, target: str, *, without: tuple[Edge, ...] = 
 
 
 def routes_planning_for(config: Config, target: str) -> set[str]:
-    """`routes_reaching` without the routes before an event or a dead copy, whose changes must end no notice."""
+    """Returns the routes whose messages reach a target without passing a topic or a dead copy. The routes before those
+    are left out, because their changes must end no notice.
+    """
     return routes_reaching(config, target, without=DETACHED_EDGES)
 
 

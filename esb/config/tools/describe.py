@@ -77,7 +77,9 @@ def non_default_fields(value: Struct) -> dict[str, Any]:
 
 
 def describe_struct(value: Struct, excluded: Iterable[str] = ()) -> dict[str, Fact]:
-    """All fields except the excluded ones. Nested settings become nested facts."""
+    """Describes each field of a Struct as readable text, by its key, except the excluded ones. Nested settings become
+    nested facts.
+    """
     facts: dict[str, Fact] = {}
     for field in _fields(type(value)):
         item = getattr(value, field.name)
@@ -104,7 +106,7 @@ def describe_auth(auth: AuthSpec) -> dict[str, Fact]:
 
 
 def describe_user(user: UserSpec) -> dict[str, Fact]:
-    """The rights of a user. The end of each hash shows that it changed."""
+    """Describes the role and rights of a user. Of each hash it gives only the end, which shows that it changed."""
     hashes = {"password_hash": user.password_hash, "key_hash": user.key_hash}
     ends = {name: f"...{text[-8:]}" for name, text in hashes.items() if text}
     return {**describe_struct(user), "role": user.role, **ends}
@@ -155,7 +157,9 @@ def _describe_component(spec: ComponentSpec) -> dict[str, Fact]:
 
 
 def describe_inputs(config: Config) -> str:
-    """The sources that are not off, and the addresses of their listeners. A port may still be taken."""
+    """Returns one line that lists the sources of the routes that are not off, and the configured addresses of their
+    listeners. A port may still be taken.
+    """
     sources = [
         (route.name, source) for route in config.routes.values() if route.off is None for source in route.sources
     ]

@@ -47,7 +47,7 @@ class PartChange(Struct, frozen=True):
 
 
 class ChangedFact(Struct, frozen=True):
-    """One fact that has changed, and its path."""
+    """A setting that differs between two configurations: its path, and the change in words."""
 
     path: tuple[str, ...]
     text: str
@@ -128,7 +128,9 @@ def compare_configs(before: Config, after: Config) -> list[PartChange]:
 
 
 def _compare_connections(before: Config, after: Config, mask: Mask) -> Iterator[PartChange]:
-    """Only another address counts, because a move to a connection is no change. Its uses show the effect."""
+    """Yields a change for each connection whose address differs. Nothing else counts, because a move to a connection is
+    no change. Its uses show the effect.
+    """
     for name, new in after.connections.items():
         old_facts, new_facts = (
             {"address": _describe_address(item.address)} for item in (before.connections.get(name, new), new)
@@ -169,7 +171,9 @@ def _list_lookups(config: Config) -> dict[str, tuple[Mapping[str, Fact], Lookup 
 
 
 def _compare_class_limits(before: Config, after: Config, mask: Mask) -> Iterator[PartChange]:
-    """The limits of a route or topic also change with a contract, or with a route in front of it."""
+    """Yields the changes in the `retain_by_class` limits of each route and topic. These also change with a contract, or
+    with a route in front of it.
+    """
     for name in sorted({*before.class_limits, *after.class_limits}):
         old, new = (_describe_limits(config.class_limits.get(name, ())) for config in (before, after))
         kind = "topic" if name.startswith(TOPIC_PREFIX) else "route"
@@ -178,7 +182,7 @@ def _compare_class_limits(before: Config, after: Config, mask: Mask) -> Iterator
 
 
 def _describe_limits(limits: Sequence[ClassRetention]) -> dict[str, Fact]:
-    """The shortest of each time."""
+    """Describes the retention limits that result from several data classes: the shortest of each time."""
     return {
         name: facts.describe_value(min(times), name)
         for name in ClassRetention.__struct_fields__
@@ -220,7 +224,9 @@ def _describe_decision(item: Decision) -> dict[str, Fact]:
 
 
 def _compare_sources(before: RouteSpec, after: RouteSpec) -> Iterator[ChangedFact]:
-    """A removed source is named by its old place, and each other one by its new place."""
+    """Yields the changes in the sources of a route. A removed source is named by its old place, and each other one by
+    its new place.
+    """
     old = facts.describe_sources(before)
     new = facts.describe_sources(after)
     origins = _find_origins(old, new)

@@ -34,8 +34,9 @@ _CODEC_OPTIONS: Final = "codec_options"
 
 
 class Value(Struct, frozen=True):
-    """One value. `origin` is its place (`routes.toml:12`, or "default"), `over` the place of the value it
-    has replaced."""
+    """A value of the effective configuration. `origin` is its place (`routes.toml:12`, or "default"), `over` the place
+    of the value it has replaced.
+    """
 
     value: Any
     origin: str = DEFAULT
@@ -46,8 +47,9 @@ Node = Value | dict[str, "Node"] | list["Node"]
 
 
 def effective_config(config: Config, registry: Registry, sections: Sequence[Place] | None = None) -> dict[str, Node]:
-    """The configuration by its keys, merged from all files: the whole, or some of `list_sections`. Values that no file
-    has come last."""
+    """Returns the configuration as a tree of values with their origins, merged from all files and with the defaults:
+    the whole, or some of `list_sections`. Values that no file has come last.
+    """
     return EffectiveConfigBuilder(config, registry).build(list_sections(config) if sections is None else sections)
 
 

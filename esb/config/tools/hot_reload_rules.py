@@ -58,7 +58,9 @@ def _lane_settings(spec: TargetSpec) -> TargetSpec:
 
 
 def same_source(before: Config, old: SourceSpec, after: Config, new: SourceSpec) -> bool:
-    """Whether a source stays open."""
+    """Whether a source can stay open at a reload, because neither it nor the shared settings that it uses have
+    changed.
+    """
     return old == new and _shared_inputs(before, old) == _shared_inputs(after, new)
 
 

@@ -81,7 +81,7 @@ _CODEC_OPTIONS: Final = "codec_options"
 
 
 def build_schema(registry: Registry) -> Schema:
-    """The whole schema, in draft 7, which editors support."""
+    """Builds the JSON Schema of `routes.toml` with all plugins of the registry, in draft 7, which editors support."""
     named = {"type": "object", "propertyNames": {"pattern": f"^{NAME_PATTERN.pattern}$"}}
     descriptions = read_words()["top"]
     schemes = "|".join((*BUILT_IN_SCHEMES, *registry.secret_readers))
@@ -243,15 +243,16 @@ def _component_definitions(registry: Registry) -> Schema:
 
 
 def _inheriting_schema(kind: str, reference: str, choices: list[Schema]) -> Schema:
-    """A section with `like` or `connection`. Its adapter is not known here, and each key may be `false` or a part of a
-    table."""
+    """Returns the lenient schema of a section with `like` or `connection`. Its adapter is not known here, and each key
+    may be `false` or a part of a table.
+    """
     names = sorted({keys.CONNECTION, *keys.PATH_KEYS}.union(*(choice["properties"] for choice in choices)))
     described = _add_descriptions(kind, {key: _TEXT if key == "like" else {} for key in names})
     return {"title": reference, **_closed_object(described, [reference])}
 
 
 def _connection_schema(name: str, adapters: list[Component[Any]]) -> Schema:
-    """A connection with the keys of all adapters that can use it."""
+    """Returns the schema of a `[connection.NAME]`, with the keys of all adapters that can use it."""
     properties: Schema = {"about": _TEXT} | {key: {} for item in adapters for key in sorted(BUS_KEYS[item.kind])}
     if any(item.pooled for item in adapters):
         properties[POOL_SIZE] = {"description": "the limit of open connections that all uses share"}

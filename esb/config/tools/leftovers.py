@@ -17,8 +17,11 @@ _MAX_NOTE_CHARS = 1000
 
 
 def describe_leftovers(before: Config, after: Config) -> list[str]:
-    """One line for each leftover that only `before` has. A whole stands for its parts. Another environment still
-    needs its own."""
+    """Returns one line for each queue, binding or subscription that stays at another system although the new
+    configuration no longer uses it.
+
+    A whole stands for its parts. There are none if the environments differ, since the other one still needs its own.
+    """
     if before.environment != after.environment:
         return []
     users: dict[tuple[str, ...], dict[str, ComponentSpec]] = defaultdict(dict)
@@ -44,7 +47,9 @@ def _key(spec: ComponentSpec, item: Leftover) -> tuple[str, ...]:
 
 
 def _keeps_checkpoint(old: ComponentSpec, new: ComponentSpec | None, config: Config) -> bool:
-    """In a group another node may take the source over, and has a store of its own."""
+    """Whether a changed source keeps its stored checkpoint: it has the same place and name, in a bus without a broker.
+    In a group another node may take the source over, and has a store of its own.
+    """
     if not (isinstance(old, SourceSpec) and isinstance(new, SourceSpec)):
         return False
     return (old.place, old.name) == (new.place, new.name) and config.bus.broker == "embedded"

@@ -39,7 +39,7 @@ def find_plugin_usage(config: Config, registry: Registry) -> Mapping[str, Plugin
 
 
 class PluginDetails(TypedDict):
-    """The fields that `esb plugin list` and the admin API have in common."""
+    """The description of a plugin, with the fields that `esb plugin list` and the admin API have in common."""
 
     file: str
     distribution: str
@@ -79,7 +79,9 @@ def describe_plugin(item: PluginFile, used: PluginUsage) -> DescribedPlugin:
 def _find_usage(
     config: Config, plugin: PluginFile, routes: Mapping[str, set[str]], targets: Mapping[str, set[str]]
 ) -> PluginUsage:
-    """`routes` and `targets` have the components that each one uses."""
+    """Returns the routes and targets that use one plugin, or that are stopped because it was refused. `routes` and
+    `targets` have the components that each one uses.
+    """
     if plugin.refused:
         mark = f"the plugin {plugin.name} was not loaded"
         return PluginUsage(

@@ -91,7 +91,9 @@ def _leaves_bus(spec: ComponentSpec) -> bool:
 
 
 def _read_end(spec: ComponentSpec, config: Config, context_of: ContextOf) -> _End:
-    """The first declaration that says where the component connects, listens or reads."""
+    """Finds the system at the other end of a source or target, from the first declaration that says where it connects,
+    listens or reads.
+    """
     adapter = spec.component.name
     if "subscription" in spec.traits:
         return _End(System(f"bus {spec.options.bus}", "bus", adapter))
@@ -200,7 +202,9 @@ def _top_folder(path: Path, config: Config) -> Path:
 
 
 def _without_address(spec: ComponentSpec) -> _End:
-    """A timer, or an adapter that declares nothing. Its options may be secret, so it has only its own name."""
+    """Returns the system of a timer, or of an adapter that declares no address. It is named only after the adapter,
+    since the options may be secret.
+    """
     is_timer = spec.component.trusted and hasattr(spec.options, "cron")
     return _End(System(spec.component.name, "timer" if is_timer else "unknown", spec.component.name))
 
@@ -216,7 +220,9 @@ def _read_lookup(query: LookupQuery, config: Config) -> _End:
 
 
 def _read_connection(name: str, config: Config, ends: dict[Place, _End]) -> _End:
-    """A connection has the servers of its uses, since their adapters know the default ports."""
+    """Returns the system of a `[connection.NAME]`. It has the servers of its uses, since their adapters know the
+    default ports.
+    """
     spec = config.connections[name]
     uses = [ends[place] for place in spec.uses if place in ends]
     servers = {server for end in uses for server in end.system.servers}

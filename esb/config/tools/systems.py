@@ -125,7 +125,10 @@ class SystemMap(Struct, frozen=True):
 
 
 def build_systems(config: Config, context_of: ContextOf) -> SystemMap:
-    """The map of all routes. It may read files such as a WSDL, but connects to nothing."""
+    """Builds the map of the systems that all routes connect.
+
+    It may read files such as a WSDL, but connects to nothing.
+    """
     systems = name_systems(config, context_of)
     graphs = {edge: RouteGraph(config.routes, (edge,)) for edge in get_args(Edge)}  # all edges, each with its kind
     routes = []
@@ -136,7 +139,9 @@ def build_systems(config: Config, context_of: ContextOf) -> SystemMap:
 
 
 def limit_systems(whole: SystemMap, visible: Collection[str]) -> SystemMap:
-    """The map of these routes alone. It names no other route, and no system that only other routes use."""
+    """Returns the part of a system map that the `visible` routes use. It names no other route, and no system that only
+    other routes use.
+    """
     routes = [
         replace(route, onward=[onward for onward in route.onward if onward.route in visible])
         for route in whole.routes
@@ -176,7 +181,9 @@ def _awaits(route: RouteSpec, target: str) -> bool:
 
 
 def _uses_of_target(use: Use, config: Config, systems: Mapping[Place, System]) -> Iterator[Use]:
-    """This use with its system, or one for each member of a group. Then the system that answers `ask_first`."""
+    """Yields the use of a target with its system filled in, or one use for each member of a group. Then it yields the
+    use of the system that answers `ask_first`.
+    """
     target = config.targets[use.target]
     if target.place in systems:
         yield replace(use, system=systems[target.place].name)
@@ -247,7 +254,7 @@ def _name_location(source: SourceSpec) -> str:
 
 
 class _Network:
-    """Routes with their own uses, and the routes before and behind each."""
+    """The graph of the routes and their systems, from which the arrows and the outages of a system map are derived."""
 
     def __init__(self, routes: Sequence[RouteSystems], joins: Sequence[Join]) -> None:
         self._routes = {route.name: route for route in routes}
@@ -256,7 +263,9 @@ class _Network:
         self._before = group_pairs((other, name) for name, behind in self._behind.items() for other in behind)
 
     def with_far_systems(self, route: RouteSystems) -> RouteSystems:
-        """The route with its four lists of systems."""
+        """Returns the route with the systems that it takes from, sends to, copies to and asks, also through other
+        routes.
+        """
         behind = self._behind[route.name]
         called = [other for name in behind for other in self._following(name, ("call",))]
         answering = {use.system for name in called for use in self._routes[name].uses if use.is_awaited}
@@ -269,7 +278,7 @@ class _Network:
         )
 
     def list_arrows(self) -> list[Arrow]:
-        """One arrow for each two systems and role."""
+        """Returns the flows of messages between systems: one arrow for each two systems and role."""
         uses = group_pairs(
             ((start, use.system, use.role), (name, use.target))
             for name in self._routes

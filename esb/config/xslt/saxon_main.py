@@ -25,6 +25,7 @@ MAX_REPORT_BYTES: Final = 4000
 
 
 def memory_file() -> IO[bytes]:
+    """Opens an anonymous temporary file, in memory where the system allows it."""
     return (
         os.fdopen(os.memfd_create("esb"), "w+b", 0) if hasattr(os, "memfd_create") else tempfile.TemporaryFile("w+b", 0)
     )
@@ -32,6 +33,7 @@ def memory_file() -> IO[bytes]:
 
 @contextmanager
 def nothing_opens() -> Iterator[None]:
+    """Keeps the process from opening any file or socket in the block, by a limit of zero descriptors."""
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
     try:
@@ -41,7 +43,9 @@ def nothing_opens() -> Iterator[None]:
 
 
 def catalog_of(files: Mapping[str, str]) -> bytes:
-    """Saxon's errors name a file by the end of its address, so each ends with a comment that has the name."""
+    """Returns an XML catalog that serves these texts to Saxon by their addresses. Saxon's errors name a file by the end
+    of its address, so each ends with a comment that has the name.
+    """
     entries = "".join(
         f'<uri name="{uri}" uri="data:application/xml;charset=utf-8,{quote(text + "<!--", safe="")}'
         f'/{uri.rpartition("/")[2].replace("--", "-")}%20--%3E"/>'
@@ -51,7 +55,7 @@ def catalog_of(files: Mapping[str, str]) -> bytes:
 
 
 class Compiled:
-    """One stylesheet. `files` are texts by address, and the first is the main module."""
+    """A stylesheet that Saxon has compiled. `files` are texts by address, and the first is the main module."""
 
     def __init__(self, files: Mapping[str, str]) -> None:
         uri, text = next(iter(files.items()))
@@ -90,6 +94,7 @@ class Compiled:
 
 
 def answer(request: dict[str, Any], compiled: dict[str, Compiled]) -> dict[str, Any]:
+    """Handles one request of the bus: compiles a stylesheet, or runs a compiled one on a document."""
     try:
         if "files" not in request:
             return compiled[request["key"]].run(request["document"], request["params"], request["as_utf_8"])

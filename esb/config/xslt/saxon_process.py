@@ -34,7 +34,9 @@ _POLL_S: Final = 0.05
 
 
 class Reply(msgspec.Struct, frozen=True):
-    """A `result`, or an `error` with the last `xsl:message` and the `report` that Saxon has printed."""
+    """The reply of the Saxon process: a `result`, or an `error` with the last `xsl:message` and the `report` that Saxon
+    has printed.
+    """
 
     result: bytes = b""
     error: str = ""
@@ -46,7 +48,9 @@ _ENDED: Final = Reply(error="the process of Saxon has ended, perhaps for lack of
 
 
 class Program:
-    """The files of a stylesheet, by address. It stays compiled while such an object lives."""
+    """A stylesheet for the Saxon process, as the texts of its files by address. It stays compiled while such an object
+    lives.
+    """
 
     def __init__(self, files: Mapping[str, str]) -> None:
         self.files = files
@@ -54,7 +58,9 @@ class Program:
 
 
 class SaxonProcess:
-    """Starts the process at the first request, and again after it has ended. Any thread may call it."""
+    """Compiles and runs stylesheets in a child process with Saxon. It starts that process at the first request, and
+    again after it has ended. Any thread may call it.
+    """
 
     def __init__(self, time_zone: str) -> None:
         self._time_zone = time_zone
@@ -69,8 +75,11 @@ class SaxonProcess:
             return self._prepare(program)
 
     def run(self, program: Program, document: str, params: Mapping[str, str], as_utf_8: bool) -> Reply:
-        """An end of the process is no bad data, so the document gets a second process. Raises StepTimeout when that
-        ends too, and NotReady when none starts."""
+        """Transforms a document with a stylesheet.
+
+        An end of the process is no bad data, so the document gets a second process. Raises StepTimeout when that ends
+        too, and NotReady when none starts.
+        """
         request = {"key": program.key, "document": document, "params": params, "as_utf_8": as_utf_8}
         for _ in range(2):
             with ExitStack() as stack:
@@ -90,7 +99,9 @@ class SaxonProcess:
                 pipe.close()
 
     def _require(self, program: Program) -> None:
-        """The program has been compiled before, so each error is one of the machine."""
+        """Makes sure that the process runs and has compiled the program, or raises NotReady. The program has been
+        compiled before, so each error is one of the machine.
+        """
         try:
             error = self._prepare(program).error
         except OSError as failure:
