@@ -108,7 +108,7 @@ def _listed_ranges(values: frozenset[Any], parse_number: ParseNumber) -> Iterato
 
 
 def _limits(found: re.Match[str] | None, parse_number: ParseNumber) -> tuple[Bound | None, Bound | None]:
-    """The limits of `100-500`. A code such as `2026-01` has none."""
+    """Returns the lower and the upper limit of a matched range such as `100-500`. A code such as `2026-01` has none."""
     if found is None:
         return None, None
     low = parse_number(found[1])

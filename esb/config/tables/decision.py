@@ -50,7 +50,9 @@ def type_name(value: Any) -> str:
 
 
 def as_written(value: Any, limit: Bound, name: str) -> Sequence[Any]:
-    """The `OrderKeys` of format 1: numbers have an order with numbers, and texts with texts."""
+    """Returns a value and a limit unchanged for comparison, as format 1 does: numbers have an order with numbers, and
+    texts with texts. Raises MessageError if their types or date forms differ.
+    """
     if type_name(value) != type_name(limit.value):
         hint = f"; write {name} = 'decimal(...)'" if isinstance(value, str) else ""
         text = f"{name} is compared with {limit}, but its value is {type_name(value)}{hint}"
@@ -165,7 +167,7 @@ class Condition(Struct, frozen=True):
 
     @property
     def may_be_one_code(self) -> bool:
-        """The Polish postcode `00-950` is written like a range."""
+        """Whether a cell that is written like a range may be a single code, such as the Polish postcode `00-950`."""
         return bool(self.values) and self.is_range and 1 < len(str(self.low)) < len(str(self.high))
 
 
@@ -238,7 +240,9 @@ def _bound_covers(inner: Bound | None, outer: Bound | None, sign: int) -> bool:
 
 
 class Rule(Struct, frozen=True):
-    """One row: its conditions in the order of the columns, its outputs by column, its line and its text."""
+    """A row of a decision table: its conditions in the order of the columns, its outputs by column, its line and its
+    text.
+    """
 
     conditions: tuple[Condition, ...]
     gives: Mapping[str, Any]
@@ -249,7 +253,9 @@ class Rule(Struct, frozen=True):
 
 
 class Decision(Struct, frozen=True):
-    """`[decision.NAME]`. `when` has, for each column of conditions, the expression whose value is tested."""
+    """A decision table, `[decision.NAME]`, with its rules. `when` has, for each column of conditions, the expression
+    whose value is tested.
+    """
 
     name: str
     when: Mapping[str, str]
@@ -266,7 +272,9 @@ class Decision(Struct, frozen=True):
         return tuple(self.rules[0].gives) if self.rules else ()
 
     def with_columns(self, named: Collection[str]) -> Decision:
-        """The table with these spellings of columns. The others are spelled as in the file."""
+        """Returns the table with its result columns spelt as in `named`, where they match. The others are spelled as in
+        the file.
+        """
         header = self.header or self.columns
         if (columns := tuple(spell_columns(header, named))) == self.columns:
             return self

@@ -54,9 +54,11 @@ _TO: Final = r" ?(?:--?>?|~|\.{2,3}) ?| (?i:to|bis|until|till|through|thru|tot|t
 
 
 class Respelling(Struct, frozen=True):
-    """What a text looks like, and the `cell` that says so. `cell` is empty if esb knows no such cell.
+    """The condition that a cell's text seems to mean: its kind in `sign`, and the valid `cell` for it.
 
-    `unit` is left out of the cell. A range that `may_be_code` counts only beside another range."""
+    `cell` is empty if esb knows no such cell. `unit` is left out of the cell. A range that `may_be_code` counts only
+    beside another range.
+    """
 
     sign: Sign
     cell: str = ""
@@ -65,7 +67,9 @@ class Respelling(Struct, frozen=True):
 
 
 def respell(text: str, parse_number: ParseNumber) -> Respelling | None:
-    """The condition that this whole text looks like, or None."""
+    """Recognises a range, limit or pattern in a spelling that tables do not read, such as `0-30 kg`, and returns how to
+    write it. Returns None if the whole text looks like none.
+    """
     if len(text) > MAX_ITEM_CHARACTERS or "\n" in text:
         return None
     plain = " ".join(text.translate(_PLAIN_SIGNS).split())

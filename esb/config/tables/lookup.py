@@ -62,7 +62,9 @@ class Lookup(Struct, frozen=True, dict=True):
     """The columns of a result as the file spells them, once `with_columns` has changed one."""
 
     def with_columns(self, named: Collection[str]) -> Lookup:
-        """The lookup with these spellings of columns. The others are spelled as in the file."""
+        """Returns the lookup with its columns spelt as in `named`, where they match. The others are spelled as in the
+        file.
+        """
         header = self.header or self.columns
         if (columns := tuple(spell_columns(header, {*self.key, *named}))) == self.columns:
             return self
@@ -170,7 +172,7 @@ class Lookup(Struct, frozen=True, dict=True):
 
 
 def index_spellings(keys: Iterable[Key], decimal_mark: str) -> dict[Key, list[Key]]:
-    """The cells that are not written as their keys, such as `1.50`, by these keys."""
+    """Indexes the row keys that are not written in their normal form, such as `1.50` for `1.5`, by that form."""
     spellings: dict[Key, list[Key]] = {}
     for cells in keys:
         if (key := tuple([key_of(cell, decimal_mark) for cell in cells])) != cells:

@@ -63,7 +63,9 @@ class _Item(Struct, frozen=True):
 
 
 class CellReader:
-    """Reads the conditions of one table. Without `lists_ranges`, a list cannot have ranges."""
+    """Parses the condition cells of one table, describes them in words, and finds those that look like a condition but
+    are used as text. Without `lists_ranges`, a list cannot have ranges.
+    """
 
     def __init__(self, parse_number: ParseNumber, *, lists_ranges: bool = True) -> None:
         self._parse_number = parse_number
@@ -79,7 +81,7 @@ class CellReader:
         return "" if condition is None else describe_condition(condition, cell, self._parse_number)
 
     def write_exactly(self, value: str) -> str:
-        """The cell for this text alone: `DE`, but `(exactly) A|B`."""
+        """Returns the cell that matches only this text: `DE`, but `(exactly) A|B`."""
         value = value.strip()
         if not value:
             return NO_VALUE_CELL

@@ -78,7 +78,7 @@ def _sort_key(low: Bound | None) -> tuple[Any, ...]:
 
 
 def _format_gap(gap: Condition) -> str:
-    """`100`, or `>= 100 < 200`."""
+    """Writes a gap between ranges as a cell: `100`, or `>= 100 < 200`."""
     assert gap.low is not None and gap.high is not None
     if gap.low.value == gap.high.value:
         return str(gap.low)

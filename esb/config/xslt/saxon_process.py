@@ -155,7 +155,10 @@ class SaxonProcess:
 
 @cache
 def shared_process(time_zone: str) -> SaxonProcess:
-    """The process for a time zone, which Saxon takes from its environment."""
+    """Returns the Saxon process that all stylesheets of a time zone share.
+
+    Saxon takes the zone from its environment.
+    """
     process = SaxonProcess(time_zone)
     atexit.register(process.stop)
     return process

@@ -143,7 +143,9 @@ def _is_extension(element: Any) -> bool:
 
 
 class Stylesheet:
-    """`modules` are the root elements by file, the main one first. It may read `documents`, and no other file."""
+    """An XSLT stylesheet with all its parsed files. `modules` are the root elements by file, the main one first. It may
+    read `documents`, and no other file.
+    """
 
     def __init__(self, modules: Mapping[Path, Any], folder: Path, documents: Mapping[Path, Any] | None = None) -> None:
         self.name = next(iter(modules)).name
@@ -192,7 +194,9 @@ def read_stylesheet(path: Path, default_folder: Path) -> Stylesheet:
 
 
 class SaxonTransform:
-    """A compiled stylesheet. It keeps no element, so that any thread may call it."""
+    """A stylesheet that is compiled by Saxon, and called to transform a document. It keeps no lxml element, so that any
+    thread may call it.
+    """
 
     def __init__(self, files: Mapping[str, Any], output: Callable[[str], str], time_zone: str) -> None:
         texts = {address: _text_for_saxon(address, root) for address, root in files.items()}
@@ -238,7 +242,9 @@ class SaxonTransform:
 
 
 def _text_for_saxon(address: str, root: Any) -> str:
-    """The file without its DOCTYPE. A module gets its address as its base, which the catalog would lose."""
+    """Serialises a file for Saxon, without its DOCTYPE. A module gets its address as its base, which the catalog would
+    lose.
+    """
     copy = deepcopy(root)
     if copy.tag.startswith(XSL):
         copy.set(_XML_BASE, address)
@@ -246,6 +252,8 @@ def _text_for_saxon(address: str, root: Any) -> str:
 
 
 def _source_lines(text: str, root: Any) -> dict[int, int]:
-    """The lines of the file by those of its text for Saxon, in which each start tag is on one line."""
+    """Maps the line numbers of the text for Saxon, in which each start tag is on one line, to those of the user's
+    file.
+    """
     pairs = zip(etree.fromstring(text).iter(etree.Element), root.iter(etree.Element), strict=True)
     return {written.sourceline: source.sourceline for written, source in pairs if source.sourceline}  # type: ignore[misc]

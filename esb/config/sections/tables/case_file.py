@@ -89,7 +89,9 @@ class CaseFileSource(TomlFile):
 
 
 class CaseFile(NamedTuple):
-    """The cases as if they were written in the route, and the conditions of a table with `when`."""
+    """The content of a routing table: its cases as if they were written in the route, and the decision table if it has
+    `when`.
+    """
 
     cases: list[Mapping[str, Any]]
     decision: Decision | None = None

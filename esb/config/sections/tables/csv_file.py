@@ -170,7 +170,9 @@ class CsvFile:
 
     @property
     def mark_of_keys(self) -> str:
-        """The decimal mark for `key_of`. It is unclear in a file that declares none and may have a decimal comma."""
+        """The decimal mark with which the keys in this file are normalised. It is "?", for unclear, in a file that
+        declares none and may have a decimal comma.
+        """
         return self.decimal_mark or ("" if self.delimiter == "," or self.is_workbook else "?")
 
     @property
@@ -332,8 +334,9 @@ class CsvFile:
         return (row.line, index + 1) if self.is_workbook else row.position_of(index, self._dialect)
 
     def end_reports(self) -> None:
-        """Lets go of the diagnostics. Their source map refers to this file for the positions of its cells, and a
-        reference cycle would keep a replaced configuration in memory."""
+        """Drops the reference to the diagnostics, after which no problem can be reported. Their source map refers to
+        this file for the positions of its cells, and a reference cycle would keep a replaced configuration in memory.
+        """
         del self._diagnostics
 
     def has_errors(self) -> bool:

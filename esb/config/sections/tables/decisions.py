@@ -98,7 +98,9 @@ def warn_about_misread(file: CsvFile, columns: Iterable[str], find: Callable[[st
 
 
 def build_decision(name: str, file: CsvFile, rules: Sequence[Rule], options: DecisionOptions) -> Decision:
-    """The table of valid rules. Warns of rows that do not fit together."""
+    """Builds a decision table from valid rules. Warns of equal keys, of rows that never match, and of gaps between
+    ranges.
+    """
     texts = frozenset(column for column, kind in options.types.items() if kind == "text")
     for at, (column, compared) in enumerate(options.when.items()):
         if column in texts or compared.startswith("string("):

@@ -89,7 +89,9 @@ class LookupQuery(Struct, frozen=True):
 
     @property
     def database_id(self) -> str:
-        """A secret is not read while loading, and may name another database in each environment."""
+        """A short hash that identifies the database. For a URL in a secret it includes the environment: the secret is
+        not read while loading, and may name another database in each one.
+        """
         scope = self.environment if self.url.startswith("secret:") else ""
         return hashlib.sha256(f"{self.url}\0{scope}".encode()).hexdigest()[:12]
 
