@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import os
 import shutil
+import sqlite3
 import subprocess
 import sys
 import tempfile
@@ -15,6 +16,7 @@ from click.testing import CliRunner
 from support.source_rules import list_sources
 
 from esb.cli import esb
+from esb.engine.store.sqlite.open_checks import as_store_error
 from esb.message.temporary_files import MAX_PARENT_BYTES, remove_abandoned_folders, temporary_folder
 
 OWNER = """
@@ -88,6 +90,25 @@ def test_the_error_says_that_no_folder_can_be_written(parent, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(parent / "missing"))
     with pytest.raises(OSError, match=r"no folder for temporary files .*missing: No such file.* set TMPDIR"):
         temporary_folder()
+
+
+def test_the_error_of_sqlite_says_that_no_folder_can_be_written():
+    error = sqlite3.OperationalError("disk I/O error")
+    error.sqlite_errorcode = sqlite3.SQLITE_IOERR_GETTEMPPATH
+    found = as_store_error(error)
+    assert (found.code, "no folder for temporary files" in str(found)) == ("S587", True)
+
+
+@pytest.mark.slow
+def test_a_store_is_created_without_a_temporary_folder(tmp_path):
+    if not shutil.which("unshare") or subprocess.run(["unshare", "--mount", "true"], check=False).returncode:
+        pytest.skip("it needs the right to mount")
+    script = """for folder in /tmp /var/tmp; do mount --rbind $folder $folder; mount -o remount,bind,ro $folder; done
+    mount -t tmpfs tmpfs "$1"; cd /tmp; unset TMPDIR; exec "$0" -c "$2" "$1"
+    """
+    code = "import sys, pathlib, esb.engine.store.sqlite.open_checks as checks\n"
+    code += "assert checks.create_database(pathlib.Path(sys.argv[1]), 'node')"
+    subprocess.run(["unshare", "--mount", "sh", "-ec", script, sys.executable, tmp_path, code], check=True)
 
 
 def test_every_temporary_file_of_a_bus_names_its_folder():

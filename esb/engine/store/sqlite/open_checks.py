@@ -17,7 +17,7 @@ from esb.engine.store.encryption import key_records
 from esb.engine.store.encryption.sealing import connection_class
 from esb.engine.store.sqlite import migrations
 from esb.engine.store.sqlite.machine_needs import require_needs
-from esb.errors import SecretMissing, StoreCorrupt, StoreError, StoreFull, StoreLocked
+from esb.errors import NoTemporaryFolder, SecretMissing, StoreCorrupt, StoreError, StoreFull, StoreLocked
 from esb.message.cipher import NO_CIPHER, Cipher
 
 DATABASE_NAME = "esb.db"
@@ -114,6 +114,7 @@ def _build_database(new_file: Path, node: str) -> None:
         db.execute(f"PRAGMA page_size = {PAGE_BYTES}")
         db.execute("PRAGMA auto_vacuum = INCREMENTAL")
         db.execute("PRAGMA synchronous = OFF")  # the file is fsynced once, before it gets its name
+        db.execute("PRAGMA temp_store = MEMORY")  # a container may have no folder for temporary files
         migrations.create_schema(db, node)
         (mode,) = db.execute("PRAGMA journal_mode = WAL").fetchone()
     if mode != "wal":
@@ -248,6 +249,9 @@ def as_store_error(error: sqlite3.Error, file: Path | str = "the store") -> Stor
             return StoreLocked(f"{file} is locked by another program")
         case sqlite3.SQLITE_READONLY | sqlite3.SQLITE_CANTOPEN | sqlite3.SQLITE_PERM:
             return StoreError(f"{file} cannot be written: {error}; are the folder and the disk writable?")
+        case sqlite3.SQLITE_IOERR if error.sqlite_errorcode == sqlite3.SQLITE_IOERR_GETTEMPPATH:
+            lack = NoTemporaryFolder("SQLite can write neither to TMPDIR nor to /var/tmp or /tmp")
+            return StoreError(str(lack), code=lack.code)
         case _:
             return StoreError(f"{file}: {error}")
 
