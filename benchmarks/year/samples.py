@@ -26,6 +26,7 @@ JOURNAL = "audit journal"
 JOURNAL_CONFIGS = "configurations of the audit journal"
 
 _TABLE_BYTES = "SELECT tbl_name, sum(pgsize) FROM dbstat JOIN sqlite_schema USING (name) GROUP BY 1"
+_TRIED = "SELECT object FROM action WHERE what = 'canary undo'"
 
 
 class Sample(Struct, frozen=True):
@@ -125,15 +126,18 @@ def _measure_files(site: Site) -> dict[str, float]:
 
 
 def _add_store(file: Path, rows: Counter[str], table_bytes: Counter[str]) -> None:
-    """Adds the rows and bytes of each table. The configurations that `esb history` offers belong to the journal."""
+    """Adds the rows and bytes of each table. A configuration that a person has applied or tried counts as a part of the
+    audit journal, which names it."""
     with closing(sqlite3.connect(f"{file.as_uri()}?immutable=1", uri=True)) as db:
         sizes = dict(db.execute(_TABLE_BYTES))
         rows.update({table: db.execute(f'SELECT count(*) FROM "{table}"').fetchone()[0] for table in sizes})
         changes = read_history(db, MAX_CHANGES)
         definitions = dict(db.execute("SELECT hash, length(body) FROM definition"))
+        tried = {name.removeprefix("canary ") for (name,) in db.execute(_TRIED)}
     applied = {change.plan.after for change in changes if change.what not in (LOOKUP_CHANGE, TABLE_CHANGE)}
     plans = {change.plan.hash for change in changes}
     sizes[JOURNAL] = sizes.pop("action")
-    sizes[JOURNAL_CONFIGS] = sum(size for name, size in definitions.items() if name in applied or name in plans)
+    named = applied | tried | plans
+    sizes[JOURNAL_CONFIGS] = sum(size for name, size in definitions.items() if name in named)
     sizes["definition"] = sum(definitions.values()) - sizes[JOURNAL_CONFIGS]
     table_bytes.update(sizes)
