@@ -6,6 +6,7 @@ compared is a setting, and is always left out: a new key is never taken for unch
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
@@ -319,7 +320,7 @@ def _names(value: object, pattern: re.Pattern[str]) -> bool:
 def _numbered(items: Sequence[T]) -> dict[Hashable, T]:
     """The items by their content, and their number among equal ones."""
     found: dict[Hashable, T] = {}
-    seen = Counter[str]()
+    seen = Counter[bytes]()
     for item in items:
         seen[content := _content(item)] += 1
         found[content, seen[content]] = item
@@ -334,8 +335,12 @@ def _differing(old: Struct, new: Struct) -> Iterator[str]:
             yield name
 
 
-def _content(value: object) -> str:
-    return repr(list(_values(value)))
+def _content(value: object) -> bytes:
+    """A digest of all values that have an effect. As one text, the cases of a large table would take tens of MB."""
+    digest = hashlib.sha256()
+    for item in _values(value):
+        digest.update(repr(item).encode(errors="backslashreplace"))
+    return digest.digest()
 
 
 def _is_section(value: Struct) -> bool:
