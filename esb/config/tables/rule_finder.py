@@ -138,6 +138,12 @@ def _without_padded_numbers(condition: Condition) -> Condition:
     return replace(condition, values=frozenset(remaining))
 
 
+def _rule_without_padded_numbers(rule: Rule) -> Rule:
+    """Returns the rule itself if it has no code such as `007`, so that a large table is not in memory twice."""
+    conditions = tuple(map(_without_padded_numbers, rule.conditions))
+    return rule if conditions == rule.conditions else replace(rule, conditions=conditions)
+
+
 def _read_in_format_1(value: Any) -> Any:
     if isinstance(value, str):
         return value.strip()
@@ -148,9 +154,7 @@ class RuleFinder:
     """Finds the matching rules of a decision table by the rules of a format. `zone` gives a timestamp its day."""
 
     def __init__(self, decision: Decision, format: ConfigFormat, zone: tzinfo = UTC, section: str = "decision") -> None:
-        rules = tuple(
-            replace(rule, conditions=tuple(map(_without_padded_numbers, rule.conditions))) for rule in decision.rules
-        )
+        rules = tuple(map(_rule_without_padded_numbers, decision.rules))
         self._format = format
         self._names = tuple(decision.when)
         self._text_columns = decision.text_columns

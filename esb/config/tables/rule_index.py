@@ -37,6 +37,8 @@ Point = tuple[Any, int]
 
 MAX_LIMIT_BITS: Final = 100_000_000
 """The memory for the lower or the upper limits of a column. Beyond it, neighbouring limits share a set of rows."""
+_MAX_LIMIT_SETS: Final = 1500
+"""The most sets of rows for those limits. Testing a few neighbours costs less than a set for each of thousands."""
 _MAX_RARE_ROWS: Final = 8
 """The set of so few rows is built on demand: a set for each of 100,000 keys would take too much memory."""
 _ANY_NUMBER: Final = Bound(Decimal(0), True)
@@ -73,7 +75,7 @@ class _Limits:
 
     def __init__(self, positions: dict[Point, list[int]], row_count: int) -> None:
         self._points = sorted(positions)
-        self._step = 1 + len(positions) * row_count // MAX_LIMIT_BITS
+        self._step = 1 + max(len(positions) * row_count // MAX_LIMIT_BITS, len(positions) // _MAX_LIMIT_SETS)
         self._passed = [0]
         for start in range(0, len(positions), self._step):
             points = self._points[start : start + self._step]
@@ -118,10 +120,11 @@ class _RowsByKey:
     """The rows that have each key. It is built from the keys of each row."""
 
     def __init__(self, keys_of_rows: Iterable[Iterable[Any]]) -> None:
-        self._positions: dict[Any, list[int]] = {}
+        found: dict[Any, list[int]] = defaultdict(list)
         for position, keys in enumerate(keys_of_rows):
             for key in keys:
-                self._positions.setdefault(key, []).append(position)
+                found[key].append(position)
+        self._positions = {key: tuple(positions) for key, positions in found.items()}  # half the memory of lists
         self._frequent = {
             key: _rows_at(positions) for key, positions in self._positions.items() if len(positions) > _MAX_RARE_ROWS
         }
