@@ -5,10 +5,10 @@ The store has a copy for backups."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -23,6 +23,7 @@ from esb.config.stored_tables import describe_unfit_edits, edits_path, list_edit
 from esb.errors import ConfigError, DecodeError, Problem
 from esb.features.tables.history import TableChange
 from esb.features.tables.row_edits import (
+    EditDecoder,
     NamedCells,
     Restored,
     RowEdit,
@@ -37,6 +38,8 @@ from esb.features.tables.row_edits import (
 from esb.features.tables.table import TableFile
 from esb.features.tables.used_sections import used_sections
 from esb.message.caches import sized_cache
+
+T = TypeVar("T")
 
 MAX_EDITS: Final = 200_000
 KEEP_CONTAINED_S: Final = 90 * 86400
@@ -87,12 +90,21 @@ class OpenEdits(Struct, frozen=True, kw_only=True):
         )
 
 
+class _Versions(Struct, frozen=True):
+    """The two versions of `OpenEdits`, which can be read without the edits."""
+
+    file: str = ""
+    running: str = ""
+
+
 def read_edits(data: Path, name: str) -> OpenEdits | None:
-    """Raises ConfigError."""
-    path = edits_path(data, name)
+    """Returns the open edits of a table, or None if it was never edited. Raises ConfigError."""
+    return _read_record(edits_path(data, name), _decode_once)
+
+
+def _read_record(path: Path, decode: Callable[[Path], T]) -> T | None:
     try:
-        status = path.stat()
-        return _decode(path, (status.st_ino, status.st_mtime_ns, status.st_size))
+        return decode(path)
     except (FileNotFoundError, PermissionError):  # another user checks the files
         return None
     except (OSError, msgspec.DecodeError) as error:
@@ -100,9 +112,21 @@ def read_edits(data: Path, name: str) -> OpenEdits | None:
         raise ConfigError(Problem("E350", f"{path} cannot be read: {error}", hint)) from None
 
 
+def _decode_versions(path: Path) -> _Versions:
+    return msgspec.msgpack.decode(path.read_bytes(), type=_Versions)
+
+
+def _decode_once(path: Path) -> OpenEdits:
+    status = path.stat()
+    return _decode(path, (status.st_ino, status.st_mtime_ns, status.st_size))
+
+
 @sized_cache(32, max_bytes=16_000_000)
 def _decode(path: Path, cache_key: object) -> OpenEdits:
-    return msgspec.msgpack.decode(path.read_bytes(), type=OpenEdits)
+    fields = msgspec.msgpack.decode(path.read_bytes(), type=dict[str, msgspec.Raw])
+    decoder = EditDecoder()
+    lists = {name: decoder.decode_list(fields.pop(name)) for name in ("edits", "contained") if name in fields}
+    return replace(msgspec.msgpack.decode(msgspec.msgpack.encode(fields), type=OpenEdits), **lists)
 
 
 def read_all_edits(config: Config) -> dict[str, OpenEdits]:
@@ -215,19 +239,29 @@ def keep_edits(config: Config) -> dict[str, bytes]:
 
 def describe_taken_back(before: Config, after: Config) -> Iterator[str]:
     """Warns of the changes that the tables of another configuration lack."""
-    edited = read_all_edits(after)
-    for name, known in edited.items():
+    data = bus_data_folder(after.data_folder)
+    used = [name for name in list_edited(data) if _is_used(after, name)]
+    for name in used:
         if after.snapshot_folder is None:
             content = read_disk(after, name, keeps_edits=False)
         else:
             content = (after.snapshot_folder / LOOKUPS_FOLDER / name).read_bytes()
-        if version_of(content) == known.file == known.running:
+        versions = _read_record(edits_path(data, name), _decode_versions)
+        if versions is None or version_of(content) == versions.file == versions.running:
             continue
+        known = read_edits(data, name) or OpenEdits()
         changes = name_changes(known.restore(_read_file(after, name, content)).missing)
         if changes and after.snapshot_folder is None and _is_strict(after, name):
             yield f"{name} lacks {changes}; the edited rows stay in force until somebody decides"
         elif changes:
             yield f"{name} takes back {changes}"
-    for name, known in read_all_edits(before).items():
-        if known.edits and name not in edited:
+    yield from _describe_unused(before, used)
+
+
+def _describe_unused(before: Config, used: Collection[str]) -> Iterator[str]:
+    """Warns of the tables with open edits that only the earlier configuration uses."""
+    data = bus_data_folder(before.data_folder)
+    for name in list_edited(data):
+        known = read_edits(data, name) if name not in used and _is_used(before, name) else None
+        if known is not None and known.edits:
             yield f"{name} is no longer used, and has {name_changes(known.edits)}"

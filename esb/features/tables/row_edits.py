@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 from operator import eq
-from typing import Literal
+from typing import Any, Literal, TypeVar
 
+import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.features.tables.differences import align_rows, compare_rows
 from esb.features.tables.table import Cells, TableFile
 from esb.groups import group_by
 
+T = TypeVar("T")
 Key = tuple[str, ...]
 NamedCells = dict[str, str]
 """Cells by the name of their column in lower case, because another version may have other columns."""
@@ -30,6 +33,40 @@ class RowEdit(Struct, frozen=True, kw_only=True, array_like=True):
     """The keys above and below a moved row before its move."""
     contained_at: float = 0.0
     """The time at which a file that esb had not written first contained the edit."""
+
+
+class EditDecoder:
+    """Decodes stored edits one by one, and lets them share equal values.
+
+    Each upload may add an edit for every row. Decoded at once, these would take over 1 kB each."""
+
+    def __init__(self) -> None:
+        self._decoder = msgspec.msgpack.Decoder(RowEdit)
+        self._texts: dict[str, str] = {}
+        self._parts: dict[bytes, Any] = {}
+
+    def decode_list(self, packed: msgspec.Raw) -> list[RowEdit]:
+        """Decodes a list of edits from MessagePack. Raises msgspec.DecodeError."""
+        items = msgspec.msgpack.decode(packed, type=list[msgspec.Raw])
+        return [self._share_values(self._decoder.decode(item)) for item in items]
+
+    def _share_values(self, edit: RowEdit) -> RowEdit:
+        return replace(
+            edit,
+            change=self._share_text(edit.change),
+            authors=self._share(edit.authors),
+            cells=self._share({name: self._share_text(text) for name, text in edit.cells.items()}),
+            before=self._share({name: self._share_text(text) for name, text in edit.before.items()}),
+            twins=self._share(edit.twins),
+            neighbours=self._share(edit.neighbours),
+        )
+
+    def _share_text(self, text: str) -> str:
+        return self._texts.setdefault(text, text)
+
+    def _share(self, part: T) -> T:
+        shared: T = self._parts.setdefault(msgspec.msgpack.encode(part), part)
+        return shared
 
 
 class Restored(Struct, frozen=True):
