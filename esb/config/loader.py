@@ -161,6 +161,9 @@ def _build(
     include_tests: bool,
     new_lookups: Mapping[str, bytes],
 ) -> tuple[Config | None, list[Problem], list[Problem]]:
+    """Reads, merges and checks the files once. Returns the configuration or None, all problems, and the problems that
+    make it invalid on every machine.
+    """
     diagnostics = Diagnostics(SourceMap())
     files = ConfigFiles(file, diagnostics, text_overrides, snapshot_folder)
     try:

@@ -182,6 +182,7 @@ class ColumnCollector:
                     self._add_node(other, scope)
 
     def _add_node(self, node: Any, scope: Origin) -> Origin:
+        """Notes the columns that one node of an expression names, and returns the origin of its value."""
         if variable := _item_variable(node):
             first, *others = children(node)
             items = self._add_node(first, scope)

@@ -104,6 +104,7 @@ class _Flow:
         return True
 
     def enter_route(self, name: str | None, body: Origin) -> None:
+        """Collects the columns that a route names, for a body with this origin."""
         route = self._config.routes.get(name or "")
         if route is None or not self._is_new(route.place, body):
             return
@@ -164,6 +165,7 @@ class _Flow:
         return scope
 
     def _after_step(self, step: StepSpec, scope: Origin, owner: str) -> Origin:
+        """Collects the columns that one step names, and returns the origins of the variables after it."""
         effect = step.effect
         if not _names_its_columns(step):
             self.columns.add_whole(scope)

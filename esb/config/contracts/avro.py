@@ -158,6 +158,7 @@ def _parse_size(schema: Mapping[str, Any]) -> int:
 
 
 def _type_schema(type_: AvroType, alternatives: set[str]) -> dict[str, Any]:
+    """Converts one Avro type to JSON Schema. `alternatives` are the records that may name themselves in `@type`."""
     if type_.connect_name in ("io.debezium.data.Json", "io.debezium.data.VariableScaleDecimal"):
         return {"type": ["object", "number", *(["array", "string", "boolean"] if type_.kind == "string" else [])]}
     is_connect_value = type_.kind != "string" and type_.connect_name.startswith(_CONNECT_PACKAGES)

@@ -58,6 +58,9 @@ def explain_invalid(field: Field, value: Any, reading: Reading) -> str:
 
 
 def _explain(field: Field, value: Any, reading: Reading) -> str:
+    """Says which setting of its field a value breaks: the type, the codes, the range, the length or the pattern.
+    Returns "" if it is valid.
+    """
     spec = field.spec
     if type(value) is dict and spec.type != "map" and not field.subfields and not reading.typed:
         value = element_text(value)

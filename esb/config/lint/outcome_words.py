@@ -71,8 +71,8 @@ def _may_be_response(miss: Any, step: StepSpec, config: Config) -> bool:
 
 
 def _find_doubt(miss: Any, step: StepSpec, config: Config) -> tuple[str, str] | None:
-    """If a `miss` looks like a misspelt outcome, returns it as it is written, and the right way to write that outcome.
-    Otherwise returns None.
+    """Returns a `miss` that looks like a misspelt outcome as it is written, with the right way to write that outcome.
+    Returns None for any other value.
     """
     is_table = isinstance(miss, Mapping) and len(miss) == 1
     text, reason = next(iter(miss.items())) if is_table else (miss, "")

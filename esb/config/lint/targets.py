@@ -103,6 +103,9 @@ def _check_each_way(
 
 
 def _check_times_of_way(config: Config, route: RouteSpec, way: Way, diagnostics: Diagnostics) -> None:
+    """Reports a delay or expiry before a topic, and a delay or routing slip that breaks the order of the target, on the
+    path to one recipient.
+    """
     to, steps, passed = way
     if to.topic is not None and any(_timings(with_inner_steps(steps))):
         message = f'route "{route.name}": delay and expire have no effect on a published event'
@@ -253,6 +256,9 @@ def check_packed_bodies(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def _check_packed_body(config: Config, route: RouteSpec, way: Way, diagnostics: Diagnostics) -> None:
+    """Checks the path to one target for a body in a format that cannot be concatenated. Reports a target that joins
+    such bodies, and rows of one that are sent as JSON unasked.
+    """
     to, _, steps = way
     target = config.targets.get(to.name)
     if target is None:

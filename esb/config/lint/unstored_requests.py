@@ -28,6 +28,9 @@ def check_unstored_requests(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def _check_source(config: Config, route: RouteSpec, source: SourceSpec, diagnostics: Diagnostics) -> None:
+    """Checks one source with callers: reports `keep` where the route needs the store, a login that cannot be passed on,
+    and forwarded requests that are stored unencrypted.
+    """
     is_unstored = "unstored" in source.traits
     name = f'route "{route.name}"'
     if is_unstored:

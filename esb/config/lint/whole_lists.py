@@ -96,6 +96,9 @@ def _tables(target: TargetSpec) -> set[tuple[str, str]]:
 
 
 def _obstacles(config: Config, target: TargetSpec) -> Iterator[tuple[Place, Obstacle]]:
+    """Yields each setting or step, with its place, by which a target that takes whole lists could get a partial list,
+    or lists out of order.
+    """
     yield from ((target.place, found) for found in obstacles_of_target(target))
     if target.is_unordered:
         yield target.place, ('order_by = "none"', "remove order_by")

@@ -86,6 +86,7 @@ def exceeded_limit(limits: Sequence[CanaryLimit], evidence: Evidence) -> str:
 
 
 def _check_limit(limit: CanaryLimit, evidence: Evidence) -> str:
+    """Returns in words how the evidence exceeds one limit; "" if the limit holds."""
     match limit.measure:
         case "output differs":
             text = f"{evidence.differ} of {evidence.compared} messages have a different result"

@@ -77,6 +77,9 @@ class ComponentReader:
         return {timer.name: name, **value} if timer and self._accepts_keys(timer, "source", value) else value
 
     def _select_component(self, kind: Kind, value: Mapping[str, Any], place: Place) -> Component[Any] | None:
+        """Returns the component that one key of a section names. Reports a section that names none, several, or one
+        whose package is missing, and returns None then.
+        """
         known = self._registry.components
         named = [key for key in value if (kind, key) in known]
         if len(named) > 1:

@@ -78,6 +78,9 @@ def _leaves_project(config: Config, target: TargetSpec) -> bool:
 
 
 def _read(target: TargetSpec, checker: ExpressionChecker, diagnostics: Diagnostics) -> TargetSpec:
+    """Returns the target with each of its `texts_in_format_1` as a plain `str`, unless it is a valid template. Warns of
+    each text with a brace.
+    """
     plain: dict[str, str] = {}
     for option in target.component.texts_in_format_1:
         if (text := getattr(target.options, option)) is None:

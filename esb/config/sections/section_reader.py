@@ -45,6 +45,7 @@ class SectionReader(Struct, frozen=True):
         return found
 
     def quantity(self, key: str, kind: Quantity, default: Any = None) -> Any:
+        """Reads the value with a unit under a key, such as a duration, a size or a rate."""
         if key not in self.value:
             return default
         try:

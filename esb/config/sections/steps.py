@@ -79,7 +79,7 @@ def _expand_use(
 
 
 def _read_common_keys(context: ParseContext, value: Mapping[str, Any], place: Place, outer: UseContext) -> UseContext:
-    """`if`, `bad` and `note` of a step, combined with the enclosing `use`."""
+    """Reads `if`, `bad` and `note` of a step, and combines them with those of the enclosing `use`."""
     section = SectionReader(value, place, context.diagnostics)
     condition = context.add_expression(section.text("if", None), (*place, "if"))
     both = [part for part in (outer.condition, condition) if part is not None]

@@ -232,6 +232,9 @@ def _body_conditions(scenario: ScenarioSpec) -> Iterator[tuple[Place, str]]:
 def _check_names(
     scenario: ScenarioSpec, route: RouteSpec, targets: Mapping[str, Any], diagnostics: Diagnostics
 ) -> None:
+    """Reports the targets and cases that a test or probe names and that do not exist, and a `crash` that its route
+    cannot have.
+    """
     named: list[tuple[str, ...]] = [("answers", name) for name in _scripted_answers(scenario)]
     for key in KEYS_BY_TARGET:
         found = scenario.expect.get(key)

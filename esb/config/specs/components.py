@@ -176,7 +176,7 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
 
     @property
     def limit_policies(self) -> tuple[str, ...]:
-        """Its limits as items of the header `RateLimit-Policy`, which has whole numbers only."""
+        """The source's rate limit and quota as items of the header `RateLimit-Policy`, which has whole numbers only."""
         policies = []
         for name, rate in (("rate", self.limit), ("day", self.quota)):
             if rate is not None:

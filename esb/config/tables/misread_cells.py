@@ -58,6 +58,8 @@ class MisreadCell(Struct, frozen=True):
 
 
 class _Item(Struct, frozen=True):
+    """One item of a cell's list, with the condition that it looks like, if any."""
+
     text: str
     meant: Respelling | None = None
 

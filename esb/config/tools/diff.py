@@ -259,6 +259,9 @@ def _address_of(source: Mapping[str, Fact]) -> tuple[str, Fact]:
 def _compare_kind(
     kind: str, before: Config, after: Config, mask: Mask, renames: Mapping[str, str]
 ) -> Iterator[PartChange]:
+    """Yields the new, removed and changed parts of one kind, such as "route". `renames` has the earlier name of each
+    renamed part.
+    """
     parts_of, facts_of = _KINDS[kind]
     old = parts_of(before)
     new = parts_of(after)

@@ -54,6 +54,8 @@ class PluginDetails(TypedDict):
 
 
 class DescribedPlugin(PluginDetails):
+    """The details of a plugin, with its name and the version of the plugin API that it is written for."""
+
     name: str
     api: int | None
 

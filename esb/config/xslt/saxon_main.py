@@ -75,6 +75,7 @@ class Compiled:
             self._executable = saxon.new_xslt30_processor().compile_stylesheet(stylesheet_node=module)
 
     def run(self, document: str, params: Mapping[str, str], as_utf_8: bool) -> dict[str, Any]:
+        """Transforms a document. Returns the `result`, or the `error` with the last `xsl:message`."""
         run = self._executable.clone()
         run.set_save_xsl_message(True)
         if as_utf_8:
@@ -107,6 +108,7 @@ def answer(request: dict[str, Any], compiled: dict[str, Compiled]) -> dict[str, 
 
 
 def main() -> None:
+    """Answers the requests of the bus from standard input, until that is closed."""
     requests = Connection(os.dup(0), writable=False)
     replies = Connection(os.dup(1), readable=False)
     report = memory_file()  # only what Saxon prints has the line of a dynamic error

@@ -210,6 +210,7 @@ class BodyFlow:
         )
 
     def _apply_step(self, step: StepSpec, body: BodyState) -> BodyState:
+        """Returns what is known about the body after one step. Nothing is reported."""
         if step.inner:
             return BodyState("unknown")
         effect = step.effect

@@ -50,6 +50,7 @@ def _walk(node: Any, known: LoopPaths, *, guarded: bool, negated: bool) -> Itera
 
 
 def _read_chain(node: Any, known: LoopPaths, *, guarded: bool, negated: bool) -> Iterator[FieldPath]:
+    """Yields the field path that a chain such as `body.a[0].b` reads, and those that its indexes read."""
     keys: list[str] = []
     offsets: list[int] = []
     while isinstance(node, (Select, Index)):

@@ -58,6 +58,7 @@ class StepReads(ReadCollector):
         return self._map_count > _MAX_MAPS
 
     def add_step(self, step: StepSpec) -> None:
+        """Adds the fields that a step reads in its options, its decision table and its map."""
         for path, value in leaves(step.options):
             self.place = step.option_place(path)
             if isinstance(value, RequestMap):

@@ -112,6 +112,7 @@ class UnsentValues:
                     self._report(step.option_place(path), [field[1]], _join(map(self._use_by_callee, step.callees)))
 
     def _check_content(self, content: Template, place: Place, callees: Sequence[str]) -> None:
+        """Reports the fields in the `with` of a request that none of its callees sends."""
         use = _join(map(self._use_by_callee, callees))
         if use is None:
             return

@@ -127,6 +127,7 @@ class Output(Struct, frozen=True):
     gets_namespaces: bool = False
 
     def after_step(self, step: StepSpec, results: ResultShapes, before: Shape) -> Output:
+        """Returns the changes after one more step. `before` is the shape of the body in front of it."""
         effect = step.effect
         if effect.body == "written":
             options = step.option("codec_options", {})

@@ -91,6 +91,9 @@ class Connections:
         return None
 
     def _visit(self, value: Any, place: Place) -> Any:
+        """Returns the raw value at a place, with the `connection` of each source, target, lookup or channel in it
+        resolved.
+        """
         if place[:-1] == ("route",):
             return {key: self._visit(item, (*place, key)) if key == "from" else item for key, item in value.items()}
         if isinstance(value, list):
