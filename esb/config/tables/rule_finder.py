@@ -42,7 +42,9 @@ _PADDED_PREFIX: Final = re.compile(r"0\d*$")
 
 
 class Column:
-    """The cells of one column of conditions."""
+    """One condition column of a decision table. It converts the value of a message to the form in which its cells
+    compare it.
+    """
 
     def __init__(self, conditions: Sequence[Condition], zone: tzinfo) -> None:
         self._zone = zone
@@ -66,7 +68,9 @@ class Column:
         self._has_plain_numbers = self._has_plain_words and has_only_words and not self._twins
 
     def _is_compared(self, cell: Any) -> bool:
-        """A number stands for its text, which has the decimal mark of the table."""
+        """Whether a listed value goes into the index of equal values. A text is left out if its number is listed too,
+        because the text has the decimal mark of the table.
+        """
         return type(cell) is not str or self._listed.isdisjoint(cell_number(cell, mark) for mark in (",", "."))
 
     def is_plain(self, value: Any) -> bool:
@@ -76,13 +80,18 @@ class Column:
         return self._has_plain_numbers and (type(value) is int or type(value) is Decimal)
 
     def as_sent(self, value: Any, typed_from: TypedFrom) -> Any:
-        """The cell `0100` for the number 100 that a read has made of it; else the value. Raises ExpressionError.
-        A boolean meets its other spellings anyway."""
+        """Returns the cell, such as `0100`, from which a read may have made this typed value, such as 100; else the
+        value itself. Raises ExpressionError.
+
+        A boolean meets its other spellings anyway.
+        """
         is_respelled = type(value) in (int, Decimal) or (typed_from and type(value) is TimeText)
         return sent_key(value, self._names, typed_from) if self._names and is_respelled else value
 
     def read(self, value: Any, mark: str) -> tuple[Any, Any]:
-        """A value as the cells list it, and as ranges compare it. Raises ExpressionError."""
+        """Converts a value to two forms: one for the cells that list values, and one for ranges. Raises
+        ExpressionError.
+        """
         if isinstance(value, DeclaredText):
             if type(value) is SchemaText and value.strip() not in self._listed and self._has_key(key_of(str(value))):
                 note_missed_key("write decimal(x) or string(x) in when")
@@ -117,7 +126,9 @@ class Column:
 
 
 def _by_readings(zone: tzinfo, value: Any, limit: Bound, name: str) -> Sequence[Any]:
-    """The `OrderKeys` of format 2: a limit is compared as `<` compares it."""
+    """Converts a value and a range's limit so that they are ordered as `<` orders them in format 2. It is the
+    `OrderKeys` of that format.
+    """
     if isinstance(value, str) and is_limit_of_letters(limit.value):
         return value.strip(), limit.value
     pair = (value, limit.value)
@@ -129,7 +140,9 @@ def _by_readings(zone: tzinfo, value: Any, limit: Bound, name: str) -> Sequence[
 
 
 def _without_padded_numbers(condition: Condition) -> Condition:
-    """The cell `007` is a code, which the number 7 does not meet."""
+    """Returns the condition without the numbers that it lists only in a padded form. The cell `007` is a code, which
+    the number 7 does not meet.
+    """
     names = [value for value in condition.values if type(value) is str]
     padded = {key_of(re.sub(r"^\+?(-?)0*(?=\d)", r"\1", name), "?") for name in filter(_PADDED_NUMBER.fullmatch, names)}
     if not (padded := padded - {key_of(name, "?") for name in names}):
@@ -191,7 +204,7 @@ class RuleFinder:
         return self._own_index.match(old, written, written)
 
     def _match(self, values: Sequence[Any], mark: str) -> Iterator[Rule]:
-        """The rules of format 2."""
+        """Returns the rules that match these values in format 2, which compares by value and not by spelling."""
         read = []
         for name, column, value in zip(self._names, self._columns, values, strict=True):
             if column.is_plain(value):
@@ -207,7 +220,9 @@ class RuleFinder:
         return self._noting_lengths(rules, values) if self._padded_columns else rules
 
     def _noting_lengths(self, rules: Iterator[Rule], values: Sequence[Any]) -> Iterator[Rule]:
-        """The string "1067" may have lost its zero, or be the postcode of another country."""
+        """Yields the matching rules, and notes a guess if a string has matched a range of codes of another length. The
+        string "1067" may have lost its zero, or be the postcode of another country.
+        """
         for rule in rules:
             for at in self._padded_columns:
                 cell = rule.conditions[at]

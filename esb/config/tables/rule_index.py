@@ -45,7 +45,7 @@ _ANY_NUMBER: Final = Bound(Decimal(0), True)
 
 
 def positions_in(rows: Rows) -> Iterator[int]:
-    """The positions of the rows, in the order of the file."""
+    """Yields the position of each row in a bit set of rows, in the order of the file."""
     while rows:
         first = rows & -rows
         yield first.bit_length() - 1
@@ -53,7 +53,7 @@ def positions_in(rows: Rows) -> Iterator[int]:
 
 
 def limit_type(condition: Condition) -> type | None:
-    """Decimal or str for a range; else None."""
+    """Returns the type of a range's limits, Decimal or str; None if the condition is no range."""
     end = condition.low or condition.high
     return None if end is None else type(end.value)
 
@@ -71,7 +71,9 @@ def _is_day(limit: str) -> bool:
 
 
 class _Limits:
-    """The points at which the ranges of a column begin, or those at which they have ended."""
+    """The sorted lower limits, or upper limits, of the ranges in a column. It gives the rows whose limit a value has
+    passed.
+    """
 
     def __init__(self, positions: dict[Point, list[int]], row_count: int) -> None:
         self._points = sorted(positions)
@@ -90,7 +92,10 @@ class _Limits:
 
 
 class _Ranges:
-    """The ranges of a column whose limits have one type."""
+    """An index of the ranges in a column whose limits have one type.
+
+    It gives the rows whose range may contain a value.
+    """
 
     def __init__(self, cells: Sequence[Condition], kind: type) -> None:
         starts: dict[Point, list[int]] = defaultdict(list)
@@ -134,7 +139,9 @@ class _RowsByKey:
 
 
 class ColumnIndex:
-    """The cells of one column of conditions, by the values that they list, by their prefixes and by their limits."""
+    """An index of one condition column that narrows down the rows which a value may match, by listed values, prefixes
+    and limits.
+    """
 
     def __init__(self, cells: Sequence[Condition]) -> None:
         self._empty = _rows_at(at for at, cell in enumerate(cells) if cell.is_empty)
