@@ -14,6 +14,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
+from itertools import count
 from queue import SimpleQueue
 from typing import Any, Final, ParamSpec, TypeVar
 
@@ -25,6 +26,8 @@ Job = tuple[Future[Any], Callable[[], Any]]
 
 THREADS_OF_OWNER: Final = min(32, (os.cpu_count() or 1) + 4)
 """The most threads that one owner uses at once. The whole pool of asyncio has the same size."""
+MAX_IDLE_THREADS: Final = THREADS_OF_OWNER + 2
+"""Further threads end when their work is done. Otherwise a bus would keep those of its largest burst for years."""
 
 _owner: ContextVar[str] = ContextVar("owner of threads", default="bus")
 
@@ -53,7 +56,8 @@ class SharedThreads(ThreadPoolExecutor):
         self._jobs: dict[str, deque[Job]] = {}
         self._in_use: Counter[str] = Counter()
         self._owners_to_serve: SimpleQueue[str | None] = SimpleQueue()
-        self._started: list[threading.Thread] = []
+        self._threads: set[threading.Thread] = set()
+        self._numbers = count()
 
     def submit(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> Future[R]:
         """Queues a call for the current owner, and assigns one more thread to that owner if its share allows it."""
@@ -61,7 +65,7 @@ class SharedThreads(ThreadPoolExecutor):
         future = Future[R]()
         with self._lock:
             if self._in_use[owner] < THREADS_OF_OWNER:
-                if self._in_use.total() == len(self._started):
+                if self._in_use.total() == len(self._threads):
                     self._start_thread()
                 self._in_use[owner] += 1
                 self._owners_to_serve.put(owner)
@@ -71,9 +75,9 @@ class SharedThreads(ThreadPoolExecutor):
         return future
 
     def _start_thread(self) -> None:
-        thread = threading.Thread(target=self._serve_owners, name=f"asyncio_{len(self._started)}", daemon=True)
+        thread = threading.Thread(target=self._serve_owners, name=f"asyncio_{next(self._numbers)}", daemon=True)
         thread.start()
-        self._started.append(thread)
+        self._threads.add(thread)
 
     def _serve_owners(self) -> None:
         """Takes one owner after the other, and runs its calls until it has none.
@@ -84,6 +88,16 @@ class SharedThreads(ThreadPoolExecutor):
             has_run = True
             while has_run:
                 has_run = self._run_next(owner)
+            if self._leave_if_spare():
+                return
+
+    def _leave_if_spare(self) -> bool:
+        """Takes this thread out of the pool if enough others are idle, and returns whether it has left."""
+        with self._lock:
+            is_spare = len(self._threads) - self._in_use.total() > MAX_IDLE_THREADS
+            if is_spare:
+                self._threads.remove(threading.current_thread())
+        return is_spare
 
     def _run_next(self, owner: str) -> bool:
         """Runs the next call of the owner. Without one it gives the thread back, and returns False."""
@@ -105,9 +119,11 @@ class SharedThreads(ThreadPoolExecutor):
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Ends the threads when the queued calls have run. `cancel_futures` is ignored."""
-        for _ in self._started:
+        with self._lock:
+            threads = list(self._threads)
+        for _ in threads:
             self._owners_to_serve.put(None)
         if not wait:
             return
-        for thread in self._started:
+        for thread in threads:
             thread.join()

@@ -19,7 +19,7 @@ from support.waiting import until
 
 import esb
 from esb.cli.run import _run_loop
-from esb.plugin.thread_shares import THREADS_OF_OWNER, SharedThreads, threads_of
+from esb.plugin.thread_shares import MAX_IDLE_THREADS, THREADS_OF_OWNER, SharedThreads, threads_of
 from esb.plugin.watchdog import allow_waiting
 from esb.testing.harness import open_harness
 
@@ -230,3 +230,16 @@ async def test_owners_that_call_one_after_the_other_use_the_same_threads() -> No
         with threads_of(f"source {number}"):
             threads.add(await asyncio.to_thread(threading.get_ident))
     assert len(threads) < 100
+
+
+async def test_the_threads_of_a_burst_end_and_later_calls_still_run() -> None:
+    before = set(threading.enumerate())
+    asyncio.get_running_loop().set_default_executor(SharedThreads())
+    for _ in range(2):
+        all_at_once = threading.Barrier(3 * MAX_IDLE_THREADS)
+        calls = []
+        for number in range(all_at_once.parties):
+            with threads_of(f"source {number}"):
+                calls.append(asyncio.create_task(asyncio.to_thread(all_at_once.wait, 30)))
+        await asyncio.gather(*calls)
+        await until(lambda: len(set(threading.enumerate()) - before) == MAX_IDLE_THREADS)
