@@ -24,6 +24,9 @@ MEASURED_ORDERS = 140
 MB = 1e6
 JOURNAL = "audit journal"
 JOURNAL_CONFIGS = "configurations of the audit journal"
+LONG_RECORDS = ("account", "ledger", "recent_uid", "hashed_uid", "table_change")
+"""The tables whose fixed limits lie behind the first tenth: the accounting by day, the IDs by which repeats are
+recognised, with their index, and the history of table edits."""
 
 _TABLE_BYTES = "SELECT tbl_name, sum(pgsize) FROM dbstat JOIN sqlite_schema USING (name) GROUP BY 1"
 _TRIED = "SELECT object FROM action WHERE what = 'canary undo'"
@@ -66,13 +69,15 @@ async def take_sample(site: Site, day: int, backups: Sequence[Path], cost: dict[
         for file in backup.rglob("esb.db"):
             _add_store(file, rows, table_bytes)
     journal_bytes = table_bytes[JOURNAL] + table_bytes[JOURNAL_CONFIGS]
+    records_bytes = sum(table_bytes[table] for table in LONG_RECORDS)
     figures = {
         **_measure_processes(site),
         **_measure_files(site),
         **cost,
         "tasks": tasks.total(),
         "blocks": sum(report["blocks"] for report in reports),
-        "store_mb": (table_bytes.total() - journal_bytes) / MB,
+        "store_mb": (table_bytes.total() - journal_bytes - records_bytes) / MB,
+        "records_mb": records_bytes / MB,
         "journal_mb": journal_bytes / MB,
     }
     return Sample(day, figures, dict(rows), dict(table_bytes), dict(tasks))

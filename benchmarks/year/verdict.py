@@ -19,12 +19,13 @@ JUDGED = {
     "tasks": "tasks",
     "children": "child processes",
     "files": "files, also temporary ones",
-    "store_mb": "store without the audit journal, MB",
+    "store_mb": "store without journal and long records, MB",
     "message_ratio": "processor time for a message, to its sender's",
 }
 SHOWN = {
     "message_us": "processor time for a message, µs",
     "blocks": "blocks of Python's memory",
+    "records_mb": "accounting, IDs and history of edits, MB",
     "journal_mb": "audit journal with its configurations, MB",
     "store_file_mb": "file of the store, MB",
 }
