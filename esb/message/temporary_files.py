@@ -127,7 +127,10 @@ def _remove_if_abandoned(path: Path) -> None:
         if is_folder:
             _remove_with_lock(path)
     elif state.st_mtime < time.time() - MAX_UNLOCKED_AGE_S:
-        (shutil.rmtree if is_folder else os.unlink)(path)
+        if is_folder:
+            shutil.rmtree(path)
+        else:
+            path.unlink()
 
 
 def _has_temporary_name(path: Path) -> bool:
