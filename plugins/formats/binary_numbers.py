@@ -24,6 +24,7 @@ def shortest_single(single: float, *_: Any) -> float:
 
 
 def write_varint(value: int) -> bytes:
+    """Encodes a whole number from 0 as a varint: 7 bits a byte, the lowest first."""
     encoded = bytearray()
     while value > 127:
         encoded.append(value & 127 | 128)

@@ -55,10 +55,12 @@ def _as_bytes(value: Any) -> bytes:
 
 
 def _fraction(nanos: int) -> str:
+    """Formats nanoseconds as the fraction of a second, with 6 or 9 digits behind the point; "" for 0."""
     return f".{nanos:09}".removesuffix("000") if nanos else ""
 
 
 def _to_ticks(nanos: int, unit: int) -> int:
+    """Converts nanoseconds to ticks of `unit` nanoseconds. Raises ValueError if there is a remainder."""
     if nanos % unit:
         raise ValueError("it is finer than its type")
     return nanos // unit
@@ -78,6 +80,7 @@ def _after_epoch(**time: int) -> datetime:
 
 
 def _number_of(text: Any, infinities: Mapping[int, str]) -> int | None:
+    """Returns the number that stands for the text "infinity" or "-infinity"; None for any other text."""
     return next((number for number, name in infinities.items() if name == text), None)
 
 
@@ -110,19 +113,25 @@ def _write_timestamp(unit: int, zone: str, value: Any, _: Parameters) -> int:
 
 
 def read_time(unit: int, ticks: Any, _: Parameters = _NONE) -> str:
-    """A time from ticks of `unit` nanoseconds. PostgreSQL has 24:00:00, and MySQL -838:59:59."""
+    """Formats ticks of `unit` nanoseconds as a time, such as 12:30:00.
+
+    PostgreSQL has 24:00:00, and MySQL -838:59:59.
+    """
     seconds, nanos = divmod(abs(_whole(ticks)) * unit, _NANOS_PER_S)
     return f"{'-' if ticks < 0 else ''}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}{_fraction(nanos)}"
 
 
 def write_time(unit: int, value: Any, _: Parameters = _NONE) -> int:
+    """Converts a time such as 12:30:00.5 to ticks of `unit` nanoseconds. Raises ValueError."""
     sign, hours, minutes, seconds, digits = _match(_CLOCK, value).groups("")
     nanos = (int(hours) * 3600 + int(minutes) * 60 + int(seconds)) * _NANOS_PER_S + int(digits.ljust(9, "0"))
     return _to_ticks(-nanos if sign else nanos, unit)
 
 
 def _read_duration(unit: int, ticks: Any, _: Parameters) -> str:
-    """Before version 0.10 Debezium sent the ticks as a double."""
+    """Formats ticks of `unit` nanoseconds as an ISO duration, such as PT1.5S. Before version 0.10 Debezium sent the
+    ticks as a double.
+    """
     nanos = round(ticks * unit) if isinstance(ticks, (float, Decimal)) else _whole(ticks) * unit
     seconds, rest = divmod(abs(nanos), _NANOS_PER_S)
     return f"PT{'-' if nanos < 0 else ''}{seconds}{_fraction(rest).rstrip('0')}S"
@@ -163,7 +172,7 @@ def _read_variable_decimal(value: Any, _: Parameters) -> Any:
 
 
 def write_variable_decimal(value: Any, _: Parameters = _NONE) -> dict[str, Any]:
-    """The fields `scale` and `value` of a number."""
+    """Converts a number to the fields `scale` and `value` of Debezium's `VariableScaleDecimal`."""
     exponent = value.as_tuple().exponent if type(value) is Decimal and value.is_finite() else 0
     scale = max(-int(exponent), 0)
     return {"scale": scale, "value": _write_decimal(value, {"scale": scale})}
@@ -181,7 +190,9 @@ def _write_bits(value: Any, _: Parameters) -> bytes:
 
 
 def _read_json(text: Any, _: Parameters) -> Any:
-    """A JSON text or null stays as it was sent: unwrapped, it could not be told from a document or from NULL."""
+    """Parses the text of a JSON column. Invalid JSON stays as it was sent. So does a JSON string or null: unwrapped, it
+    could not be told from a document or from NULL.
+    """
     try:
         value = _read_json_text(text)
     except (msgspec.DecodeError, RecursionError):  # the placeholder of a value that was not sent
@@ -194,7 +205,10 @@ def _write_json(value: Any, _: Parameters) -> Any:
 
 
 class ConnectType(msgspec.Struct, frozen=True):
-    """`write` is not needed for a value whose class is one of `sent_as`."""
+    """The functions that convert one type of Kafka Connect between its sent form and its form in a tree.
+
+    `write` is not needed for a value whose class is one of `sent_as`.
+    """
 
     read: Callable[[Any, Parameters], Any]
     write: Callable[[Any, Parameters], Any]
@@ -202,6 +216,7 @@ class ConnectType(msgspec.Struct, frozen=True):
 
     @classmethod
     def of_ticks(cls, read: Callable[..., Any], write: Callable[..., Any], *settings: Any) -> ConnectType:
+        """Makes a type whose two functions get `settings`, such as the unit of a tick, as their first arguments."""
         return cls(partial(read, *settings), partial(write, *settings))
 
 

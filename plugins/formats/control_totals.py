@@ -15,7 +15,7 @@ def message_for_totals(about: Mapping[str, Any], codec: Any) -> Message:
 
 
 def check_total(name: str, expected: Any, actual: int | Decimal, place: str, hint: str = "") -> None:
-    """Raises DecodeError when the totals differ."""
+    """Raises DecodeError if the total that a file states differs from the actual total of its rows."""
     if isinstance(expected, bool) or expected != actual:
         message = f"control total: {name}: expected {expected}, found {actual}{hint}"
         raise DecodeError(message, code="M291", place=place)

@@ -25,7 +25,7 @@ def _xml_codec(encoding: Encoding | None = None, arrays: tuple[str, ...] = ()) -
 
 
 def _read(codec: Codec, document: Any, function: str) -> Any:
-    """The tree of a text or of bytes. A field without a value gives null."""
+    """Parses a text or bytes with the codec, and returns the tree. Null or an empty document gives null."""
     if document is None:
         return None
     if not isinstance(document, (str, bytes)):

@@ -12,8 +12,11 @@ BYTES_PER_VALUE: Final = 8
 
 
 class FormatRule:
-    """One entry of the table of differences at one place. `chosen` is the value of an option that overrides the
-    format."""
+    """Decides whether a codec follows the old or the new behaviour in one difference between formats 1 and 2 of
+    `routes.toml`.
+
+    `place` names where the codec is used. `chosen` is the value of an option that overrides the format.
+    """
 
     def __init__(self, difference: str, config_format: ConfigFormat, place: str, chosen: bool | None = None) -> None:
         self.is_on = config_format.applies(difference) if chosen is None else chosen
@@ -23,7 +26,9 @@ class FormatRule:
         self._place = place
 
     def decide(self) -> bool:
-        """Whether the rule of format 2 holds for a value that depends on it. Format 1 notes the difference."""
+        """Returns whether the behaviour of format 2 applies. Call it for a value that depends on the rule: in format 1
+        it also records that the difference has mattered.
+        """
         if self._is_noting:
             self._format.note(self._difference, self._place)
         return self.is_on
@@ -39,7 +44,9 @@ class TypedOptions(RegistryOptions, frozen=True, forbid_unknown_fields=True, kw_
 
 
 class ValueForms:
-    """The forms that the values of such a codec have in a tree."""
+    """The rules for how Avro and Protobuf values appear in a tree: bytes as Base64, the types of Kafka Connect as dates
+    and numbers, and the names of union branches.
+    """
 
     def __init__(self, config_format: ConfigFormat, place: str, options: TypedOptions = TypedOptions()) -> None:
         is_base64 = None if options.binary is None else options.binary == "base64"
@@ -61,12 +68,15 @@ class ValueForms:
 
 
 def read_empty_record(rule: FormatRule) -> Decoded:
-    """The result for an empty body in the framing of a registry. A tombstone does not reach a codec."""
+    """Handles an empty body where a record of a schema registry is expected: raises DecodeError if the rule is on, and
+    else returns a null tree. A tombstone does not reach a codec.
+    """
     if rule.decide():
         raise DecodeError("the body is empty, and is no tombstone of Kafka", offset=0)
     return Decoded(None)
 
 
 def too_many_values(limit: int) -> DecodeError:
+    """Returns the error for a tree that would exceed its limit of values once the defaults are filled in."""
     text = f"with the fields that were not sent, the tree would have over {limit:,} values (option max_size)"
     return DecodeError(text, code="M215", offset=0)

@@ -18,8 +18,11 @@ _EITHER_FIRST: Final = re.compile(r"\s*0?([1-9]|1[0-2])\.(?!0?\1\.)(0?[1-9]|1[0-
 
 
 class FoundValues:
-    """Reads the cells of one file that the usual form refuses. `refusal` is the `Decoded.refusal` of the cells since
-    it was reset. The reader sets `row` to the number of its current row."""
+    """Reads the typed cells of one file that do not have the usual form, if they can be read in only one way.
+
+    `refusal` is the `Decoded.refusal` of the cells since it was reset. The reader sets `row` to the number of its
+    current row.
+    """
 
     def __init__(self, *, has_decimal: bool, has_dates: bool) -> None:
         self._is_declared = {"decimal": has_decimal, "dates": has_dates}
@@ -29,7 +32,11 @@ class FoundValues:
         self.refusal: DecodeError | None = None
 
     def read(self, cell: Any, kind: FieldType, column: str, line: int, problem: str) -> Any:
-        """The only reading of a cell. Raises DecodeError with the `problem` that the usual form has with it."""
+        """Returns the value of a number or date cell that has only one possible reading, and notes the guess.
+
+        Raises DecodeError if there is no such reading, or if an option declares the form. `problem` says why the usual
+        form refuses the cell.
+        """
         form = find_cell_form(cell, kind) if isinstance(cell, str) else None
         lacks_format = kind == "date" and isinstance(cell, str) and not self._is_declared["dates"]
         if lacks_format:
@@ -53,13 +60,16 @@ class FoundValues:
 
 
 class DayOrder:
-    """Doubts the rows with `01.02.2027` in a column that also has `01.15.2027`."""
+    """Gives a notice about dates such as `01.02.2027`, which are read with the day first, if their column also has a
+    date such as `01.15.2027`.
+    """
 
     def __init__(self) -> None:
         self._has_month_first = False
         self._rows = array("I")
 
     def add(self, column: str, cell: str, row: int) -> None:
+        """Records one date cell, and reports the ambiguous rows once the column has a date with the month first."""
         if _EITHER_FIRST.match(cell):
             self._rows.append(row)
         elif _MONTH_FIRST.match(cell):

@@ -40,14 +40,19 @@ class Options(RegistryOptions, frozen=True, forbid_unknown_fields=True, kw_only=
 
 
 def make_validator(schema: Schema) -> Any:
-    """A schema without `$schema` is of draft 7, as in Confluent's registry. Only its references are read, never an
-    address. Raises ValueError."""
+    """Compiles a JSON Schema of a registry to a validator. Raises ValueError.
+
+    A schema without `$schema` is of draft 7, as in Confluent's registry. Only its references are read, never an
+    address.
+    """
     import jsonschema_rs
 
     texts = {name.partition("#")[0]: other.text for name, other in schema.dependencies().items()}
 
     def find(uri: str) -> Any:
-        """The library has joined the name with the address of the schema that uses it."""
+        """Returns the referenced schema for a URI. The library has joined its name with the address of the schema that
+        uses it.
+        """
         names = [name for name in texts if uri == name or uri.endswith(f"/{posixpath.normpath(name).lstrip('./')}")]
         if not names:
             raise ValueError(f"it refers to {uri}, which is not among its references")
@@ -72,7 +77,10 @@ def _first_fault(validator: Any, tree: Any) -> tuple[str, str] | None:
 
 
 class JsonSchemaCodec:
-    """Raises OptionError for a schema that cannot be used."""
+    """Reads and writes JSON records that begin with the id of a schema in a registry, and validates them.
+
+    Raises OptionError for a schema that cannot be used.
+    """
 
     wants_types = True
     media_type = "application/octet-stream"
@@ -111,7 +119,9 @@ class JsonSchemaCodec:
         return self._framing.write_head() + record
 
     def keeps(self, codec: object) -> bool:
-        """Never: only the options of a write say which schema its bytes have."""
+        """Returns False: a body is never sent with its original bytes, because only the options of a write say which
+        schema its bytes have.
+        """
         return False
 
     def decode_part(self, raw: bytes, /) -> Decoded:

@@ -19,7 +19,7 @@ def spell_scalar(value: Scalar) -> str:
 
 
 def scalar_text(value: Scalar, place: str) -> str:
-    """Like `spell_scalar`, but raises EncodeError."""
+    """Returns the text of a boolean, a number, a time or a duration. Raises EncodeError for a number without digits."""
     try:
         return spell_scalar(value)
     except ValueError as error:
@@ -27,7 +27,7 @@ def scalar_text(value: Scalar, place: str) -> str:
 
 
 def encode_value(text: str, encoding: str, place: str) -> bytes:
-    """Raises EncodeError for a character that the encoding lacks."""
+    """Encodes a text to bytes. Raises EncodeError for a character that the encoding lacks."""
     try:
         return text.encode(encoding)
     except UnicodeEncodeError as error:

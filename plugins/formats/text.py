@@ -45,7 +45,7 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class TextCodec:
-    """The tree is `{"text": ...}`, and with `many` it is `{"rows": [{"text": ...}]}`."""
+    """Reads and writes plain text. The tree is `{"text": ...}`, and with `many` it is `{"rows": [{"text": ...}]}`."""
 
     wants_types = True
 
@@ -107,7 +107,9 @@ class TextCodec:
         return encode_value(text, self.encoding, "body")
 
     def keeps(self, codec: object) -> bool:
-        """Always False: the original bytes may have a byte order mark, or the media type of another format."""
+        """Returns False: a body is never sent with its original bytes, because they may have a byte order mark, or the
+        media type of another format.
+        """
         return False
 
 

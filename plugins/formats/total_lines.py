@@ -40,10 +40,12 @@ class FoundTitle(NamedTuple):
 
 
 class LineWatch:
-    """Gets the rows of one table in their order, each before the reader yields it.
+    """Watches the rows of one table, and gives a notice for those that look like totals, a header or a title.
 
-    `columns` are the declared names of a table without a header. With a `foot` of 0 no line is taken for totals.
-    Only a table with a found `title` is searched for more titles."""
+    It gets the rows in their order, each before the reader yields it. `columns` are the declared names of a table
+    without a header. With a `foot` of 0 no line is taken for totals. Only a table with a found `title` is searched for
+    more titles.
+    """
 
     def __init__(self, columns: Sequence[str], foot: int | None, title: FoundTitle | None = None) -> None:
         self._names = [name.strip().lower() for name in columns]
@@ -59,7 +61,7 @@ class LineWatch:
         """The numbers of the rows that were noted as totals."""
 
     def has_title(self, rows: Sequence[Sequence[str]]) -> bool:
-        """Whether one of these rows passes the test by which the title was found."""
+        """Returns whether one of these rows looks like a title. False if no title was found above the header."""
         title = self._title
         return title is not None and any(HeaderRule.is_title(cells, title.width) for cells in rows)
 
@@ -76,7 +78,7 @@ class LineWatch:
         return all(name in text for name in self._names)
 
     def add_plain(self, rows: Sequence[Sequence[str]]) -> None:
-        """Takes rows without a title, whose text `is_plain`."""
+        """Records rows that need no check: none is a title, and their text `is_plain`."""
         if rows:
             self._note_title()
             self._note_inner_totals()
@@ -84,7 +86,9 @@ class LineWatch:
         self._tail.extend(rows)
 
     def add(self, cells: Sequence[str]) -> None:
-        """Checks one row. Totals and titles are noted with the next row, because the last line has another cure."""
+        """Checks whether the next row looks like totals, a header or a title. Totals and titles are noted with the row
+        after it, because the last line needs other advice.
+        """
         self._note_title()
         self._note_inner_totals()
         self._count += 1
@@ -99,9 +103,11 @@ class LineWatch:
         self._tail.append(cells)
 
     def finish(self, width: int | None = None) -> None:
-        """Checks the last row, for which weaker signs are enough.
+        """Gives a notice at the end of the table if its last row looks like totals or a title. For that row weaker
+        signs are enough.
 
-        The cells beyond `width` may be shifted, so the row above is not compared by them."""
+        The cells beyond `width` may be shifted, so the row above is not compared by them.
+        """
         self._note_last_totals(width)
         if self._foot != 0:
             self._note_title(foot=(self._foot or 0) + 1)
@@ -176,7 +182,10 @@ def _has_only_sums(cells: Sequence[str], group: Sequence[Sequence[str]], *, is_l
 
 
 def _is_totals(last: Sequence[str], above: Sequence[Sequence[str]], count: int) -> bool:
-    """Whether the row has only numbers beside a word for totals, or is unlike the row above and counts or adds up."""
+    """Returns whether the last row of a table looks like a line of totals.
+
+    It does if it has only numbers beside a word for totals, or if it is unlike the row above and has a count or a sum.
+    """
     filled = {at: cell.strip() for at, cell in enumerate(last) if cell.strip()}
     words = [at for at, cell in filled.items() if _WORD.fullmatch(cell)]
     if words and not any(_LETTERS.search(cell) for at, cell in filled.items() if at not in words):

@@ -56,7 +56,7 @@ class Original(msgspec.Struct, frozen=True):
 
 
 class AstmCodec:
-    """Reads and writes E1394."""
+    """Reads and writes the messages of laboratory analysers in ASTM E1394."""
 
     wants_types = True
     media_type = "text/x-astm"
@@ -81,7 +81,7 @@ class AstmCodec:
         return Decoded(tree, memory=Original(text, encoding), plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
-        """One message, or a record with all that belongs to it, as `parts` has written it."""
+        """Reads a part that `parts` has stored: one message, or a record with all that belongs to it."""
         return Decoded(msgspec.json.decode(raw)) if raw.startswith(b"{") else self._decode(raw, many=False)
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:

@@ -17,8 +17,11 @@ STANDARD_MARKS: Final = "|\\^&"
 
 
 class Delimiters:
-    """`marks` separate fields, repetitions and components, and begin an escape. `encoding` applies to the bytes in an
-    escape such as `&XB5&`. Raises ValueError for characters that cannot separate."""
+    """Reads and writes the text of ASTM fields with the four delimiters of one message.
+
+    `marks` separate fields, repetitions and components, and begin an escape. `encoding` applies to the bytes in an
+    escape such as `&XB5&`. Raises ValueError for characters that cannot separate.
+    """
 
     def __init__(self, marks: str, encoding: str) -> None:
         distinct = "".join(dict.fromkeys(marks))  # some analysers double the backslash
@@ -84,5 +87,5 @@ def _text(value: Any, place: str) -> str:
 
 @lru_cache(64)
 def delimiters_of(marks: str, encoding: str) -> Delimiters:
-    """Cached `Delimiters`."""
+    """Returns the `Delimiters` for these characters and this encoding, from a cache."""
     return Delimiters(marks, encoding)

@@ -23,6 +23,8 @@ _LINE: Final = re.compile(r"([^\r\n\x1a]+)([\r\n\x1a][\r\n\x1a \t]*|\Z)")
 
 
 class Line(NamedTuple):
+    """One line of a body: the text of a record, and the line end behind it."""
+
     text: str
     end: str
 
@@ -37,7 +39,10 @@ def header_delimiters(text: str, encoding: str) -> Delimiters:
 
 
 def read_messages(lines: Sequence[Line], encoding: str) -> list[dict[str, Any]]:
-    """The trees of the messages. Raises DecodeError."""
+    """Parses the lines of a body to one tree for each message, from its record H to its record L.
+
+    Raises DecodeError.
+    """
     messages: list[dict[str, Any]] = []
     builder: _Builder | None = None
     for number, (text, _) in enumerate(lines, 1):
@@ -72,7 +77,7 @@ class _Builder:
         self._open: dict[str, dict[str, Any]] = {}
 
     def add(self, text: str, number: int) -> str:
-        """Adds a record. Returns its letter."""
+        """Parses one line, and adds its record to the tree. Returns the letter of the record."""
         name = text[0].upper()
         if not ("A" <= name <= "Z" and len(name) == 1 and text[1:2] in ("", self._delimiters.field)):
             raise DecodeError(f"line {number} is not a record; a line break in a text is written &X0D&", line=number)
@@ -88,6 +93,7 @@ class _Builder:
         return name
 
     def _attach(self, name: str, record: dict[str, Any]) -> None:
+        """Puts a record below its patient or order. Adds an empty parent if the sender has left it out."""
         parent = {"O": "P", "R": "O"}.get(name)
         if parent is not None and parent not in self._open:
             self._attach(parent, _record(parent, 0))

@@ -17,7 +17,9 @@ _LEVELS = frozenset("HPQSORL")
 
 
 class _Placed(NamedTuple):
-    """A record among those beside it. `number` is its new sequence number; None keeps the one that it has."""
+    """A record to write, with its position among its siblings. `number` is its new sequence number; None keeps the one
+    that it has.
+    """
 
     position: float
     name: str
@@ -82,13 +84,17 @@ class Writer:
         yield from self._below(record, children, place)
 
     def _below(self, parent: Mapping[str, Any], names: Any, place: str) -> Iterator[Line]:
-        """Records of several types are in their old order; those of one type in the order of their list."""
+        """Yields the lines of the child records with these letters. Records of several types keep their old order, and
+        those of one type have the order of their list.
+        """
         lists = [self._placed(name, listed(parent.get(name)), f"{place}.{name}") for name in names]
         for item in heapq.merge(*lists, key=lambda item: item.position):
             yield from self._record(item.name, item.record, item.number, item.place)
 
     def _placed(self, name: str, records: list[Any], place: str) -> Iterator[_Placed]:
-        """A list keeps its sequence numbers only while it has the records that it was read with."""
+        """Yields the records of one list with their positions and sequence numbers. A list keeps its numbers only while
+        it has the records that it was read with.
+        """
         positions = [_checked(record, f"{place}[{at}]").get(POSITION) for at, record in enumerate(records)]
         is_unchanged = tuple(positions) in self._old_lists
         position = float(next(filter(None, positions), 0))
@@ -97,6 +103,7 @@ class Writer:
             yield _Placed(position, name, record, None if is_unchanged else at + 1, f"{place}[{at}]")
 
     def _line(self, name: str, fields: Mapping[str, Any], record: Mapping[str, Any], place: str) -> Line:
+        """Builds the line of one record. A field whose value is unchanged keeps its original text."""
         delimiters = self._delimiters
         at = record.get(POSITION, 0)
         has_old = self._old_marks.get(at) == delimiters.marks and self._lines[at - 1].text[0].upper() == name

@@ -121,7 +121,9 @@ class AvroCodec:
         return self._registry.write_head() + record
 
     def memory_of(self, origin: Any) -> Memory | None:
-        """The branches of a body that a map has changed."""
+        """Returns the union branches that were noted when the original body was read, for a body that a map has
+        changed. None if there are none.
+        """
         return replace(origin.memory, is_mapped=True) if isinstance(origin.memory, Memory) else None
 
     def keeps(self, codec: object) -> bool:
@@ -188,7 +190,7 @@ class AvroCodec:
 
 
 def _convert(converter: ValueConverter, tree: Any, place: str, memory: Any, number: int) -> Any:
-    """The values of the record with this number."""
+    """Converts the tree of one record to Avro values. Prefers the union branches in which record `number` was read."""
     if isinstance(memory, Memory) and number < len(memory.records):
         converter = converter.remembering(memory.records[number], place, is_mapped=memory.is_mapped)
     return converter.convert(tree, place)
@@ -202,6 +204,7 @@ def _type_of(value: Any, schema: Any) -> str:
 
 
 def _has_length(content: bytes) -> bool:
+    """Returns whether the bytes begin with their own length, as Avro encodes it."""
     return any(content[:size] == _encode_length(len(content) - size) for size in range(1, min(len(content), 5) + 1))
 
 

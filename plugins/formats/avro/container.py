@@ -21,13 +21,16 @@ _META_SCHEMA: Final = fastavro.parse_schema({"type": "map", "values": "bytes"})
 
 
 class Readable(Protocol):
-    """A file, as far as `Container` needs it."""
+    """A binary file with a method `read`, which is all that `Container` needs."""
 
     def read(self, size: int, /) -> bytes: ...
 
 
 class Container:
-    """One container file that is read. `schema` is the schema in the file, with which its records were written."""
+    """Reads one Avro container file: its header at once, and then block by block.
+
+    `schema` is the schema in the file, with which its records were written.
+    """
 
     def __init__(self, file: Readable) -> None:
         self._file = file
@@ -46,7 +49,7 @@ class Container:
         self._sync = self._read_exactly(16)
 
     def read(self, size: int) -> bytes:
-        """Lets the library read the header of the file."""
+        """Returns exactly `size` bytes, so that fastavro can read the header of the file. Raises DecodeError."""
         if size > MAX_BLOCK_BYTES:
             self._refuse("a head of over 64 MB", code="M215")
         return self._read_exactly(size)

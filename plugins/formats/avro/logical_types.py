@@ -51,7 +51,10 @@ PROMOTIONS: Final[Mapping[str, tuple[str, ...]]] = {
 
 
 class Marked(Struct, frozen=True):
-    """A value as the library has read it. `branch` is its type, if that is one of several in a union."""
+    """A value that fastavro has read, with the union branch or the type of Kafka Connect that it would lose.
+
+    `branch` is its type, if that is one of several in a union.
+    """
 
     value: Any
     branch: str
@@ -92,6 +95,9 @@ def _read_duration(raw: bytes, *_: Any) -> Any:
 
 
 def _read_counted(record: Any, schema: Any, reader_schema: Any) -> Any:
+    """Charges the fields of a record to the current `ValueBudget`, and returns the record. Raises DecodeError if it is
+    used up.
+    """
     if (budget := BUDGET.get()) is not None:
         budget.left -= len(record)
         if budget.left < 0:
@@ -100,6 +106,7 @@ def _read_counted(record: Any, schema: Any, reader_schema: Any) -> Any:
 
 
 def _promote(value: Any, kind: str) -> Any:
+    """Converts a value to the reader's type by Avro's promotions. Refuses a whole number that would lose digits."""
     if not isinstance(value, int):
         return value.encode() if kind == "bytes" else value.decode()
     if Decimal(repr(float(value))) != value:
@@ -108,8 +115,12 @@ def _promote(value: Any, kind: str) -> Any:
 
 
 def _read_marked(value: Any, schema: Any, reader_schema: Any) -> Any:
-    """The library does not promote a value that has a reader. In a union it takes the first branch that may fit, even
-    if a later one has the type of the value."""
+    """Converts a value that fastavro has read, and wraps it in `Marked` if it has a union branch or a type of Kafka
+    Connect.
+
+    The library does not promote a value that has a reader. In a union it takes the first branch that may fit, even if a
+    later one has the type of the value.
+    """
     wanted = reader_schema if isinstance(reader_schema, dict) else {"type": reader_schema}
     own = schema.get("name", schema["type"])
     keeps_type = own in wanted.get("esb.union", ())
@@ -166,8 +177,11 @@ def connect_name_of(schema: Any) -> str:
 
 
 def mark_types(schema: Any, named: Mapping[str, Any], promoted: tuple[str, ...]) -> bool:
-    """Lets the branches, the types of Kafka Connect and the types `promoted` of a parsed schema be marked, and its
-    records be counted. Changes the schema. Returns whether a union has several branches with values."""
+    """Changes a parsed schema so that reading wraps values in `Marked`, and counts the fields of records.
+
+    This concerns the branches of unions, the types of Kafka Connect and the types `promoted`. Returns whether a union
+    has several branches with values.
+    """
     has_branches = False
     waiting = [schema, *named.values()]
     for one in waiting:  # the list grows during the loop
@@ -185,6 +199,10 @@ def mark_types(schema: Any, named: Mapping[str, Any], promoted: tuple[str, ...])
 
 
 def _mark_branches(union: list[Any], named: Mapping[str, Any], *, is_root: bool) -> bool:
+    """Marks the branches of a union at the root, or of one with several branches besides null.
+
+    Returns whether it did.
+    """
     if not is_root and sum(branch != "null" for branch in union) < 2:
         return False
     union[:] = [{"type": branch} if branch in _KINDS else branch for branch in union]
@@ -212,7 +230,9 @@ def _mark(schema: dict[str, Any]) -> None:
 
 
 def read_default(value: Any, schema: Any, named: Mapping[str, Any], *, is_logical: bool = True) -> Any:
-    """The default of a field as if it had been read. A schema has bytes as a text, and a date as a number."""
+    """Converts the default of a field to the value that reading would give. A schema has bytes as a text, and a date as
+    a number.
+    """
     if isinstance(schema, list):
         schema = next((branch for branch in schema if branch != "null"), "null")
     schema = named.get(schema, {"type": schema}) if isinstance(schema, str) else schema

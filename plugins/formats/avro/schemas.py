@@ -31,7 +31,7 @@ class InvalidSchema(ValueError):
 
 @sized_cache(64, max_bytes=32_000_000)
 def parse_schema(text: bytes) -> Any:
-    """The parsed schema. Raises InvalidSchema."""
+    """Checks the size and the depth of an Avro schema, and parses it for fastavro. Raises InvalidSchema."""
     if len(text) > _MAX_SCHEMA_BYTES:
         raise InvalidSchema(f"a schema of over {_MAX_SCHEMA_BYTES} bytes")
     try:
@@ -45,7 +45,9 @@ def parse_schema(text: bytes) -> Any:
 
 
 class ReadingSchema(msgspec.Struct, frozen=True):
-    """The schema with which values are read exactly. It must not be written to a file."""
+    """A parsed Avro schema that names esb's own readers, so that values are read exactly. It must not be written to a
+    file.
+    """
 
     parsed: Any
     has_branches: bool
@@ -55,7 +57,9 @@ class ReadingSchema(msgspec.Struct, frozen=True):
 
 @sized_cache(256, max_bytes=32_000_000)
 def parse_reading_schema(text: bytes, wanted: bytes = b"") -> ReadingSchema:
-    """`wanted` is the schema to which the records are converted. Raises InvalidSchema."""
+    """Parses an Avro schema for reading exact values. `wanted` is the schema to which the records are converted. Raises
+    InvalidSchema.
+    """
     parse_schema(text)
     promoted = tuple(kind for kind, wider in PROMOTIONS.items() if any(f'"{one}"'.encode() in wanted for one in wider))
     named: dict[str, Any] = {}
@@ -69,7 +73,7 @@ def parse_reading_schema(text: bytes, wanted: bytes = b"") -> ReadingSchema:
 
 
 def prepare_reading(schema: Schema) -> ReadingSchema:
-    """Like `parse_reading_schema`, for a schema with references."""
+    """Parses a schema of a registry for reading exact values, together with the schemas that it refers to."""
     return parse_reading_schema(with_references(schema))
 
 
@@ -105,6 +109,7 @@ def _collect_types(schema: Any, namespace: str, types: dict[str, Any]) -> None:
 
 
 def _define_types(schema: Any, namespace: str, types: Mapping[str, Any], defined: set[str]) -> Any:
+    """Returns the schema with the first use of each type in `types` replaced by its definition."""
     if isinstance(schema, list):
         return [_define_types(branch, namespace, types, defined) for branch in schema]
     if not isinstance(schema, dict):
@@ -125,7 +130,9 @@ def _define_types(schema: Any, namespace: str, types: Mapping[str, Any], defined
 
 
 def _keep_empty_namespaces(schema: Any) -> Any:
-    """The library drops `"namespace": ""`. In a written file the type would then have the namespace around it."""
+    """Restores `"namespace": ""` in a parsed schema, and returns the schema. The library drops it, and in a written
+    file the type would then have the namespace around it.
+    """
     named = named_types(schema)
     if any("." in name for name in named):
         for name, one in named.items():

@@ -23,7 +23,10 @@ Branches = dict[str, tuple[str, Any]]
 
 
 class Memory(Struct, frozen=True):
-    """The branches of each record of a body. After a map a path may mean another value."""
+    """The union branches in which the values of each record were read, so that a write can choose the same ones.
+
+    `is_mapped` says that a map has changed the body, after which a path may mean another value.
+    """
 
     records: list[Branches]
     is_mapped: bool = False
@@ -37,7 +40,10 @@ class TreeMaker:
         self.branches: Branches = {}
 
     def make(self, value: Any, place: str) -> Any:
-        """`place` is "" for a schema without such unions, which spares the paths."""
+        """Converts a value that fastavro has read to a tree, and records the branches of its unions by path.
+
+        `place` is "" for a schema without such unions, which spares the paths.
+        """
         kind = type(value)
         if kind is dict:
             return {

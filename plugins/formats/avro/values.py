@@ -96,7 +96,9 @@ class ValueConverter:
         return converted
 
     def _union(self, value: Any, schema: Any, place: str) -> Any:
-        """The name of the branch for the value, and the converted value."""
+        """Chooses the branch of a union for a value. Returns the name of that branch with the converted value, or None
+        for null.
+        """
         branches = [self._named_types.get(type_name(branch), branch) for branch in schema]
         if isinstance(value, Mapping) and TYPE_KEY in value and _records_of(branches):
             branch = _find_record(value[TYPE_KEY], branches, place)
@@ -240,7 +242,10 @@ def _find_record(name: Any, branches: list[Any], place: str) -> Any:
 
 
 def _as_sent(value: Any, name: str, schema: Any, place: str) -> Any:
-    """A value of a type of Kafka Connect as that type stores it."""
+    """Converts a date, a time or a number to the form in which its type of Kafka Connect stores it.
+
+    Raises EncodeError.
+    """
     kind = CONNECT_TYPES[name]
     try:
         return value if type(value) in kind.sent_as else kind.write(value, schema.get("connect.parameters", {}))

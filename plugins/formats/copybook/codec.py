@@ -39,8 +39,10 @@ def line_end_pattern(encoding: str) -> re.Pattern[bytes]:
 
 
 def split_lines(chunks: Iterable[bytes], line_end: re.Pattern[bytes], max_bytes: int) -> Iterator[tuple[bytes, bytes]]:
-    """Reads records that are lines of text. A line of the wrong length spoils only its own record. Yields the content
-    and the end of each line. Raises DecodeError for a line that is too long."""
+    """Splits a stream of bytes into lines, and yields the content and the end of each.
+
+    A line of the wrong length thus spoils only its own record. Raises DecodeError for a line that is too long.
+    """
     rest = b""
     for chunk in chunks:
         rest, at = rest + chunk, 0
@@ -102,6 +104,7 @@ class CopybookCodec:
         return isinstance(codec, CopybookCodec) and (codec._options, codec._record) == (self._options, self._record)
 
     def is_returned(self, head: bytes, /) -> bool:
+        """Returns whether a file with this beginning consists of rejected lines that a user has put back."""
         return any(CsvDialect.without_reason(line) != line for line in head.decode("latin-1").splitlines()[:1])
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
@@ -230,7 +233,9 @@ def _read_layout(path: Path) -> str:
 
 
 def load_codec(options: Options, context: Context) -> CopybookCodec:
-    """Reads the copybook. Raises OptionError."""
+    """Reads the copybook that the options name, checks the options against it, and returns its codec. Raises
+    OptionError.
+    """
     path = context.resource(options.layout)
     try:
         layouts = parse_copybook(_read_layout(path))

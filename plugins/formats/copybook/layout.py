@@ -59,7 +59,7 @@ Kind = Literal["group", "text", "zoned", "packed", "binary"]
 
 
 class Clauses(Struct, frozen=True, kw_only=True):
-    """The clauses of one statement. An absent clause is ""."""
+    """The clauses of one statement of a copybook, such as PIC and OCCURS, as texts. An absent clause is ""."""
 
     name: str
     picture: str = ""
@@ -154,7 +154,7 @@ def _code_area(line: str) -> str:
 
 
 class Item(Struct, frozen=True, kw_only=True):
-    """One item of a record."""
+    """A field or a group of a COBOL record, with its size, its kind of number, and its repetitions."""
 
     name: str
     names: tuple[str, ...] = ()
@@ -202,6 +202,8 @@ class Item(Struct, frozen=True, kw_only=True):
 
 
 class _Statement(Struct, frozen=True):
+    """A parsed statement of a copybook, with its line and its level number."""
+
     line: int
     level: int
     clauses: Clauses

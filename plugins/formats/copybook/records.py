@@ -60,7 +60,9 @@ class RecordFormat:
         return at
 
     def _select(self, item: Item, place: _Position) -> Item:
-        """The redefinition whose condition is true, else the first item of the place that has a name."""
+        """Chooses among an item and its redefinitions: the one whose condition is true, else the first that has a
+        name.
+        """
         scope = {"body": place.groups[0], "item": place.groups[-1]}
         for other in item.redefinitions:
             for name in dict.fromkeys((other.name, *other.names)):
@@ -174,7 +176,9 @@ class RecordFormat:
             _refuse(f"the copybook has no {unexpected!r:.40} here", place, "M228")
 
     def _find_given(self, item: Item, row: Mapping[str, Any], place: str) -> Item:
-        """The item of a redefined place whose fields the row has. A field with a value goes before one with null."""
+        """Chooses among an item and its redefinitions the one whose fields the row has, for writing. A field with a
+        value goes before one with null.
+        """
         items = (item, *item.redefinitions)
         names = [name for one in items for name in one.names if self._format_name(name) in row]
         names = [name for name in names if row[self._format_name(name)] is not None] or names[:1]
@@ -282,7 +286,7 @@ def _find_value(tree: Any, name: str) -> Any:
 
 
 def _spell_day(day: date, item: Item) -> str | int:
-    """`2026-12-24` in a text that has room for it, else `20261224`."""
+    """Formats a day for a field: `2026-12-24` in a text that has room for it, else `20261224`."""
     digits = day.isoformat().replace("-", "")
     if item.kind != "text":
         return int(digits)

@@ -34,9 +34,10 @@ def peek_bytes(chunks: Iterable[bytes]) -> tuple[bytes, Iterator[bytes]]:
 
 
 def find_form(start: bytes, options: ReadOptions) -> ReadOptions:
-    """Returns the options for a file with this beginning.
+    """Detects the encoding, the delimiter and the title from the beginning of a file, and returns the options with
+    them.
 
-    They are equal to the given ones if it has the declared form.
+    They are equal to the given ones if the file has the declared form.
     """
     if options.finds_encoding:
         options = replace(options, encoding=HeaderRule.find_encoding(start) or options.encoding)

@@ -81,7 +81,7 @@ class ReadOptions(Struct, frozen=True, kw_only=True):
         return replace(self, dialect=self.dialect._replace(delimiter=delimiter), mark=self.decimal or "?")
 
     def typed_by_mark(self, text: str, kind: FieldType, dates: Sequence[str] = ()) -> Any:
-        """Converts a cell like `typed_value`, after it has left its reader.
+        """Converts the text of a cell to a type later in the route, when its reader is gone. Raises ValueError.
 
         By then only the decimal mark "?" of the text shows that its file had a found delimiter.
         """

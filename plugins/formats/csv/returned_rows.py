@@ -24,7 +24,9 @@ _THOUSANDS: Final = re.compile(r"(?<![\w.,])[1-9]\d{0,2}\.\d{3}(?![\w.,])")
 
 
 def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None:
-    """Returns the options that read a returned file with this beginning, or None for any other file."""
+    """Returns the options for reading a file of rejected rows that a user has put back, or None if this is the
+    beginning of any other file.
+    """
     encoding = HeaderRule.find_encoding(start) or options.encoding
     sample = start[:SAMPLE_BYTES]
     in_utf8 = sample if encoding == "utf-8" else sample.decode(encoding, "replace").encode(errors="replace")

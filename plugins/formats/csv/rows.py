@@ -33,7 +33,9 @@ Rows = Iterable[Row | BadRow]
 
 
 class ValidRows(Struct, frozen=True):
-    """Rows without a fault or a refusal. They can be read once. A whole document needs only their `values`."""
+    """A block of rows without a fault or a refusal, which can be iterated once. A whole document needs only their
+    `values`.
+    """
 
     values: Iterator[dict[str, Any]]
     texts: Sequence[str]

@@ -24,7 +24,7 @@ _SIGN_OF_COMMA: Final = rb',\d++[^\w,.\r\n"]*+"|\.\d{3}\.\d'
 
 
 class UnclearPoints:
-    """Watches the number columns of one file for unclear points beside decimal commas.
+    """Watches the number columns of one file for a number such as `1.250` beside numbers with a decimal comma.
 
     If the file `is_split`, each row with such a point gets a doubt. Otherwise the file is refused.
     """

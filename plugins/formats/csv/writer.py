@@ -44,7 +44,7 @@ class WriteOptions(Struct, frozen=True, kw_only=True):
 
 
 class Writer:
-    """Writes whole documents. Raises EncodeError with the row and the column."""
+    """Writes rows as a whole CSV document. Raises EncodeError with the row and the column."""
 
     def __init__(self, options: WriteOptions) -> None:
         self._options = options

@@ -62,7 +62,10 @@ def _open_step(options: AcknowledgeOptions, context: Context) -> AbstractAsyncCo
 
 
 def _is_of_message(name: str) -> bool:
-    """`interchange` and `group` are not: beside the messages they hold for all of them."""
+    """Returns whether a name below `body` is a field or a segment of one message.
+
+    `interchange` and `group` are not: beside the messages they hold for all of them.
+    """
     return name in ("segments", *EDIFACT.message.positions) or TAG.fullmatch(name) is not None
 
 
@@ -91,6 +94,10 @@ def _open_target(options: ReconcileOptions, context: Context) -> AbstractAsyncCo
 
 
 def _numbering(standard: Standard) -> Numbering:
+    """Returns the functions with which the bus counts the control numbers of a standard, and awaits
+    acknowledgements.
+    """
+
     def counters(body: bytes) -> Sequence[str]:
         from esb_plugins.formats.edi.control_numbers import list_counters
 

@@ -66,8 +66,11 @@ _INTERCHANGE_ERRORS: Final = {
 
 
 def ack_result(message: Any) -> dict[str, Any]:
-    """Returns the overall `state` and `errors`, the references of the answered `interchange` and `group`, and an entry
-    in `messages` for each message that the acknowledgement names."""
+    """The function `ediAck`: summarizes a CONTRL, 997, 999 or TA1.
+
+    Returns the overall `state` and `errors`, the references of the answered `interchange` and `group`, and an entry in
+    `messages` for each message that the acknowledgement names.
+    """
     if isinstance(message, Mapping) and isinstance(message.get("messages"), list) and len(message["messages"]) == 1:
         message = message["messages"][0]
     if not isinstance(message, Mapping) or message.get("type") not in ("CONTRL", "997", "999", "TA1"):
@@ -94,6 +97,7 @@ def _state(segment: Segment, element: int) -> str:
 
 
 def _errors(segment: Segment, elements: range, words: Mapping[str, str], where: str = "") -> list[str]:
+    """Returns a readable text for each error code in these elements of a segment."""
     stated = [component_at(segment, element) for element in elements]
     codes = [code for code in stated if code.strip("0")]
     return [f"{where}{': ' if where else ''}{words.get(code, 'error')} (code {code})" for code in codes]

@@ -31,8 +31,10 @@ _VERSION_999: Final = "005010X231A1"
 
 
 class Acknowledge:
-    """The step `acknowledge`. Raises DecodeError for a body without a head to answer to, and Dropped for a body that is
-    an acknowledgement."""
+    """The step `acknowledge`: replaces an EDI interchange by its acknowledgement.
+
+    Raises DecodeError for a body without a head to answer to, and Dropped for a body that is an acknowledgement.
+    """
 
     def __init__(self, options: AcknowledgeOptions, zone: tzinfo = UTC) -> None:
         self._options = options
@@ -61,7 +63,10 @@ class Acknowledge:
 
 
 class _Findings:
-    """The units of a body without their segments. `inner` has them by the unit that they are in."""
+    """The interchanges, groups and messages of a body with their faults, but without their segments.
+
+    `inner` has them by the unit that they are in.
+    """
 
     def __init__(self, body: bytes, options: AcknowledgeOptions) -> None:
         standard = EDIFACT if options.kind == "contrl" else X12
@@ -100,7 +105,10 @@ def _contrl(interchange: Unit, findings: _Findings) -> Iterator[dict[str, Any]]:
 
 
 def _contrl_segments(unit: Unit, findings: _Findings) -> Iterator[Segment]:
-    """UCI, UCF or UCM. A rejection covers everything in the unit, so nothing follows it."""
+    """Yields the UCI, UCF or UCM that accepts or rejects a unit, and then those of its inner units.
+
+    A rejection covers everything in the unit, so nothing follows it.
+    """
     faults = findings.faults(unit)
     head = unit.head.segment
     tag, subject = ("UCM", head[2:3]) if unit.level is EDIFACT.message else ("UCF" if unit.parent else "UCI", head[2:4])
@@ -116,7 +124,9 @@ def _contrl_segments(unit: Unit, findings: _Findings) -> Iterator[Segment]:
 
 
 def _x12(interchange: Unit, findings: _Findings) -> Iterator[dict[str, Any]]:
-    """TA1 for a faulty interchange, or on request; a 997 or 999 for each group of a valid one."""
+    """Yields the acknowledgements of an X12 interchange: a TA1 for a faulty one or on request, and a 997 or 999 for
+    each group of a valid one.
+    """
     head = interchange.fields
     faults = findings.faults(interchange)
     groups = [unit for unit in findings.inner[interchange] if not findings.is_answer(unit)]

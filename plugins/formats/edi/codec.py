@@ -1,4 +1,4 @@
-"""The codec of both formats.
+"""Reads and writes EDIFACT and X12 as trees.
 
 A body is `{"messages": [...], "faults": [...]}`. Each message has the fields of its own head, `interchange` and `group`
 with the fields of its envelopes, and `segments`. So a part of a split is complete by itself.
@@ -30,7 +30,10 @@ _OF_ONE_SENDING = ("reference", "date", "time")
 
 
 class Original(NamedTuple):
-    """A body as it was read. `fingerprint` is that of the tree at that time."""
+    """The bytes and the tree of a body as it was read, so that a write can keep what has not changed.
+
+    `fingerprint` is that of the tree at that time.
+    """
 
     tree: Any
     raw: bytes
@@ -40,7 +43,7 @@ class Original(NamedTuple):
     is_part: bool
 
     def intact(self) -> Original:
-        """This original, or that of another read if a plugin has changed the tree in place."""
+        """Returns this original, or reads its bytes again if a plugin has changed the tree in place."""
         if self.fingerprint is not None and _fingerprint(self.tree) == self.fingerprint:
             return self
         codec = EdiCodec(self.options)
@@ -49,7 +52,9 @@ class Original(NamedTuple):
 
 
 def _with_comma(value: Any) -> Any:
-    """Gives the texts with a comma that mark. EDIFACT has no separator of thousands, so 1.250 stays a fraction."""
+    """Tags each text with a comma in a tree as having a decimal comma. EDIFACT has no separator of thousands, so 1.250
+    stays a fraction.
+    """
     if type(value) is list:
         return [item if type(item) is str and "," not in item else _with_comma(item) for item in value]
     return (
@@ -60,7 +65,10 @@ def _with_comma(value: Any) -> Any:
 
 
 def _fingerprint(tree: Any) -> int | None:
-    """None for a tree with a value that cannot be encoded."""
+    """Returns a hash of a tree, by which a later change is found.
+
+    None for a tree with a value that cannot be encoded.
+    """
     try:
         return hash(msgspec.msgpack.encode(tree, enc_hook=str))
     except (TypeError, ValueError, OverflowError, RecursionError):
@@ -103,7 +111,9 @@ class EdiCodec:
         self.media_type = self._standard.media_type
 
     def decode(self, body: bytes, /) -> Decoded:
-        """Raises DecodeError for the first fault that is not tolerated."""
+        """Reads a body as `{"messages": [...], "faults": [...]}`. Raises DecodeError for the first fault that is not
+        tolerated.
+        """
         if len(body) > self._options.max_size:
             text = f"a document of over {self._options.max_size} bytes (option max_size); a split reads larger ones"
             raise DecodeError(text, code="M215", line=1)
@@ -117,7 +127,7 @@ class EdiCodec:
         return Decoded(tree, memory=self._original(tree, body, units[0], is_part=False), plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
-        """The only message of an interchange."""
+        """Reads a stored part, an interchange with one message, and returns the tree of that message."""
         units = list(read_units([raw], self._standard, self._options))
         for fault in (fault for unit in units for fault in unit.refusals(self._options)):
             raise fault.error()
@@ -145,13 +155,18 @@ class EdiCodec:
                 yield self._part(unit, head + "".join(unit.raw).encode("latin-1") + foot, outer)
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
-        """With the option `counter` the references are left to the counters."""
+        """Writes a tree as interchanges. With the option `counter` their control numbers are placeholders, which the
+        counters fill in later.
+        """
         written = self._write(tree, memory)
         return remove_numbers(self._standard, written) if self._options.counter else written
 
     def _write(self, tree: Any, memory: Any) -> bytes:
-        """A tree that has not changed gives the bytes that were read, unless an option asks for another style. In a
-        changed tree this holds for all that is the same."""
+        """Writes a tree in the spelling of the body that it was read from, as far as possible.
+
+        A tree that has not changed gives the bytes that were read, unless an option asks for another style. In a
+        changed tree this holds for all that is the same.
+        """
         if not isinstance(memory, Original):
             return write_tree(tree, self._standard, self._options, zone=self._zone)
         options = self._options
@@ -165,7 +180,10 @@ class EdiCodec:
         return memory.raw if tree is memory.tree or tree == memory.tree else self._changed(tree, memory)
 
     def _changed(self, tree: Any, memory: Original) -> bytes:
-        """Most bodies are spelled as the writer spells them. Only the others are scanned again."""
+        """Writes a changed tree, and keeps the original bytes of all that is unchanged.
+
+        Most bodies are spelled as the writer spells them. Only the others are scanned again.
+        """
         standard = self._standard
         options = self._options
         if memory.raw.startswith(BOM_UTF8):
@@ -187,7 +205,9 @@ class EdiCodec:
         return respell(standard, read, old, writer.lines(tree, styles))
 
     def keeps(self, codec: object) -> bool:
-        """Always False; `encode` decides instead, because the bytes of a part that was taken from a tree are JSON."""
+        """Returns False: `encode` decides itself whether the original bytes are sent, because the bytes of a part that
+        was taken from a tree are JSON.
+        """
         return False
 
     def join(self, bodies: Sequence[bytes], envelope: Envelope, /) -> bytes:
@@ -228,7 +248,9 @@ class EdiCodec:
         return Part(tree, raw, message.head.line, outer, memory=self._original(tree, raw, message, is_part=True))
 
     def _wrapping(self, parent: Unit, is_counted: bool) -> tuple[bytes, bytes]:
-        """The bytes around one message: its heads as they came, and feet that count only this message."""
+        """Returns the bytes before and after one message that make it an interchange of its own: its heads as they
+        came, and feet that count only this message.
+        """
         style = parent.head.style
         envelopes = [*parent.envelopes, parent]
         writer = envelope_writer(self._standard, style)
@@ -239,4 +261,5 @@ class EdiCodec:
 
 
 def _lasting(head: Mapping[str, str]) -> dict[str, str]:
+    """Returns the fields of a head without its reference, date and time, which differ with each sending."""
     return {name: value for name, value in head.items() if name not in _OF_ONE_SENDING}

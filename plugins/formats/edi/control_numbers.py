@@ -23,7 +23,7 @@ def party(standard: Standard, head: Mapping[str, str], role: str) -> str:
 
 
 def list_counters(standard: Standard, body: bytes) -> list[str]:
-    """The name of the counter for each head that lacks its number."""
+    """Returns the name of a counter for each interchange or group in the body that still lacks its control number."""
     names = []
     pair = ""
     for item, level, _ in _envelope_segments(standard, body):
@@ -38,7 +38,7 @@ def list_counters(standard: Standard, body: bytes) -> list[str]:
 
 
 def insert_numbers(standard: Standard, body: bytes, numbers: Sequence[int]) -> bytes:
-    """The body with the numbers in the heads that lack one, and in their feet."""
+    """Returns the body with these control numbers in the heads that lack one, and in their feet."""
     left = iter(numbers)
 
     def number(level: Level, reference: str) -> str | None:
@@ -48,7 +48,7 @@ def insert_numbers(standard: Standard, body: bytes, numbers: Sequence[int]) -> b
 
 
 def remove_numbers(standard: Standard, body: bytes) -> bytes:
-    """The body with the mark in place of the reference of each interchange and group."""
+    """Returns the body with the placeholder `UNCOUNTED` as the control number of each interchange and group."""
     return _replace_references(standard, body, lambda level, reference: UNCOUNTED)
 
 

@@ -28,7 +28,10 @@ _Replacements = dict[int, list[Segment]]
 
 
 def renumber(old: SegmentIndex, segments: list[Segment]) -> list[Segment]:
-    """The changed segments. Their levels count from 1 if the old ones did, and a child code follows its children."""
+    """Returns edited segments with their HL or CPS numbers corrected.
+
+    The levels count from 1 if the old ones did, and the child code of an HL says whether it has children now.
+    """
     before = [old.segments[at] for tag in LEVEL_TAGS for at in old.positions(tag)]
     after = [segment for segment in segments if segment[0] in LEVEL_TAGS]
     if [segment[1:3] for segment in before] == [segment[1:3] for segment in after]:
@@ -55,7 +58,10 @@ def _parents(levels: Sequence[Segment]) -> set[str]:
 
 
 class _Edit(NamedTuple):
-    """A path of segments. `has_brackets` tells for each selector, and then for the element, whether it chooses."""
+    """A parsed path of `set` or `remove` that names segments.
+
+    `has_brackets` tells for each selector, and then for the element, whether it chooses.
+    """
 
     text: str
     path: Path
@@ -104,6 +110,8 @@ def _names_messages(path: TreePath) -> bool:
 
 
 def _in_messages(tree: Any, path: TreePath, edit: Callable[[Any, TreePath], Any]) -> Any:
+    """Applies an edit, with the rest of the path, to each message that the beginning of the path chooses."""
+
     def edited(message: Any) -> Any:
         changed = edit(message, path.with_steps(path.steps[2:]))
         return UNSET if changed is message else changed
@@ -112,7 +120,9 @@ def _in_messages(tree: Any, path: TreePath, edit: Callable[[Any, TreePath], Any]
 
 
 def _with_field(tree: Any, path: TreePath, new_value: _NewValue) -> Any:
-    """A field of an envelope beside the messages is set in each of them too, so that a later split has it."""
+    """Sets an ordinary field of the tree. A field of an envelope beside the messages is set in each of them too, so
+    that a later split has it.
+    """
     body = path.change(tree, new_value)
     if body is tree or not _is_common_head(body, path):
         return body
@@ -121,7 +131,7 @@ def _with_field(tree: Any, path: TreePath, new_value: _NewValue) -> Any:
 
 
 def _without_field(tree: Any, path: TreePath) -> Any:
-    """A field of an envelope is removed from each message."""
+    """Removes an ordinary field of the tree. A field of an envelope is removed from each message too."""
     body = path.drop(tree)
     if not _is_common_head(body, path):
         return body
@@ -136,6 +146,7 @@ def _is_common_head(body: Any, path: TreePath) -> bool:
 
 
 def _edit_of(tree: Any, path: TreePath) -> _Edit | None:
+    """Parses a path as one of segments. Returns None if the tree is no message, or the path names an ordinary field."""
     is_message = isinstance(tree, dict) and isinstance(tree.get("segments"), list)
     return _read_edit(path) if is_message and path.keys and path.keys[0] not in tree else None
 
@@ -173,7 +184,9 @@ def _extent(index: SegmentIndex, start: int, message_type: str) -> Sequence[int]
 
 
 def _without_value(segment: Segment, path: Path) -> Segment:
-    """Elements and components keep their positions, so they become empty. A repetition is taken out."""
+    """Returns the segment without the value that the path names. Elements and components keep their positions, so they
+    become empty. A repetition is taken out.
+    """
     old = occurrences(segment[path.element]) if path.element < len(segment) else []
     new = []
     for at, components in enumerate(old):
@@ -263,7 +276,10 @@ class _Setter:
             self._replaced[position] = [with_element(segment, path.element, element_of(repetitions))]
 
     def _chosen(self, repetitions: list[list[Any]]) -> Sequence[int]:
-        """The index after the last repetition adds one."""
+        """Returns the indexes of the repetitions that the path chooses.
+
+        The index after the last repetition adds one.
+        """
         wanted = self._edit.path.repetition
         if wanted is None:
             return range(0 if repetitions == [[""]] else len(repetitions))
@@ -273,13 +289,18 @@ class _Setter:
         return (wanted,)
 
     def _replace(self, position: int, value: Any) -> None:
-        """A segment replaces the segment, and a list of segments its loop."""
+        """Records the value as the replacement at a position. One segment replaces the segment there, and a list of
+        segments its whole loop.
+        """
         extent = (position,) if is_segment(value) else _extent(self._index, position, self._type)
         parent = component_at(self._index.segments[position], 2)
         self._replaced |= {at: [] for at in extent} | {position: self._segments_of(value, parent)}
 
     def _insert(self, position: int, value: Any) -> None:
-        """A loop of the same tag goes after the loop. An HL of another level than the named one is its child."""
+        """Records the segments of the value for insertion before or after the segment at a position.
+
+        A loop of the same tag goes after the loop. An HL of another level than the named one is its child.
+        """
         index = self._index
         anchor = self._index.segments[position]
         first = next(iter(self._flat(value)), [""])

@@ -1,4 +1,6 @@
-"""Completes the heads of a tree that is written: a map names the partners, the rest has defaults."""
+"""Completes the headers of interchanges, groups and messages for writing: a map names the partners, and the rest has
+defaults.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +53,9 @@ def spell_value(value: Any, place: str, decimal_mark: str = ".") -> str:
 
 
 def interchange_head(standard: Standard, given: Any, group: Any, place: str, zone: tzinfo) -> Head:
-    """UNB or ISA. ISA takes its version from the `group`."""
+    """Returns the checked fields of an interchange header (UNB or ISA), with defaults. ISA takes its version from the
+    `group`.
+    """
     given = _with_local_time(_as_map(given, place), place, zone)
     is_long = standard is not X12 and spell_value(given.get("version"), place) >= "4"
     head = _spell_head(standard.interchange, given, place, long_year=is_long)
@@ -76,7 +80,10 @@ def interchange_head(standard: Standard, given: Any, group: Any, place: str, zon
 
 
 def group_head(standard: Standard, given: Any, interchange: Head, message_type: str, place: str, zone: tzinfo) -> Head:
-    """UNG or GS. Without a reference it is counted if its interchange is; else the reference stays empty."""
+    """Returns the checked fields of a group header (UNG or GS), with defaults from its interchange.
+
+    Without a reference it is counted if its interchange is; else the reference stays empty.
+    """
     is_long = standard is X12 or interchange["version"] >= "4"
     head = _spell_head(standard.group, _with_local_time(_as_map(given, place), place, zone), place, long_year=is_long)
     defaults = {name: interchange[name] for name in ("sender", "recipient", "date", "time")}
@@ -92,7 +99,7 @@ def group_head(standard: Standard, given: Any, interchange: Head, message_type: 
 
 
 def message_head(standard: Standard, given: Mapping[str, Any], place: str) -> Head:
-    """UNH or ST. Its reference stays empty when the tree has none."""
+    """Returns the checked fields of a message header (UNH or ST). Its reference stays empty when the tree has none."""
     head = _spell_head(standard.message, given, place, long_year=False)
     _require(head, place, "type")
     if standard is X12:
@@ -102,7 +109,10 @@ def message_head(standard: Standard, given: Mapping[str, Any], place: str) -> He
 
 
 def guide_of(message_type: str, group_version: str) -> str:
-    """ST03. Since 5010 the implementation guides demand their name from GS08 there, except for that of the 835."""
+    """Returns the name of the implementation guide for ST03, or "" if none belongs there.
+
+    Since 5010 the guides demand their name from GS08 there, except for that of the 835.
+    """
     is_guide = group_version[:6] >= "005010" and group_version[6:7] == "X"
     return group_version if is_guide and message_type not in ("835", "997") else ""
 
@@ -132,7 +142,9 @@ def _with_local_time(given: Mapping[str, Any], place: str, zone: tzinfo) -> Mapp
 
 
 def _spell_head(level: Level, given: Mapping[str, Any], place: str, *, long_year: bool) -> Head:
-    """All fields as texts. A `date` that is a timestamp gives the `time` too."""
+    """Converts the given fields of a header to texts, and refuses unknown ones. A `date` that is a timestamp gives the
+    `time` too.
+    """
     for name in given:
         if name in level.positions or name == _STYLE_FIELDS.get(level.head):
             continue

@@ -18,7 +18,10 @@ MAX_DEPTH: Final = 15
 
 @dataclass(eq=False, slots=True)
 class HierarchyLevel:
-    """One HL or CPS. Its own segments have the positions from `start` to before `end`."""
+    """One level in the hierarchy of a message: an HL of X12 or a CPS of EDIFACT, with its parent and children.
+
+    Its own segments have the positions from `start` to before `end`.
+    """
 
     start: int
     end: int
@@ -71,13 +74,19 @@ def _read_levels(index: SegmentIndex) -> dict[int, HierarchyLevel]:
 
 
 def _is_orphan(index: SegmentIndex, level: HierarchyLevel, first: int) -> bool:
-    """The first level of a loop names a parent outside of the loop, and so do its siblings in a list of loops."""
+    """Returns whether the parent that a level names, and that was not found, is really missing.
+
+    The first level of a loop names a parent outside of the loop, and so do its siblings in a list of loops.
+    """
     parent = level_number(index.segments[level.start], 2)
     return bool(parent) and first > 0 and parent != level_number(index.segments[first], 2)
 
 
 def _implied_parent(level: HierarchyLevel, previous: HierarchyLevel | None) -> HierarchyLevel | None:
-    """HL02 is optional. Where no HL has it, a level code that is open begins a sibling, and another code a child."""
+    """Infers the parent of an HL in a message where no HL has the optional HL02.
+
+    A level code that is open begins a sibling, and another code a child.
+    """
     if previous is None:
         return None
     sibling = next((other for other in previous.lineage if other.code == level.code), None)

@@ -92,6 +92,7 @@ def _values(segment: Segment, at: tuple[int, int]) -> Collection[str]:
 
 
 def fits(index: SegmentIndex, position: int, selector: Selector) -> bool:
+    """Returns whether the segment at a position has the tag and the qualifier of the selector."""
     if index.segments[position][0] != selector.tag:
         return False
     if selector.qualifier is None:
@@ -118,6 +119,7 @@ def own_end(index: SegmentIndex, start: int) -> int:
 
 
 def _members(index: SegmentIndex, start: int) -> frozenset[str] | None:
+    """Returns the tags that can follow a segment in its loop, or None if the loop has no fixed list of members."""
     segments = index.segments
     if segments[start][0] == "SBR" and start and segments[start - 1][0] != "HL":
         return _OTHER_PAYER
@@ -137,8 +139,11 @@ def _members_end(segments: Sequence[Segment], start: int, members: frozenset[str
 
 
 def open_end(index: SegmentIndex, start: int) -> int:
-    """The position of the next segment with the same tag, or with a tag that ends this loop. The names between LS and
-    LE belong to the loop around them, and the packs below an item belong to its LIN."""
+    """Returns where the loop that begins at `start` ends: at the next segment with the same tag, or with a tag that
+    ends this loop.
+
+    The names between LS and LE belong to the loop around them, and the packs below an item belong to its LIN.
+    """
     segments = index.segments
     tag = index.segments[start][0]
     if tag == "LIN" and index.positions("CLM"):
@@ -179,7 +184,9 @@ def _level_positions(level: HierarchyLevel, others: Collection[int]) -> Iterator
 
 
 def begins_loop(index: SegmentIndex, start: int, message_type: str) -> bool:
-    """Whether the segments after this one have no meaning without it."""
+    """Returns whether the segment at `start` begins a loop, so that the segments after it have no meaning without
+    it.
+    """
     match tag := index.segments[start][0]:
         case "TRN":
             return message_type in ("276", "277")

@@ -18,6 +18,8 @@ from esb import EncodeError, shown
 
 @dataclass(eq=False, slots=True)
 class _Level:
+    """An HL or CPS that was met while flattening. `is_made` says that it has no number yet, and gets one."""
+
     position: int
     code: str
     number: str
@@ -27,8 +29,11 @@ class _Level:
 
 
 def flatten(loop: Any, place: str, *, after: int = 0, parent: str = "") -> list[Any]:
-    """The segments in their order; an item that is neither a segment nor a loop stays as it is. New numbers are above
-    `after` and above all given ones, and the outermost levels get the `parent`. Raises EncodeError."""
+    """Flattens nested loops to a list of segments, and numbers each HL or CPS that has no number. Raises EncodeError.
+
+    An item that is neither a segment nor a loop stays as it is. New numbers are above `after` and above all given ones,
+    and the outermost levels get the `parent`.
+    """
     flat = _Flattening(place)
     flat.add_loop(loop, None, MAX_LOOP_DEPTH)
     given = (int(level.number) for level in flat.levels if level.number.isdecimal() and len(level.number) < 13)
@@ -40,13 +45,15 @@ def flatten(loop: Any, place: str, *, after: int = 0, parent: str = "") -> list[
 
 
 def _completed(segment: Segment, level: _Level, outer: str) -> Segment:
-    """HL04 is made when the segment ends before it."""
+    """Returns an HL or CPS with its own number and that of its parent. HL04 is made when the segment ends before it."""
     parent = component_at(segment, 2) or (outer if level.parent is None else level.parent.number)
     child_code = [str(int(level.has_children))] if segment[0] == "HL" and len(segment) == 4 else []
     return [segment[0], level.number, parent, *segment[3:], *child_code]
 
 
 class _Flattening:
+    """Collects the segments of nested loops in their order, and the levels that their nesting implies."""
+
     def __init__(self, place: str) -> None:
         self._place = place
         self.segments: list[Any] = []
@@ -82,7 +89,9 @@ class _Flattening:
         return level
 
     def _require_open(self, segment: Segment, level: _Level | None) -> None:
-        """A segment after an inner level would be read as a segment of that level."""
+        """Raises EncodeError for a segment that follows an inner level, because it would be read as a segment of that
+        level.
+        """
         last = self.levels[-1]
         if level is not None and level is not last and last.is_made and not self._is_in_summary():
             tag = self.segments[last.position][0]

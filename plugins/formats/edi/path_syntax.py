@@ -19,8 +19,11 @@ _NAME_IN_GUIDE: Final = re.compile(r"([A-Z][A-Z0-9]{1,2})[-.]?(0[1-9]|[1-9][0-9]
 
 
 class Selector(NamedTuple):
-    """Segments with the `tag` that have the `qualifier` at the element and component `at`. With `member` the qualifier
-    is in a segment of that tag in their loop."""
+    """One step of an EDI path, such as `NAD[BY]`, which chooses segments by tag and qualifier.
+
+    They have the `qualifier` at the element and component `at`. With `member` the qualifier is in a segment of that tag
+    in their loop.
+    """
 
     tag: str
     qualifier: str | None = None
@@ -30,8 +33,11 @@ class Selector(NamedTuple):
 
 
 class Path(NamedTuple):
-    """Each selector searches the loops of the one before it. An `element` or `component` of 0 is not named.
-    `repetition` counts from 0."""
+    """A parsed EDI path: the selectors of segments, and then the place of a value in them.
+
+    Each selector searches the loops of the one before it. An `element` or `component` of 0 is not named.
+    `repetition` counts from 0.
+    """
 
     text: str
     selectors: tuple[Selector, ...]
@@ -42,7 +48,7 @@ class Path(NamedTuple):
 
 @lru_cache(maxsize=1024)
 def parse_path(text: str) -> Path:
-    """Raises ExpressionError, which shows the right spelling."""
+    """Parses an EDI path such as `NAD[BY].2.1`. Raises ExpressionError, which shows the right spelling."""
     dotted = f".{text}"
     selectors = []
     offset = 0

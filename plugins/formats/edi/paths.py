@@ -66,7 +66,9 @@ def _only_text(segment: Segment, path: Path) -> str:
 
 
 def find_text(within: Any, path: Any, default: Any = _NO_DEFAULT) -> Any:
-    """`edi`: the value in the first segment that fits. Without a default, an empty or absent one is a missing field."""
+    """The function `edi`: returns the value at a path, from the first segment that fits. Without a default, an empty or
+    absent value is a missing field.
+    """
     parsed = parse_path(str(path))
     if not parsed.element:
         raise ExpressionError(f'{parsed.text} names no element; write "{parsed.text}.1"')
@@ -79,7 +81,9 @@ def find_text(within: Any, path: Any, default: Any = _NO_DEFAULT) -> Any:
 
 
 def find_number(within: Any, path: Any, default: Any = _NO_DEFAULT) -> Any:
-    """`ediNumber`: the same as an exact decimal. A point or a comma is the decimal mark: EDI has no other."""
+    """The function `ediNumber`: returns the value at a path as an exact decimal. A point or a comma is the decimal
+    mark: EDI has no other.
+    """
     text = find_text(within, path) if default is _NO_DEFAULT else find_text(within, path, "")
     if not text:
         return default

@@ -19,7 +19,7 @@ MAX_FAULTS: Final = 20
 
 @dataclass(eq=False, slots=True)
 class Unit:
-    """An interchange, a group or a message."""
+    """An interchange, a group or a message that is being read, with its header, its counts and its faults."""
 
     level: Level
     head: Scanned
@@ -57,8 +57,10 @@ class Unit:
 
 
 def read_units(chunks: Iterable[bytes], standard: Standard, options: ReadOptions) -> Iterator[Unit]:
-    """Yields each unit at its end: the messages, then their group, then its interchange. Raises DecodeError only for a
-    fault that belongs to no unit."""
+    """Parses EDI bytes, and yields each unit at its end: the messages, then their group, then its interchange.
+
+    Raises DecodeError only for a fault that belongs to no unit.
+    """
     nesting = _Nesting(standard, options.max_size)
     tags = standard.envelope_tags
     for item in Scanner(chunks, standard, options):
@@ -70,7 +72,7 @@ def read_units(chunks: Iterable[bytes], standard: Standard, options: ReadOptions
 
 
 class _Nesting:
-    """The units that are open, the outermost first."""
+    """The stack of the open interchange, group and message, which puts each segment into the right one."""
 
     def __init__(self, standard: Standard, max_size: int) -> None:
         self._standard = standard
@@ -110,7 +112,10 @@ class _Nesting:
             self._open[-1].add_fault("syntax", f"{item.tag} is outside of a message", item)
 
     def end(self, last: Scanned) -> Iterator[Unit]:
-        """A message that the end of the body cuts off is a fault of its interchange too: others may be lost."""
+        """Yields the units that are still open at the end of the body, each with a fault.
+
+        A message that is cut off is a fault of its interchange too: others may be lost.
+        """
         if self.is_in_message:
             text = f"the body ends within {self._open[-1].title}, before its {self._standard.message.foot}"
             self._open[0].add_fault("cut", text, last, self._standard.interchange.foot)
@@ -168,6 +173,6 @@ class _Nesting:
 
 
 def _is_same(one: str, other: str) -> bool:
-    """Leading zeros of numbers do not count."""
+    """Returns whether two references or counts are equal, apart from blanks and the leading zeros of numbers."""
     one, other = one.strip(" "), other.strip(" ")
     return one == other or (one.isdigit() and other.isdigit() and one.lstrip("0") == other.lstrip("0"))

@@ -35,7 +35,10 @@ _MAX_VALUE_CHARS: Final = 40
 
 
 def list_awaited(standard: Standard, body: bytes) -> list[Awaited]:
-    """One entry for each group of X12 and for each interchange of EDIFACT. An acknowledgement needs no answer."""
+    """Lists what a partner must acknowledge in a sent body: each group of X12, and each interchange of EDIFACT.
+
+    An acknowledgement needs no answer.
+    """
     if not body[:512].lstrip(_GAP).startswith(tuple(tag.encode() for tag in standard.openers)):
         return []
     units = _read(standard, body)
@@ -84,7 +87,7 @@ def _read_with(standard: Standard, body: bytes, line_breaks: Literal["keep", "re
 
 
 def _number(reference: str) -> str:
-    """Partners add and drop leading zeros."""
+    """Normalizes a control number for matching, since partners add and drop leading zeros."""
     text = reference.strip(" ")[:_MAX_VALUE_CHARS]
     return text.lstrip("0") or "0" if text.isdigit() else text
 
@@ -135,8 +138,10 @@ def _refusal(kind: str, result: Mapping[str, Any]) -> str:
 
 
 class Reconcile:
-    """The target `reconcile`. Rejects a body with an acknowledgement for nothing that was sent, after recording the
-    others."""
+    """The target `reconcile`: records a partner's acknowledgements against the interchanges that were sent.
+
+    Rejects a body with an acknowledgement for nothing that was sent, after recording the others.
+    """
 
     def __init__(self, standard: Standard, context: Context) -> None:
         self._standard = standard

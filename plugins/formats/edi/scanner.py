@@ -59,7 +59,7 @@ class Style(Struct, frozen=True):
 
 
 class Scanned(NamedTuple):
-    """One segment."""
+    """One segment as the scanner has read it, with its bytes, its place and its fault."""
 
     tag: str
     segment: Segment
@@ -78,7 +78,7 @@ class Scanned(NamedTuple):
 
 
 class Scanner:
-    """Reads one body once."""
+    """Iterates once over the segments of an EDI body, which it reads chunk by chunk."""
 
     def __init__(
         self, chunks: Iterable[bytes], standard: Standard, options: ReadOptions, *, has_runs: bool = True
@@ -215,8 +215,10 @@ class Scanner:
         return Scanned(tag, segment, gap + raw + following, number, line, self._style, fields, fault, run, len(raw))
 
     def _binary_problem(self, tag: str, raw: str, found: _Problem | None) -> _Problem | None:
-        """The problem of a segment in or after binary data. They pass only as a text without the terminator, and the
-        advice for wrapped lines would change them."""
+        """Returns the fault of a segment in or after the binary data of X12, or else the one already `found`.
+
+        Such data pass only as a text without the terminator, and the advice for wrapped lines would change them.
+        """
         if tag == self._standard.message.foot:
             self._cut_binary = ""
         if tag in _BINARY:
@@ -273,8 +275,9 @@ def _interchange_fields(standard: Standard, fields: dict[str, str], separators: 
 
 
 class _Patterns(NamedTuple):
-    """The patterns of any `segment`, of a `run` of valid ASCII segments that belong to no envelope, and of a run's
-    `member`."""
+    """The regular expressions for one set of separators: for any `segment`, for a `run` of valid ASCII segments that
+    belong to no envelope, and for a run's `member`.
+    """
 
     segment: re.Pattern[str]
     run: re.Pattern[str]

@@ -20,7 +20,10 @@ _T = TypeVar("_T")
 
 
 class SegmentIndex:
-    """A flat list of segments. `source` is the tree that it was made of; trees do not change."""
+    """A flat list of segments with a cache for the results of searches in it.
+
+    `source` is the tree that it was made of; trees do not change.
+    """
 
     __slots__ = ("_results", "segments", "source")
 
@@ -52,8 +55,11 @@ def _positions_by_tag(index: SegmentIndex) -> dict[str, list[int]]:
 
 
 class _RecentIndexes:
-    """The indexes of the long lists that were used last. An index holds its message in memory, so they have only about
-    three times the segments of the longest one. Threads share them; a race only loses an index."""
+    """A cache of the indexes of the long segment lists that were used last.
+
+    An index holds its message in memory, so they have only about three times the segments of the longest one. Threads
+    share them; a race only loses an index.
+    """
 
     def __init__(self) -> None:
         self._by_source: dict[int, SegmentIndex] = {}

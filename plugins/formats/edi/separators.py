@@ -16,7 +16,9 @@ Segment = list[Any]
 
 
 class Separators(Struct, frozen=True, kw_only=True):
-    """A separator that the interchange does not have is empty."""
+    """The separator characters of an interchange, which split the text of a segment. One that it does not have is
+    empty.
+    """
 
     element: str
     component: str
@@ -53,7 +55,10 @@ class Separators(Struct, frozen=True, kw_only=True):
         return items[0] if len(items) == 1 else {REPEATS: items}
 
     def _split_released(self, text: str) -> Segment:
-        """Moves the separators that count to lone surrogates, which no decoded text contains, and splits there."""
+        """Splits a segment in which the release character escapes some separators.
+
+        It moves the separators that count to lone surrogates, which no decoded text contains, and splits there.
+        """
         moved, translation = _moved(self)
         pieces = re.split(f"{re.escape(self.release)}(.)", text, flags=re.DOTALL)
         pieces[::2] = [piece.translate(translation) for piece in pieces[::2]]

@@ -32,7 +32,7 @@ class Spelled(NamedTuple):
 
 
 def read_spelling(raw: bytes, standard: Standard, options: ReadOptions) -> list[Spelled]:
-    """The segments of a body that has been read before."""
+    """Scans a body again, and returns the exact text of each segment with the blanks around it."""
     body = (raw.translate(None, b"\r\n") if options.line_breaks == "remove" else raw).decode("latin-1")
     found: list[tuple[str, int, int, int, Style]] = []
     offset = 0
@@ -52,7 +52,10 @@ def read_spelling(raw: bytes, standard: Standard, options: ReadOptions) -> list[
 
 
 def respell(standard: Standard, read: Sequence[Spelled], old: Sequence[Line], new: Sequence[Line]) -> bytes:
-    """The `new` lines in the spelling of those that were `read`. `old` are the lines of the unchanged tree."""
+    """Joins the `new` lines to bytes, and keeps the original spelling wherever a value is unchanged.
+
+    `read` are the segments of the original bytes, and `old` the lines that the unchanged tree gives.
+    """
     originals = _originals(standard, read, old)
     pieces = []
     for line, at in zip(new, _origins(old, new), strict=True):
@@ -65,7 +68,10 @@ def respell(standard: Standard, read: Sequence[Spelled], old: Sequence[Line], ne
 
 
 def _is_same_style(original: Spelled, old: Style, new: Style) -> bool:
-    """A part in another encoding than the written one counts only if it is ASCII."""
+    """Returns whether an original segment can be reused, because its separators and encoding are those of the output.
+
+    A segment in another encoding counts only if it is ASCII.
+    """
     is_readable = original.style.encoding == new.encoding or (original.before + original.text).isascii()
     return is_readable and original.style.separators == old.separators == new.separators
 
@@ -136,7 +142,10 @@ def _content(line: Line) -> str:
 
 
 def _foot(read: str, now: str, signs: Separators) -> str:
-    """A foot is always right, also where the one that was read had a fault. Its count keeps its leading zeros."""
+    """Returns the text of a trailer with the right count and reference, in the spelling of the one that was read.
+
+    It is right also where that one had a fault. Its count keeps its leading zeros.
+    """
     (_, stated, reference, *rest) = [*_split(read, signs.element, signs.release), "", ""]
     tag, count, new_reference = [*_split(now, signs.element, signs.release), ""][:3]
     count = count.zfill(len(stated)) if stated.startswith("0") and stated.isdigit() else count

@@ -64,7 +64,7 @@ class Opening(Struct, frozen=True):
 
 
 class Standard(Struct, frozen=True, kw_only=True, dict=True):
-    """EDIFACT or X12."""
+    """The description of EDIFACT or of X12: the segments of its envelopes, and the rules for its separators."""
 
     name: str
     media_type: str

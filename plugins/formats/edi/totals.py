@@ -71,7 +71,9 @@ def _adjusted(segment: Segment, old: SegmentIndex, new: SegmentIndex, message_ty
 
 
 def _spelled_like(total: int | Decimal, stated: str) -> str | Decimal:
-    """A count keeps its leading zeros. A fraction stays a number, and gets its decimal mark when it is written."""
+    """Formats a new total like the stated one. A count keeps its leading zeros. A fraction stays a number, and gets its
+    decimal mark when it is written.
+    """
     if total != int(total):
         return Decimal(total)
     return str(int(total)).zfill(len(stated) if stated.isdigit() and stated.startswith("0") else 0)
@@ -90,7 +92,10 @@ def _count(tag: str, index: SegmentIndex) -> int:
 
 
 def _hash_total(tag: str, element: int, index: SegmentIndex) -> int:
-    """Data element 347: the values are added without their signs and decimal points, and the last ten digits count."""
+    """Computes the hash total of X12 (data element 347) over one element of all segments with this tag.
+
+    The values are added without their signs and decimal points, and the last ten digits count.
+    """
     texts = (_number_text(index.segments[at], element, 1) for at in index.positions(tag))
     return sum(int("".join(filter(str.isdigit, text)) or 0) for text in texts) % 10**_HASH_DIGITS
 

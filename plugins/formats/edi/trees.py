@@ -118,7 +118,10 @@ def _until(segments: list[Segment], tags: frozenset[str]) -> list[Segment]:
 
 
 def _named_parts(index: SegmentIndex, start: int) -> _Parents:
-    """The names that a level gives to its loops. The patient is the dependent, or else the subscriber."""
+    """Returns the segments of a level under the names that its inner nodes use, such as `subscriber` or `payer`.
+
+    The patient is the dependent, or else the subscriber.
+    """
     head = index.cached(_level_head, start)
     name = "pack" if head[0][0] == "CPS" else _LEVEL_NAMES.get(component_at(head[0], 3))
     if name is None:
@@ -140,7 +143,7 @@ def _parties_of_claim(head: list[Segment]) -> tuple[list[Segment], _Parents]:
 
 
 def _parties_of_payment(index: SegmentIndex) -> _Parents:
-    """An 835 has no levels: its payer and its payee stand before the claims."""
+    """Returns the loops of the payer and the payee of an 835. It has no levels, so they stand before the claims."""
     names = {"PR": "payer", "PE": "payee"}
     starts = index.positions("N1") if index.positions("CLP") else ()
     codes = ((at, component_at(index.segments[at], 1)) for at in starts)

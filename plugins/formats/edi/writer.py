@@ -47,6 +47,8 @@ _ARE_TEXTS = frozenset({str}).issuperset
 
 
 class _Message(NamedTuple):
+    """A message that is ready to be written, with its completed headers and its flat segments."""
+
     interchange: Head
     group: Head | None
     head: Head
@@ -89,7 +91,10 @@ class TreeWriter:
         self._last_envelopes: tuple[Any, tuple[Head, Head | None]] | None = None
 
     def lines(self, tree: Any, read: Sequence[Style | None]) -> list[Line]:
-        """The lines of `write_tree`. `read` has a style for each interchange; the last one holds for the others."""
+        """Writes a tree as a list of segments with their bytes, including all envelopes.
+
+        `read` has a style for each interchange; the last one holds for the others.
+        """
         messages = [self._message(item, place) for item, place in _messages_of(tree)]
         lines = []
         known = {id(line.segment): line for line in self._lines}
@@ -281,6 +286,8 @@ def _choose_style(standard: Standard, head: Head, options: CodecOptions, read: S
 
 
 class _InterchangeWriter:
+    """Writes one interchange: its header, its groups and messages, and the trailers with their counts."""
+
     def __init__(
         self, standard: Standard, head: Head, options: CodecOptions, read: Style | None, known: Mapping[int, Line]
     ) -> None:
@@ -320,8 +327,11 @@ class _InterchangeWriter:
         return self._heads.line(signs.element.join(["ISA", *padded, signs.component]), place)
 
     def _group(self, head: Head, messages: Sequence[_Message], number: int) -> list[Line]:
-        """A 997 names only the group, so the reference of an X12 group is derived from the reference of its
-        interchange."""
+        """Writes one group with its header, its messages and its trailer.
+
+        A 997 names only the group, so a missing reference of an X12 group is derived from the reference of its
+        interchange.
+        """
         first = int(self._head["reference"]) if self._standard is X12 and not head["reference"] else 1
         head = {**head, "reference": head["reference"] or str((first + number) % 10**9)}
         level = self._standard.group

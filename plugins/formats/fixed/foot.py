@@ -17,7 +17,9 @@ _FILLERS: Final = " \t\r\n\0\x1a"
 
 
 class Foot:
-    """The last `size` records of one file. They are in `records` once `cut_off` has ended."""
+    """Separates the last `size` records of one file from its rows, and checks them. They are in `records` once
+    `cut_off` has ended.
+    """
 
     def __init__(self, size: int, layout: Mapping[str, Record], form: TextForm) -> None:
         self._size = size
@@ -28,7 +30,9 @@ class Foot:
         self.records: deque[RawRecord] = deque()
 
     def cut_off(self, records: Iterable[RawRecord]) -> Iterator[RawRecord]:
-        """Yields the rows. Raises DecodeError if the file is shorter than its foot."""
+        """Yields all records but the last `size`, which it keeps. Raises DecodeError if the file is shorter than its
+        foot.
+        """
         for record in self._without_blank_end(records):
             self.records.append(record)
             if len(self.records) > self._size:
@@ -60,11 +64,15 @@ class Foot:
                 raise DecodeError(f"{message} If it is the foot, check it with row_count", code="M218", line=line)
 
     def _has_kind_of_row(self, record: RawRecord) -> bool:
-        """A file can end after its first row, so only the last of the unused kinds can be those of its foot."""
+        """Returns whether a record of the foot is of a kind that may be a row.
+
+        A file can end after its first row, so only the last of the unused kinds can be those of its foot.
+        """
         unused = [kind for kind in self._layout if kind not in self._rows_by_kind]
         return self._kind_of(self._text_of(record)) not in unused[-self._size :]
 
     def _fits_layout(self, record: RawRecord, pad: bool) -> bool:
+        """Returns whether a record of the foot could be a row of the layout, or a row that was cut off."""
         line, _, has_end = record
         text = self._text_of(record)
         above = self._last_row if has_end else self._last_row[: len(text)]
@@ -90,7 +98,7 @@ class Foot:
                 blanks.append(record)
 
     def _text_of(self, record: RawRecord) -> str:
-        """The units of a record, also of an invalid one."""
+        """Decodes a record leniently, with one character for each byte if the widths count bytes."""
         _, raw, _ = record
         return raw.decode("latin-1" if self._form.counts_bytes else self._form.encoding, "replace")
 

@@ -13,8 +13,11 @@ from esb import OptionError
 
 
 class Field(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`width` counts characters, or bytes with the option `count`. `places` of a decimal are implied: `001050` with 2
-    is 10.50; without them the point is written. `pad` fills a value up, on the side away from where it is aligned."""
+    """One field of a line of fixed width, as the layout file describes it.
+
+    `width` counts characters, or bytes with the option `count`. `places` of a decimal are implied: `001050` with 2
+    is 10.50; without them the point is written. `pad` fills a value up, on the side away from where it is aligned.
+    """
 
     name: str
     width: int
@@ -35,7 +38,7 @@ class Field(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class Record(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """One kind of line. `begins` is the prefix that identifies it."""
+    """One kind of line in a layout, with its fields. `begins` is the prefix that identifies it."""
 
     field: list[Field]
     begins: str = ""
@@ -47,12 +50,17 @@ class Record(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class _File(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """The content of a layout file: the fields of a single kind of line, or several named kinds."""
+
     field: list[Field] = []
     record: dict[str, Record] = {}
 
 
 def read_layout(path: Path) -> dict[str, Record]:
-    """The kinds of lines by name. The name is "" when the file has only [[field]]. Raises OptionError."""
+    """Reads and checks a layout file, and returns its kinds of lines by name. Raises OptionError.
+
+    The name is "" when the file has only [[field]].
+    """
     try:
         given = tomli.loads(path.read_text("utf-8-sig"))
         file = msgspec.convert(given, _File)

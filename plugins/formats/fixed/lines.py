@@ -22,7 +22,10 @@ _SAFE_DIGITS: Final = 18
 def read_line(
     text: str, line: int, records: Mapping[str, Record], form: TextForm, pad: bool, *, has_end: bool = True
 ) -> dict[str, Any]:
-    """The row of a line in units of the form. `pad`: the blanks at its end may be missing. Raises DecodeError."""
+    """Parses one line of fixed width to a row, by the kind of record that it begins as. Raises DecodeError.
+
+    `text` is in the units of the form. With `pad` the blanks at its end may be missing.
+    """
     name, record = next(
         ((name, record) for name, record in records.items() if text.startswith(record.begins)), ("", None)
     )
@@ -46,8 +49,11 @@ def read_line(
 
 
 def _check_short_end(text: str, line: int, record: Record) -> None:
-    """A short last line without its line end has lost blanks, or is cut off. Raises DecodeError if it ends within a
-    value that is aligned to the right, which has no blanks behind it."""
+    """Checks a short last line without its line end, which has either lost blanks or is cut off.
+
+    Raises DecodeError if it ends within a value that is aligned to the right, which has no blanks behind it. Otherwise
+    it notes the guess that the line is complete.
+    """
     end = 0
     for field in record.field:
         start, end = end, end + field.width

@@ -36,19 +36,25 @@ class TextForm(Struct, frozen=True):
         return "bytes" if self.counts_bytes else "characters"
 
     def to_units(self, text: str) -> str:
-        """The text as the units that widths count. Raises UnicodeEncodeError."""
+        """Converts a text to one character for each byte if widths count bytes, and else keeps it. Raises
+        UnicodeEncodeError.
+        """
         return text.encode(self.encoding).decode("latin-1") if self.counts_bytes else text
 
     def from_units(self, units: str) -> str:
-        """The text of some units. Raises UnicodeDecodeError when they begin or end within a character."""
+        """Converts the result of `to_units`, or a slice of it, back to text. Raises UnicodeDecodeError when it begins
+        or ends within a character.
+        """
         return units.encode("latin-1").decode(self.encoding) if self.counts_bytes else units
 
     def encode(self, units: str) -> bytes:
-        """The bytes of some units. Raises UnicodeEncodeError."""
+        """Encodes a text in the form of `to_units` to bytes. Raises UnicodeEncodeError."""
         return units.encode("latin-1" if self.counts_bytes else self.encoding)
 
     def decode(self, raw: bytes, line: int, letters: LineEncoding) -> str:
-        """The units of a record. Raises DecodeError for bytes that are not in the encoding."""
+        """Decodes a record to text, with one character for each byte if widths count bytes. Raises DecodeError for
+        bytes that are not in the encoding.
+        """
         try:
             text = raw.decode(self.encoding, "surrogateescape")
         except UnicodeError:

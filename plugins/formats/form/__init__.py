@@ -42,6 +42,8 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class FormCodec:
+    """Reads and writes the fields of an HTML form, URL-encoded or multipart."""
+
     wants_types = True
 
     def __init__(self, options: Options) -> None:
@@ -68,7 +70,7 @@ class FormCodec:
         )
 
     def keeps(self, codec: object) -> bool:
-        """Always False: the original bytes may be the other kind of form."""
+        """Returns False: a body is never sent with its original bytes, because they may be the other kind of form."""
         return False
 
 

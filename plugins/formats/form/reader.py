@@ -27,7 +27,9 @@ _NO_PAIRS: Final = re.compile(rb"\A\s*[\[{<]|\A[^=]+\Z|\A[^=]*[\r\n]|\0")
 
 
 def read_untyped(body: bytes, encoding: str) -> dict[str, Any]:
-    """Like `read_fields`, for a body whose media type is not known. Raises DecodeError when it is no form."""
+    """Returns the fields of a form whose media type is not known, and tells its kind from the body. Raises DecodeError
+    when it is no form.
+    """
     if boundary := _FIRST_BOUNDARY.match(body):
         return read_fields(f'{MULTIPART}; charset={encoding}; boundary="{boundary[1].decode()}"', body)
     refuse_other_format(body)

@@ -31,7 +31,10 @@ class FormField(Struct, frozen=True):
 
 
 def fields_of(tree: Any, encoding: str, *, brackets: bool) -> list[FormField]:
-    """A list repeats its name; with `brackets` each item has its index. Null is an empty value."""
+    """Flattens a tree to the fields of a form. Raises EncodeError.
+
+    A list repeats its name; with `brackets` each item has its index. Null is an empty value.
+    """
 
     def flatten(name: str, value: Any, place: str, depth: int) -> Iterator[FormField]:
         value = element_text(value)

@@ -75,7 +75,11 @@ def data_type_of(segment: str, number: str) -> str:
 
 
 def repetition_of(segment: str, number: str) -> Literal["", "never", "values", "texts"]:
-    """How a field repeats; see `TreeRules.repetition`."""
+    """Returns whether a field repeats in HL7 2.5.1: "never", as "values", as lines of free "texts", or "" if it is not
+    known.
+
+    See `TreeRules.repetition`.
+    """
     data_type, repeats = _definition(segment, number)
     if not repeats:
         return "never" if data_type else ""
@@ -93,7 +97,10 @@ def hl7_field(text: Any) -> Any:
 
 
 def advise_on_text(keys: tuple[str, ...], function: str, text: str) -> str:
-    """The remedy for a text with separators at a field that has components; see `TreeRules.joined_text`."""
+    """Returns advice for an expression that uses a text with HL7 separators at a field that has components, or "".
+
+    See `TreeRules.joined_text`.
+    """
     field = _composite_field(".".join(keys))
     if not field:
         return ""
@@ -121,8 +128,10 @@ def _composite_field(path: str) -> str:
 
 
 class CheckedHl7:
-    """The function `hl7()` of expressions. Refuses `hl7(item, "PID-3")` for an item that is another segment. Only the
-    message has the name of a segment."""
+    """The function `hl7()` of expressions, which returns the text at a path such as `PID-3`.
+
+    It refuses `hl7(item, "PID-3")` for an item that is another segment. Only the message has the name of a segment.
+    """
 
     wants_scope = True
 
@@ -302,7 +311,7 @@ class Hl7Codec:
         return read_message(block, self._charsets, self._build, exact=self._options.exact)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
-        """One message, or one segment as `parts` has written it."""
+        """Reads a part that `parts` has stored: one message, or one segment."""
         if raw[3:4] in (b"|", b"\r") and raw[:3].isalnum() and raw[:3].decode() not in HEADERS:
             lines = Lines(b"", [raw.decode(errors="replace").removesuffix("\r")], [], separators_of())
             return self._decoded(next(read_segments(lines, exact=self._options.exact))[1])
@@ -327,7 +336,9 @@ class Hl7Codec:
         return Writer(charsets, self._options.newline, memory.lines_for(tree))
 
     def memory_of(self, origin: Decoded | Part) -> Source:
-        """The memory for a tree that was made of another one, which can have segments in any format."""
+        """Returns the original text for writing a tree that a map has made of `origin`, which can have segments in any
+        format.
+        """
         return Source(origin.memory if isinstance(origin.memory, Original) else Original(origin.tree))
 
     def keeps(self, codec: object) -> bool:
@@ -382,7 +393,10 @@ class Hl7Codec:
     def outers(
         self, content: Callable[[], Iterable[bytes]], path: str, fields: Collection[tuple[int, str]], /
     ) -> Iterable[Any] | None:
-        """The envelope of each message, with its trailers."""
+        """Returns the batch and file envelopes, with their trailers, for a split into messages.
+
+        None if the split is another one, or if `fields` has one outside of the envelope.
+        """
         if self._is_xml or path not in (MESSAGES, "rows", "") or any(name[:3] not in ENVELOPE for _, name in fields):
             return None
         batch = self._batch_reader()

@@ -43,7 +43,10 @@ class AckOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class Ack:
-    """Answers the message as it was received, whatever the steps before have changed."""
+    """The step `hl7_ack`: builds an HL7 acknowledgement, and makes it the reply to the sender.
+
+    It answers the message as it was received, whatever the steps before have changed.
+    """
 
     def __init__(self, options: AckOptions, context: Context) -> None:
         texts = {**({} if options.text is None else {"MSA.3": options.text}), **options.fields}

@@ -75,7 +75,9 @@ def _timestamp(second: int) -> str:
 
 
 def _error_segment(header: Header, problem: Problem, *, is_old: bool) -> bytes:
-    """Before version 2.5 ERR has only one field, with the place and the condition."""
+    """Builds the ERR segment for one problem. Before version 2.5 ERR has only one field, with the place and the
+    condition.
+    """
     component = header.separators.component
     subcomponent = header.separators.subcomponent
     found = _PLACE.match(problem.place)
@@ -90,8 +92,10 @@ def _error_segment(header: Header, problem: Problem, *, is_old: bool) -> bytes:
 
 
 class Acknowledgement(NamedTuple):
-    """An answer with an MSA. `segments` have the fields as they are written. `code` is MSA-1, and `control_id` is MSA-2
-    without escapes."""
+    """A parsed HL7 acknowledgement, which is an answer with an MSA segment.
+
+    `segments` have the fields as they are written. `code` is MSA-1, and `control_id` is MSA-2 without escapes.
+    """
 
     header: Header
     segments: list[list[str]]
@@ -100,7 +104,7 @@ class Acknowledgement(NamedTuple):
 
     @classmethod
     def read(cls, answer: bytes) -> Acknowledgement:
-        """Raises DecodeError for an answer without a valid MSA."""
+        """Parses the bytes of an acknowledgement. Raises DecodeError for an answer without a valid MSA."""
         header = Header.read(answer)
         message = answer if is_usual_message(answer) else with_carriage_returns(Block(answer, 1))
         marks = header.separators

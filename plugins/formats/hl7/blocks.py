@@ -36,7 +36,7 @@ _FIRST_LINE: Final = re.compile(rb"[^\r\n\x1c]*")
 
 
 class SegmentTexts(Sequence[str]):
-    """Decodes a segment each time it is asked for."""
+    """The texts of the segments of a large message. To save memory, it decodes a segment each time it is asked for."""
 
     def __init__(self, content: bytes, encoding: str) -> None:
         self._content = memoryview(content)
@@ -63,8 +63,11 @@ class SegmentTexts(Sequence[str]):
 
 
 class Block(NamedTuple):
-    """`line` is the number of its first line in the body. With `only_cr` a line feed never ends a segment.
-    `is_last` marks the last of several blocks."""
+    """The bytes of one message, or of one segment of a batch envelope.
+
+    `line` is the number of its first line in the body. With `only_cr` a line feed never ends a segment.
+    `is_last` marks the last of several blocks.
+    """
 
     raw: bytes
     line: int
@@ -211,8 +214,11 @@ def _decode_whole(content: bytes, charsets: Charsets, names: list[str], line: in
 
 
 def _split_large(content: bytes, separators: Separators, line: int, *, only_cr: bool) -> tuple[SegmentTexts, list[str]]:
-    """Like `_split_segments`, in pieces. The first line end of a block decides about all others, so each later piece
-    begins behind such an end, and gets a header with it."""
+    """Splits a large block into segments and their line ends, piece by piece.
+
+    The first line end of a block decides about all others, so each later piece begins behind such an end, and gets a
+    header with it.
+    """
     first = _FIRST_LINE_END.search(content)
     end = first[0].decode() if first and (first[0].startswith(b"\r") or not only_cr) else ""
     cut = re.compile(f"{re.escape(end)}(?={SEGMENT_NAME.pattern}{re.escape(separators.field)})".encode())
@@ -250,7 +256,10 @@ def _is_utf_8(content: bytes) -> bool:
 
 
 def _split_segments(text: str, separators: Separators, line: int, *, only_cr: bool) -> tuple[list[str], list[str]]:
-    """Where segments end with a carriage return, a line feed that no segment follows is a part of its field."""
+    """Splits the text of a block into its segments and their line ends. Raises DecodeError.
+
+    Where segments end with a carriage return, a line feed that no segment follows is a part of its field.
+    """
     has_usual_ends = text[-1:] == "\r" and "\n" not in text and "\x1a" not in text and "\x1c" not in text
     if has_usual_ends and text.rfind("MSH|") == 0 and _UNUSUAL_LINE.search(text) is None:
         texts = text.split("\r")[:-1]

@@ -23,7 +23,10 @@ _CONTROL_BYTE: Final = re.compile(rb"[\x80-\x9f]")
 
 
 class Charsets(Struct, frozen=True):
-    """`default` is the encoding where MSH-18 is empty, ASCII or unknown, and for all messages without `use_msh_18`."""
+    """Chooses the encoding of an HL7 message by its MSH-18, and decodes the message.
+
+    `default` is the encoding where MSH-18 is empty, ASCII or unknown, and for all messages without `use_msh_18`.
+    """
 
     default: str = "utf-8"
     use_msh_18: bool = True
@@ -71,7 +74,10 @@ class Charsets(Struct, frozen=True):
 
 @sized_cache(64)
 def _encoding_named(name: str) -> str:
-    """ "" for ASCII, which many senders declare whatever they send, and for a name that is not usable."""
+    """Returns Python's encoding for a name in MSH-18.
+
+    It is "" for ASCII, which many senders declare whatever they send, and for a name that is not usable.
+    """
     encoding = _ENCODINGS.get(name) or (name and ContentType.parse(f"text/plain; charset={name}").encoding)
     return encoding if encoding and encoding != "ascii" and "MSH\r".encode(encoding) == b"MSH\r" else ""
 

@@ -39,7 +39,10 @@ def is_of_message(name: str) -> bool:
 
 
 def resolve(path: TreePath) -> tuple[TreePath, str]:
-    """The path with numbers, and its fault; see `TreeRules.resolve`."""
+    """Returns the path with numbers in place of field names, and a text that says what is wrong with it, or "".
+
+    See `TreeRules.resolve`.
+    """
     try:
         return numbered_path(path)[:2]
     except MessageError as error:
@@ -59,13 +62,15 @@ def put(tree: Any, path: TreePath, new_value: Callable[[Any], Any]) -> Any:
 
 
 def _as_components(new_value: Callable[[Any], Any], item: Any) -> Any:
-    """The new value of MSH-9, whose codes never hold a separator."""
+    """Computes the new value of MSH-9, and splits a text such as `ADT^A01` into components. Its codes never hold a
+    separator.
+    """
     value = new_value(item)
     return separators_of().read(value) if isinstance(value, str) else value
 
 
 def _at_position_of_item(new_value: Callable[[Any], Any], item: Any) -> Any:
-    """The new value. A segment takes the position of the segment that it replaces."""
+    """Computes the new value for an item. A new segment takes the position of the segment that it replaces."""
     value = new_value(item)
     is_segment = type(item) is dict and POSITION in item and type(value) is dict
     return {**value, POSITION: value.get(POSITION, item[POSITION])} if is_segment else value

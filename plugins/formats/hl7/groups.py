@@ -74,8 +74,10 @@ def _with_orders(tree: Any, name: str, segments: list[Any]) -> list[Any]:
 
 
 def _deep_paths(tree: Any, path: TreePath, *, is_every: bool) -> list[TreePath]:
-    """The path for each name that it begins with, when the tree has groups. A path for one segment of the message
-    itself needs none."""
+    """Expands a path to one path for each segment name that its first step matches at any depth of a grouped tree.
+
+    The list is empty if the tree has no groups. A path for one segment of the message itself needs none either.
+    """
     if type(tree) is not dict or not path.keys or not edits.is_of_message(path.keys[0]):
         return []
     if not is_every and not path.choices and tree.get(path.keys[0]) is not None:
@@ -125,7 +127,7 @@ def _places_of(segments: Sequence[Segment]) -> list[Place]:
 
 
 def grouped_tree(read: Iterable[Segment]) -> dict[str, Any]:
-    """The tree of a message of these segments. Their maps become parts of it."""
+    """Builds the tree of a message in which the segments are nested by their groups. Their maps become parts of it."""
     segments = list(read)
     for position, (_, fields) in enumerate(segments, 1):
         fields[POSITION] = position

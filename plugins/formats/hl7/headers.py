@@ -67,7 +67,7 @@ class Header:
         return self.separators.unescape(text.encode("latin-1").decode(self.encoding, "replace"))
 
     def written(self, text: Any) -> str:
-        """A value as it is written in a field of this message. Letters that its charset lacks become `?`."""
+        """Escapes and encodes a value for a field of this message. Letters that its charset lacks become `?`."""
         if not self.separators.escape and isinstance(text, str):
             text = "".join(letter if letter.isalnum() else " " for letter in text)
         encoding = self.encoding if self.field(18) else "ascii"
