@@ -1,5 +1,8 @@
 """Delivery: brings committed deliveries to their targets, with retries, pauses and rate limits.
 
+The guarantee is at-least-once: a delivery stays in the outbox until its outcome is committed, so a crash can repeat it,
+but cannot lose it. One that cannot be delivered becomes a dead letter, is parked, or expires.
+
 A *row* is a delivery as the store has it (`StoredDelivery`), and `row.row` is its number. A *lane* has the workers of
 one target. An attempt gives a *result*: a receipt or an error. The *outcome* is the new state that follows from it.
 

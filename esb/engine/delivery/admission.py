@@ -40,7 +40,7 @@ class Attempt(Struct, frozen=True):
 
 
 class Admission:
-    """Begins the attempts of one lane."""
+    """Decides which deliveries of a batch may be sent to one target, and records them as in flight."""
 
     def __init__(
         self, settings: LaneSettings, grouping: Grouping, outcomes: OutcomeWriter, context: LaneContext, load: LaneLoad
@@ -56,7 +56,9 @@ class Admission:
         self._is_pooled = settings.spec.component.pooled
 
     def admit(self, batch: Batch, now: float) -> Attempt | None:
-        """Returns the attempt for the deliveries that may go; None if there are none. The others get their outcomes."""
+        """Records the sendable deliveries of a batch as in flight, and returns their attempt, or None if there are
+        none. The others are settled, for example as expired, parked or deferred.
+        """
         erased = self._context.store.erased_deliveries
         is_crash_suspect = False
         for row in batch.rows:  # a quick test, which spares most batches the checks of `_without_ended`
@@ -158,7 +160,7 @@ class Admission:
         return bool(has_history) or self._context.is_awaited(row) or is_marked(row.headers)
 
     async def _send_pooled(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
-        """Sends a batch that does not count as under way while it waits for the pool."""
+        """Sends a batch over a pooled connection. It does not count as in flight while it waits for that connection."""
         attempt = PooledAttempt(
             task=task,
             record=partial(self._commits.begin, batch.rows),

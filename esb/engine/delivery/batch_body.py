@@ -43,7 +43,7 @@ def batch_id(delivery_ids: Sequence[str], target: str) -> str:
 
 
 def joiner_for(form: str, target: TargetSpec, open_codec: Callable[[str, Mapping[str, Any]], Codec]) -> BodyJoiner:
-    """Chooses the joiner for `as = form`.
+    """Chooses the object that joins the bodies of a batch in the format `form`, which is the batch option `as`.
 
     A codec gets the options of the target's last `write` of that format.
     """
@@ -89,7 +89,7 @@ async def join_deliveries(name: str, deliveries: Sequence[Delivery], joiner: Bod
 
 
 class _JsonJoiner:
-    """Writes each JSON document on its own line.
+    """Joins JSON bodies into an array or into JSON Lines, with each document on its own line.
 
     A body that is not JSON is refused, because it could change the number of documents.
     """
@@ -108,7 +108,7 @@ class _JsonJoiner:
 
 
 class _BulkJoiner:
-    """Writes each document behind its action."""
+    """Joins bodies for a bulk API, in which an action line comes before each document."""
 
     async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined:
         ids = [delivery.id for delivery in deliveries]

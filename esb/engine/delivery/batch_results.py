@@ -35,7 +35,7 @@ class Unassigned(Struct, frozen=True):
 
 
 class _Unreadable(Exception):
-    """No result of the response can be given to a delivery."""
+    """Raised when the results in a batch's response cannot be matched to its deliveries."""
 
 
 class BatchResults:
@@ -166,7 +166,8 @@ class BatchResults:
         return accepted if result is None else self._apply_each({**scope, "result": result}, accepted, note, batch)
 
     def _apply_each(self, scope: Mapping[str, Any], accepted: Receipt, note: str, batch: Batch) -> Result:
-        """Returns `accepted` if `each` holds for a delivery, else a refusal.
+        """Judges one delivery by the batch option `each`. Returns `accepted` if that condition is true or not set, else
+        a refusal.
 
         A refusal always has the beginning of the response, which explains it.
         """

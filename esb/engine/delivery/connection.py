@@ -76,7 +76,9 @@ class TargetConnection:
 
     @asynccontextmanager
     async def closing(self) -> AsyncIterator[None]:
-        """Closes the adapter that `connect` has opened in the block."""
+        """Sets up the context for the lane's workers, and at the end of the block closes the adapter that `connect` has
+        opened.
+        """
         WORK.set(self.work)  # the workers of the lane inherit it
         POOL_WAITS.set(self.pool_waits)
         async with self._stack:

@@ -49,7 +49,10 @@ class ConnectionSwitch:
             self._notify()
 
     def spans(self, now: float) -> list[tuple[float, float]]:
-        """The periods of all pauses. They may overlap."""
+        """Returns the begin and end of each remembered pause, including the current one up to `now`.
+
+        They may overlap.
+        """
         return self.past if self.pause is None else [*self.past, (self.pause.since, now)]
 
     @contextmanager

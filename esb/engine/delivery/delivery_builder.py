@@ -39,7 +39,7 @@ _NO_HEADERS: Mapping[str, str] = {}
 
 
 class NeedsAttention(Exception):
-    """The delivery is parked without an attempt. The text has the reason."""
+    """Raised to park a delivery for an operator without an attempt. The text has the reason."""
 
 
 class ValueMissing(NeedsAttention):

@@ -53,14 +53,17 @@ class DeliveryDoubts:
         return None
 
     def note_sent(self, row: StoredDelivery, sent_at: float) -> None:
-        """Notes a marked delivery that was sent too late, unless an operator has insisted."""
+        """Gives a notice if a delivery was sent after its sender's expiration, unless an operator has insisted on
+        it.
+        """
         if INSISTED_KEY not in row.values:
             note_if_stale(row, sent_at)
 
     async def find_held(self, rows: Sequence[StoredDelivery]) -> HeldRows:
-        """Returns the deliveries to park for a doubt of `find_overtaken` or `find_stored`, with their errors.
+        """Returns the deliveries that must be parked instead of sent, each with its error.
 
-        A batch that was tried keeps its members.
+        Either another worker has a newer value (`find_overtaken`), or earlier deliveries raise a doubt in a strict
+        route (`find_stored`). A batch that was tried keeps its members.
         """
         held = await self.find_overtaken(rows) if self.find_overtaken else []
         untried = (row for row in rows if not row.batch and INSISTED_KEY not in row.values)
@@ -95,5 +98,5 @@ class DeliveryDoubts:
 
 
 def is_doubted(error: BaseException) -> bool:
-    """Whether `strict` has kept a delivery from being sent."""
+    """Whether this is the error by which `strict` has kept a doubtful delivery from being sent."""
     return isinstance(error, Rejected) and error.code == GUESS_WARNING

@@ -24,7 +24,7 @@ _NOTICE_SCOPE = "has data"
 
 
 class ExpectedMiss(Receipt, frozen=True):
-    """The receipt for such a response."""
+    """The receipt for a "not found" response that the asking step expects."""
 
 
 async def accept_miss(row: StoredDelivery, sending: Awaitable[Receipt | None]) -> Receipt | None:
@@ -54,7 +54,7 @@ class DataEvidence:
         return self._partner.has_responded or self._is_announced
 
     def learn(self, receipt: Receipt | None) -> None:
-        """Remembers a response with data, and tells the other members of the first one."""
+        """Remembers that the target has returned data, and tells the other members of the cluster the first time."""
         if receipt is None or receipt.reply is None or receipt.reply.status >= HTTPStatus.MULTIPLE_CHOICES:
             return
         self._partner.learn_response()
@@ -63,7 +63,9 @@ class DataEvidence:
 
     @property
     def _partner(self) -> Partner:
-        """An HTTP target with a fixed host has the same partner, so all its good responses count."""
+        """The record of this target's earlier responses. An HTTP target with a fixed host uses the same record, so all
+        its good responses count.
+        """
         return self._documents.partner(self._place, self._address, "")
 
     @property

@@ -29,7 +29,9 @@ class LaneSettings(Struct):
     """True while a jump of the clock waits for an operator: the age of a delivery is unknown, so none expires."""
 
     def policy_of(self, row: StoredDelivery) -> RetryPolicy:
-        """The retry policy of the delivery's route, else the target's. `strict` overrides it for a passed POST."""
+        """Returns the retry policy for a delivery: that of its route, else the target's. With `strict`, a forwarded
+        POST or PATCH whose outcome is unknown is parked instead of repeated.
+        """
         policy = self.route_policies.get(row.route, self.policy)
         if row.route in self.unrepeated.get(self.spec.name, ()) and not is_idempotent(row.headers):
             return replace(policy, unknown=UnknownPolicy("park"))
@@ -37,7 +39,7 @@ class LaneSettings(Struct):
 
 
 class FailurePolicy(Protocol):
-    """Decides the consequence of a failure."""
+    """Decides what follows a failed attempt: a retry, a dead letter, a parked delivery or a paused target."""
 
     def parks_unknown(self, row: StoredDelivery, /) -> bool:
         """Whether the delivery is parked for an operator when its outcome is unknown."""
@@ -46,7 +48,9 @@ class FailurePolicy(Protocol):
         """Whether another node may repeat the delivery only if this node had not begun it."""
 
     def recorded_begins(self) -> int:
-        """The number of deliveries that begin at once when begins are recorded for other nodes, 0 when they are not."""
+        """Returns how many deliveries may start at once if each start must be recorded for other nodes, or 0 if starts
+        are not recorded.
+        """
 
     def age(self, since: float, now: float, /) -> float:
         """The age of a delivery in seconds, without the time in which its target was paused."""

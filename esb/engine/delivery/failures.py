@@ -71,7 +71,9 @@ class BatchFailure(Struct, frozen=True):
 
 
 class RefusedInBatch(Rejected):
-    """The target has taken a batch without this delivery. The delivery leaves the batch, and its attempt names it."""
+    """The rejection of one delivery in a batch that the target has otherwise taken. The delivery leaves the batch, and
+    its attempt names that batch.
+    """
 
     def __init__(self, message: str, batch: str, code: str = "D641") -> None:
         super().__init__(message, code=code)
@@ -239,7 +241,9 @@ class FailureWriter:
         self._commits.settle(replace(outcome, counts=False, leaves_batch=True), reply)
 
     def age(self, row: StoredDelivery, now: float) -> float:
-        """The age that the retry policy limits. The wait for an occupied target does not count."""
+        """Returns the age of a delivery in seconds, as the retry policy limits it. The wait for an occupied target does
+        not count.
+        """
         return self.policy.age(max(row.since or row.accepted_at, self.occupancy.seen_at), now)
 
     def _wait_until_free(self, row: StoredDelivery, error: Occupied) -> None:
@@ -277,7 +281,7 @@ class FailureWriter:
         maybe_sent: bool = True,
         cause: Cause = "",
     ) -> None:
-        """Leaves the delivery to an operator."""
+        """Parks a delivery, so that it waits for an operator's decision, and counts and logs that."""
         self._counters(row).ended(row.route, row.target, "parked")
         log.warning(
             "%s of route %s is parked: %s",

@@ -43,7 +43,7 @@ Spans = Sequence[tuple[float, float]]
 
 
 class Pause(Struct, frozen=True):
-    """The pause of a target."""
+    """A pause of a target: why it began, who began it, and when it ends or is probed."""
 
     reason: str
     until: float | None = None
@@ -213,7 +213,7 @@ class FlowControl:
                 self.login.hold_all(pause.reason, pause.probe or 0.0, pause.until or 0.0)
 
     def begin_use(self) -> None:
-        """Takes up a pause for refused logins when the lane starts.
+        """Continues a pause for refused logins when the lane starts, if the target has one.
 
         A secret may have changed since the refusal, so the target probes at once.
         """
@@ -230,7 +230,9 @@ class FlowControl:
         self._resumed = asyncio.Event()
 
     def hold(self) -> None:
-        """Pauses the target until it may probe the login that it shares."""
+        """Pauses the target because a login that it shares was refused, until it is this target's turn to try that
+        login.
+        """
         login = self.login
         cause: Cause = "shared-login" if login.holds_all else ""
         self._pause_and_store(
@@ -240,7 +242,9 @@ class FlowControl:
             self._probe_at(login.due_at(self))
 
     def proceed(self, *, is_renewed: bool) -> None:
-        """Ends a pause for refused logins. A target that may lack a right only probes."""
+        """Ends a pause for refused logins, because the shared login works again or has a new secret (`is_renewed`).
+        Without a new secret, a target that was itself refused repeatedly only probes, as it may lack a right.
+        """
         if self.pause is None or not self.pause.is_for_login:
             return
         if is_renewed or len(self._refused_logins) < REFUSED_LOGINS_LIMIT:
@@ -428,7 +432,7 @@ class FlowControl:
 
 
 def intersection(spans: Spans, others: Spans) -> Spans:
-    """The intersection of two lists of periods."""
+    """Returns the periods in which one of `spans` overlaps one of `others`."""
     overlaps = [(max(begin, start), min(end, stop)) for begin, end in spans for start, stop in others]
     return [(begin, end) for begin, end in overlaps if begin < end]
 
@@ -445,7 +449,7 @@ def _union(spans: Spans) -> Spans:
 
 
 def total_seconds(spans: Spans) -> float:
-    """The length of all periods."""
+    """Returns the sum of the lengths of these periods, in seconds."""
     return sum(end - begin for begin, end in spans)
 
 

@@ -44,7 +44,9 @@ class Grouping(Protocol):
         """Deliveries in memory that wait for others to fill their batch."""
 
     def open(self) -> int:
-        """Adapts to the target that was just opened. Returns the number of workers."""
+        """Prepares for the target that was just opened, and returns the number of workers that the lane should
+        start.
+        """
 
     async def next(self) -> Batch:
         """Takes the next batch, and waits until there is one."""
@@ -59,7 +61,7 @@ class Grouping(Protocol):
         """Records an error that all deliveries of the batch have in common."""
 
     def close(self) -> None:
-        """Waits for no further deliveries to fill a batch."""
+        """Stops waiting for further deliveries to fill a batch, because the lane is stopping."""
 
 
 @dataclass(eq=False, repr=False)

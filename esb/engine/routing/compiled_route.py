@@ -46,7 +46,7 @@ long or need other messages."""
 
 
 class CompiledStep(Struct, frozen=True, kw_only=True):
-    """One opened step."""
+    """One step of a route, opened and ready to run, with the facts that the planner needs about it."""
 
     name: str
     title: str = ""
@@ -100,7 +100,7 @@ class Placeholder(Struct, frozen=True):
     """The text of the whole option."""
 
     def fill(self, scope: Mapping[str, Any]) -> str:
-        """The text of the value. Raises MessageError."""
+        """Evaluates the placeholder for a message, and returns its value as text. Raises MessageError."""
         if self.make_body is not None:
             return self.program.text_value({"body": self.make_body(scope)})
         if self.as_key is not None:
@@ -294,7 +294,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
         return {to.name: to.target for to in recipients if to.target is not None and to.target.list_key is not None}
 
     def report_guess(self, guess: Guess) -> None:
-        """Gives a notice to the bus of this route."""
+        """Passes a guess to the bus of this route, which shows it as a notice."""
         if self.format is not None:
             self.format.report(guess)
 
@@ -305,7 +305,9 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def ignores_spelling(self) -> bool:
-        """Whether a repeat may spell its values otherwise. With types it may not: 1.10 can be a code."""
+        """Whether a message counts as a repeat even if it writes its values differently, as 1.1 for 1.10. That is not
+        so if a step declares types, because 1.10 can then be a code.
+        """
         return self.has_keys_by_value and not any(step.members.tree_types for step in with_inner_steps(self.steps))
 
     @property
@@ -314,7 +316,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
         return any(step.effect.body == "unwrapped" for step in with_inner_steps(self.steps))
 
     def next_stop(self, begin: int = 0) -> int | None:
-        """The first staged step from `begin` on; None when planning reaches the deliveries."""
+        """Returns the index of the first staged step from `begin` on, or None if there is none."""
         for index in self.stops:
             if index >= begin:
                 return index
@@ -395,7 +397,9 @@ def list_steps(
     *,
     without: tuple[Link, ...] = (),
 ) -> list[CompiledStep]:
-    """`all_steps` for the parts of a route that is not built yet."""
+    """Lists these steps and those of the cases, recipients and linked targets, with their inner steps. It is
+    `all_steps` for a route that is not built yet.
+    """
     outer = list(steps)
     for case in cases:
         outer += case.steps
@@ -439,7 +443,9 @@ def iter_placeholders(options: Any, environment: Environment) -> Iterator[Placeh
 
 
 def question_body(spec: TargetSpec, environment: Environment) -> Template | None:
-    """`with` of a target's question, as a template that gives JSON. A single expression keeps the type of its value."""
+    """Builds the template of the JSON body for a target's `ask_first` request from its option `with`. A single
+    expression keeps the type of its value. Returns None without that option, or if a map builds the request.
+    """
     if spec.ask_first is None or spec.ask_first.body is None or spec.request_maps:
         return None
     segments = environment.compile_template(spec.ask_first.body).segments

@@ -214,7 +214,9 @@ class BusServices(Services):
 
     @cached_property
     def stragglers(self) -> Stragglers:
-        """Made at the first use, because it refers to these services, and most services get those of the bus."""
+        """The tracker of plugin calls that go on after their time limit. It is made at the first use, because it refers
+        to these services, and most services take over that of the bus.
+        """
         return Stragglers(self.health)
 
     @cached_property
@@ -263,7 +265,9 @@ class BusServices(Services):
             log.error("a shared resource of a plugin was not closed in time")
 
     def scope(self, message: Message) -> MessageScope:
-        """The variables of this message. The last ones are cached, since consecutive steps use the same message."""
+        """Returns the variables that expressions see for this message. The last result is cached, since consecutive
+        steps use the same message.
+        """
         last_message, scope = self._scope
         if last_message is message and scope is not None:
             return scope
@@ -274,7 +278,7 @@ class BusServices(Services):
         return scope
 
     def context(self, spec: ComponentSpec, name: str) -> Context:
-        """The Context of one component."""
+        """Builds the Context that a component gets when it is opened."""
         auth = getattr(spec, "auth", None)
         return Context(
             name=name,
@@ -360,7 +364,9 @@ class BusServices(Services):
         return codec
 
     def schema_registry(self, url: str, auth: str | None, tls: Tls | None, folder: Path, /) -> SchemaCache:
-        """The cache of a registry. All codecs share it, also those of later configurations."""
+        """Returns the cache of the schemas of a schema registry. All codecs share it, also those of later
+        configurations.
+        """
         key = (url, auth, auth and repr(self.config.auth.get(auth)), tls, folder)
         if key not in self._schema_caches:
             login = None if auth is None else self.open_registry_login(auth)
@@ -372,7 +378,9 @@ class BusServices(Services):
         return self._schema_caches[key]
 
     def open_registry_login(self, name: str) -> Auth:
-        """A login of `[auth.NAME]` that shares nothing with the event loop. Raises OptionError."""
+        """Opens the login `[auth.NAME]` for a schema registry, as an object that shares nothing with the event loop.
+        Raises OptionError for an unknown or unsuitable login.
+        """
         spec = self.config.auth.get(name)
         if spec is None:
             raise OptionError("auth", f"the configuration has no [auth.{name}]")

@@ -127,9 +127,9 @@ class Router:
         return decision
 
     def restore(self, names: Sequence[str], missing: Mapping[str, str], leaves: bytes) -> tuple[CaseDecision, ...]:
-        """Restores an earlier decision from its stored form: every case that was evaluated.
-
-        The result is empty if other cases have made the decision."""
+        """Rebuilds an earlier routing decision from its stored form, with one item for each case that was evaluated.
+        The result is empty if the decision names a case that the route no longer has.
+        """
         if any(name not in self.indexes for name in names):
             return ()
         bits = int.from_bytes(leaves, "little")

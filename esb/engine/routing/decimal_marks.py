@@ -12,15 +12,17 @@ NO_MARKS: Marks = ("", "")
 
 
 def marks_of(message: Message) -> Marks:
-    """The marks of a message's body."""
+    """Returns the decimal mark of a message's codec, and that of the file from which its texts may be copied."""
     return message.mark_of_codec(), message.decimal_mark
 
 
 def join_marks(group: Marks | None, message: Message) -> Marks:
-    """The marks of a group after this message has joined it. A new `group` is None.
+    """Returns the decimal marks of an aggregation group after this message has joined it. `group` is None for a new
+    group.
 
-    A step may have converted the texts of a changed body, and files may have different marks: then a text such as 1.234
-    is unclear."""
+    A step may have converted the texts of a changed body, and files may have different marks. Then a text such as 1.234
+    is unclear.
+    """
     own, copied = marks_of(message)
     marks = ("", own or copied) if message.changed and own != "." else (own, copied)
     if group is None or group == marks:
@@ -29,7 +31,7 @@ def join_marks(group: Marks | None, message: Message) -> Marks:
 
 
 def with_marks(message: Message, marks: Marks) -> Message:
-    """A message that was read from JSON, with the marks that its body had before."""
+    """Gives a message that was read from stored JSON the decimal marks that its body had before."""
     if marks == NO_MARKS:
         return message
     own, copied = marks

@@ -1,7 +1,8 @@
-"""Computes the key of a held row, so that a whole list does not take the row for missing.
+"""Computes the key of a held row, so that a target that syncs a whole list does not treat the row as missing.
 
 The key is known where the row goes to its target as it was read, or through one map whose fields for the key can be
-computed alone."""
+computed alone.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +64,9 @@ def _fields_read_by(entries: Sequence[MapEntry]) -> set[str] | None:
 
 
 def _read_for(route: RouteSpec, fields: Collection[str] | None) -> StepSpec | None:
-    """The read before the split with the `types` of only these fields; None if it has no others."""
+    """Returns the read step before the split, with its `types` reduced to these fields. Returns None if it declares no
+    other types, if the fields are unknown, or if the split is not streamed.
+    """
     before = steps_before_split(route)
     if fields is None or not is_streamed(route):
         return None
@@ -77,7 +80,7 @@ def _read_for(route: RouteSpec, fields: Collection[str] | None) -> StepSpec | No
 
 
 def with_fewer_types(read: StepSpec, is_needed: Callable[[str], bool]) -> StepSpec:
-    """A read with the `types` of only the needed paths."""
+    """Returns a copy of a read step whose `types` has only the paths that `is_needed` accepts."""
     options = read.options
     if not hasattr(options, "types"):
         return read

@@ -16,11 +16,13 @@ _MAX_LOGGED_BYTES = 64_000
 
 
 class MaskedError(Exception):
-    """The line in the log for an error whose text has hidden values."""
+    """Stands in for an exception in the log, with the hidden values removed from its text."""
 
 
 def mask_for(route: CompiledRoute, *messages: Message | None) -> Mask:
-    """The mask for the texts about messages of a route. They are searched only where the route hides fields."""
+    """Builds the mask for log lines and reasons about these messages. The messages are searched for hidden values only
+    if the route hides fields.
+    """
     mask = route.mask.with_secrets(route.secrets)
     if not mask.has_fields:
         return mask
@@ -43,7 +45,9 @@ def with_message(mask: Mask, *messages: Message) -> Mask:
 
 
 def may_have_renamed_values(made: str, route: RouteSpec | None) -> bool:
-    """Whether steps have made the stored body of a message, so that only its root has the names of hidden values."""
+    """Whether steps may have moved hidden values into fields of other names in the stored body of a message. Then only
+    the root message shows by its field names which values are hidden.
+    """
     if made != "part" or route is None:
         return made != "source"
     before_split = takewhile(lambda effect: effect.body != "parts", (step.effect for step in route.do))
@@ -52,7 +56,9 @@ def may_have_renamed_values(made: str, route: RouteSpec | None) -> bool:
 
 
 def masked_error(error: BaseException, mask: Mask) -> BaseException:
-    """The error for a traceback in the log. When its text or that of a cause has a hidden value, it is replaced."""
+    """Returns an exception whose traceback is safe to log. That is `error` itself, or a MaskedError if its text or that
+    of a cause has a hidden value.
+    """
     chain: list[BaseException] = []
     cause: BaseException | None = error
     while cause is not None and cause not in chain:

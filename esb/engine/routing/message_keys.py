@@ -27,7 +27,7 @@ def _with_option_name(option: str, error: MessageError, hint: str) -> MessageErr
 
 
 def fill_once(template: KeyTemplate, scope: MessageScope, hint: str = "") -> FilledKey:
-    """The idempotency key. Raises MessageError, which names the option."""
+    """Computes the idempotency key (`once`) of a message. Raises MessageError, which names the option."""
     try:
         return template.fill_once(scope)
     except MessageError as error:
@@ -35,9 +35,11 @@ def fill_once(template: KeyTemplate, scope: MessageScope, hint: str = "") -> Fil
 
 
 def fill_turn(line: str, template: KeyTemplate, scope: MessageScope, route: RouteSpec, hint: str = "") -> Turn:
-    """Computes the turn of a message. Raises MessageError, which names the option.
+    """Computes the `order_by` key of a message, and returns its turn in the queue `line`.
 
-    Its key is that of format 2 in both formats, so that a line outlasts a change of the format."""
+    The key is that of format 2 in both formats, so that the order outlasts a change of the format. Raises MessageError,
+    which names the option.
+    """
     try:
         key = template.fill_order(scope)
     except MessageError as error:
@@ -60,7 +62,9 @@ def fill_business_keys(keys: Mapping[str, KeyTemplate], scope: MessageScope, hin
 
 
 def fill_present_keys(keys: Mapping[str, KeyTemplate], scope: MessageScope) -> BusinessKeys:
-    """The business keys that a message with bad data has, so that a search and an erasure find it."""
+    """Computes those business keys that can be computed for a message with bad data, so that a search and an erasure
+    still find it.
+    """
     values: dict[str, str | list[str]] = {}
     for name, template in keys.items():
         with suppress(MessageError):
@@ -69,7 +73,9 @@ def fill_present_keys(keys: Mapping[str, KeyTemplate], scope: MessageScope) -> B
 
 
 def fill_part_key(template: KeyTemplate, part: Message, scope: MessageScope, route: RouteSpec) -> PartKey:
-    """The idempotency key of a part. Raises MessageError, also for an empty cell: such rows would count as one."""
+    """Computes the idempotency key of a part, with digests of its content that tell a repeat from a conflict. Raises
+    MessageError, also for an empty key, because all such rows would count as one.
+    """
     key = fill_once(template, scope)
     if not key.text.strip():
         raise MessageError(f"once: {template.text} is empty", code="M251", place="once")
@@ -97,12 +103,14 @@ def fill_part_key(template: KeyTemplate, part: Message, scope: MessageScope, rou
 
 
 def _digest_by_value(tree: Any, raw: bytes, decimal_mark: str, *, is_typed: bool = False) -> bytes:
-    """The digest in which 100 and 100.0 are the same. It never equals that of format 1."""
+    """Hashes a part so that 100 and 100.0 are the same. The digest never equals that of format 1."""
     return content_digest({"by value": with_keys(tree, decimal_mark, is_typed)}, raw)
 
 
 def content_digest(tree: Any, raw: bytes) -> bytes:
-    """The SHA-256 of a part's values. A spreadsheet may change quotes, line ends and the order of the columns."""
+    """Returns the SHA-256 of a part's values, or of its bytes if the values cannot be encoded. It ignores quotes, line
+    ends and the order of the columns, which a spreadsheet may change.
+    """
     try:
         return hashlib.sha256(_encode_sorted(tree)).digest()
     except (TypeError, ValueError):

@@ -62,7 +62,9 @@ MEASURE_AFTER_PARTS: Final = 1000
 
 
 class Placement:
-    """Decides for the messages of one route, and learns from the time that their plans take."""
+    """Decides whether a route plans a message on the event loop, in a thread or in the process pool. It learns from the
+    time that earlier plans have taken.
+    """
 
     def __init__(self, route: CompiledRoute) -> None:
         self.route = route
@@ -108,7 +110,9 @@ class Placement:
         return threads.take(head_start_s=HEAD_START_S + size * HEAD_START_S_PER_BYTE)
 
     def has_line_for_threads(self, size: int) -> bool:
-        """Whether a body of this size would wait behind others. With a plan of the pool it must not pass them."""
+        """Whether a body of this size would have to queue for a thread behind others. If the pool has planned it, it
+        must not overtake them.
+        """
         return self._threads_for(size).is_busy and (self.needs_thread(size) or not self.begins_on_loop(size))
 
     def _threads_for(self, size: int) -> StaggeredThreads:
@@ -116,7 +120,9 @@ class Placement:
 
     @property
     def thread_owner(self) -> str:
-        """The share of threads. Steps that only compute gain nothing from more, so all routes have one for them."""
+        """The name under which the route's threads count against a limit. Steps that only compute gain nothing from
+        more threads, so all routes without a blocking step share one name.
+        """
         return f"route {self.route.spec.name}" if self.blocks else "planning"
 
     def note_slow(self, size: int) -> None:
@@ -176,14 +182,16 @@ class Placement:
         return self.cost_of(size) > COSTLY_S and not self._resting_plans and self.can_use_pool(size)
 
     def note_pooled(self, size: int, used_s: float) -> None:
-        """Notes a plan of the pool that has counted."""
+        """Records the time of a plan that the process pool has made and the bus has used."""
         self.note_cost(size, used_s)
         self._returned = max(self._returned - 1, 0)
         if used_s <= BUDGET_S:
             self._note_quick(is_second_run=False)
 
     def note_returned(self) -> None:
-        """Notes a message that was in the pool in vain, so that a route does not plan most of its messages twice."""
+        """Records that the pool has returned a message without a usable plan. After many of them the route avoids the
+        pool for a while, so that it does not plan most messages twice.
+        """
         self._returned += 1
         if self._returned >= MAX_RETURNED:
             self._returned = 0
@@ -210,9 +218,9 @@ class Placement:
 
 
 def follow_handovers(placements: Mapping[str, Placement], handovers: RouteGraph) -> None:
-    """Lets the steps of the routes that a route hands messages to decide too, because it plans them.
-
-    Any other following route is planned later."""
+    """Updates each route's placement with the steps of the routes that it hands messages to, such as blocking ones.
+    Those routes are planned in the same call. Any other following route is planned later.
+    """
     steps = [(name, step) for name, placement in placements.items() for step in all_steps(placement.route)]
     blocking = handovers.feeding(name for name, step in steps if step.blocking)
     bound = handovers.feeding(name for name, step in steps if step.needs_loop)
@@ -232,14 +240,18 @@ def _fits_pool(route: CompiledRoute) -> bool:
 
 
 def _streams_documents(route: CompiledRoute) -> bool:
-    """Whether the only stop is a split whose parts can be read alone. A row of cells takes its form from its file."""
+    """Whether the only staged step is a streamed split whose parts can each be read alone. Delimited rows cannot,
+    because they take their form from their file.
+    """
     if not route.streaming or len(route.stops) != 1 or route.row_targets:
         return False
     return "delimited" not in route.steps[route.stops[0] - 1].codec_traits
 
 
 def _only_computes(step: CompiledStep) -> bool:
-    """Code of others never counts, whatever it declares: it either blocks or needs the event loop."""
+    """Whether a step is pure computation, and so can run in another process. Third-party code never is, whatever it
+    declares: it either blocks or needs the event loop.
+    """
     if step.foreign or step.blocking or step.needs_loop or "pure" not in step.spec.traits:
         return False
     return not step.codec_traits or "pure" in step.codec_traits

@@ -115,7 +115,7 @@ class PlanListener:
     """Receives the events of planning one message. The default ignores them; `esb explain` writes them down."""
 
     def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
-        """A step ran. `after` is its result or error; None: the step was skipped because its `if` was false."""
+        """Called after each step. `after` is its result or error, or None if its `if` was false."""
 
     def on_waived(self, step: CompiledStep, waivers: Sequence[Waiver]) -> None:
         """The message broke only contract rules that an operator has waived for it."""

@@ -64,7 +64,7 @@ class Unplanned(Struct):
 
 
 class PlanRecorder:
-    """Builds the records of one route."""
+    """Builds the records that the store keeps for the planned messages of one route."""
 
     def __init__(self, route: CompiledRoute, steps: StepRunner, recipients: RecipientList) -> None:
         self._route = route

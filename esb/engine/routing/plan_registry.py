@@ -111,7 +111,9 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
 
 
 def _add_keepers(planners: Mapping[str, Planner], handovers: RouteGraph, cache: KeptWork) -> None:
-    """Lets the planners whose messages wait in the store cache their work. Only handovers are part of a plan."""
+    """Gives a WorkKeeper to each planner whose messages wait in the store, so that it can cache their work. Of the
+    following routes only handovers count, since only they are part of a plan.
+    """
     outward = handovers.feeding(name for name, planner in planners.items() if _sees_outside(planner.route))
     for name, planner in planners.items():
         if _can_keep_work(planner.route):
@@ -143,7 +145,7 @@ class PlanRegistry:
         self._rebuilding = asyncio.Lock()
 
     async def build(self, config: Config, services: BusServices) -> RoutePlanners:
-        """The planners of a new configuration. Raises ConfigError."""
+        """Compiles the planners of a configuration, without activating them. Raises ConfigError."""
         compiler = RouteCompiler(
             config, services.environment, services.open, AsyncExitStack(), services.numberings, services.secrets
         )
@@ -276,7 +278,9 @@ class PlannerChoice:
         return True
 
     def choose_planner(self, planner: Planner, message: Message, size: int, *, compared: bool = False) -> Planner:
-        """The planner of a message. `compared`: another worker has planned this message already."""
+        """Returns the planner to use for a message, which here is always `planner`. `compared` says that another worker
+        has planned this message already.
+        """
         return planner
 
     def planners(self, route: str) -> Sequence[Planner]:
@@ -285,8 +289,8 @@ class PlannerChoice:
         return () if planner is None else (planner,)
 
     def config_hashes(self) -> Sequence[str]:
-        """The configurations that plan messages now."""
+        """Returns the hashes of the configurations that plan messages now."""
         return (self._running.config.hash,)
 
     def on_answered(self, route: str, uid: str) -> None:
-        """A stored message has all replies to its requests."""
+        """Called when a stored message has all replies to its requests. Does nothing here."""

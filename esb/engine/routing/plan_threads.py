@@ -22,7 +22,7 @@ _recent_lines: Final[deque[int]] = deque(maxlen=1024)
 
 
 def _is_new_line(record: logging.LogRecord) -> bool:
-    """False for a line that the planning of this message has written before it was given up."""
+    """A log filter that drops the lines which an abandoned first attempt to plan the message has logged."""
     line = hash((getattr(record, "message_id", ""), str(record.msg), str(record.args)))
     if (lines := _RERUN_LINES.get()) is not None:
         lines[line] += 1
@@ -33,7 +33,7 @@ def _is_new_line(record: logging.LogRecord) -> bool:
 
 
 def rerun(plan: Callable[[], R]) -> R:
-    """Plans a message that was given up, without the lines that it has logged."""
+    """Runs `plan` again after an abandoned first attempt, and suppresses the log lines that it would repeat."""
     return call_with(_RERUN_LINES, Counter(), plan)
 
 
@@ -60,7 +60,7 @@ class StaggeredThreads:
 
     @property
     def is_busy(self) -> bool:
-        """Whether any work waits, runs, or has not gone on yet."""
+        """Whether any plan waits for a thread, runs in one, or waits for the rest of its group."""
         return bool(self._unfinished or self._in_group)
 
     @asynccontextmanager
@@ -81,7 +81,9 @@ class StaggeredThreads:
         await self._wait_for_group()
 
     async def _wait_for_group(self) -> None:
-        """Waits for the next plans while the threads have a backlog. The members of a group go on in their order."""
+        """Lets a finished plan wait briefly for the next ones while the threads have a backlog, so that they share a
+        commit. The members of a group go on in their order.
+        """
         if self._group_end.is_set():
             self._group_end = asyncio.Event()
         has_backlog = self._unfinished > self._limit

@@ -25,7 +25,7 @@ NOT_SENT = "probe: not sent"
 
 
 class ProbeMark(Struct, frozen=True):
-    """The mark of a test message."""
+    """Marks a message as the test message of a probe, and says which targets may get its deliveries."""
 
     name: str
     """The name of the probe."""
@@ -47,7 +47,7 @@ def is_marked(headers: Mapping[str, str]) -> bool:
 
 
 def mark_headers(headers: Mapping[str, str]) -> dict[str, str]:
-    """The headers of the mark, without the message's other headers."""
+    """Returns only those headers that mark a message as a probe's test message."""
     return {name: headers[name] for name in (PROBE_HEADER, TARGETS_HEADER, _TIMEOUT_HEADER) if name in headers}
 
 
@@ -65,7 +65,9 @@ def probe_target(
 
 
 def mark_delivery(delivery: NewDelivery, target: str, headers: Mapping[str, str]) -> NewDelivery:
-    """A test delivery with the mark in its headers. It is dropped when the mark names no target for it."""
+    """Returns the delivery of a probe's test message, with the probe's headers and time limit. It is dropped if the
+    probe names no target for it.
+    """
     marked_headers = None if delivery.headers is None else {**delivery.headers, **mark_headers(headers)}
     if probe_targets(headers).get(target) == delivery.target:
         return replace(delivery, headers=marked_headers, expires=delivery.due + float(headers[_TIMEOUT_HEADER]))

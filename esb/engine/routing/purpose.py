@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class MissedRow(Struct, frozen=True):
-    """A row that a message has looked for in vain."""
+    """A search in a lookup, a decision table or a route's cases that has found no row."""
 
     section: Place
     """The section of its table."""
@@ -29,9 +29,10 @@ class MissedRow(Struct, frozen=True):
 
 
 class Purpose(Struct, frozen=True, kw_only=True):
-    """The reason why steps run, as the effects that they may have.
+    """Says why steps run, and so which side effects they may have, such as logging and counting.
 
-    The defaults are those of a real message that passes its steps for the first time."""
+    The defaults are those of a real message that passes its steps for the first time.
+    """
 
     counts: bool = True
     """The message adds to statistics, such as the uses of a table's rows."""
@@ -62,7 +63,9 @@ logging.getLogger("esb.steps").addFilter(lambda record: PURPOSE.get().logs)
 
 @contextmanager
 def planning_with(**changes: Any) -> Iterator[None]:
-    """Changes these fields of the purpose. The block must not await or start tasks: they may plan real messages."""
+    """Changes these fields of the current `Purpose` within the block. The block must not await or start tasks, since
+    they may plan real messages.
+    """
     token = PURPOSE.set(replace(PURPOSE.get(), **changes))
     try:
         yield
@@ -72,13 +75,15 @@ def planning_with(**changes: Any) -> Iterator[None]:
 
 @contextmanager
 def previewing() -> Iterator[None]:
-    """Plans without any effect. The block must not await or start tasks."""
+    """Makes planning within the block a preview, which logs, counts and reports nothing. The block must not await or
+    start tasks.
+    """
     with planning_with(is_preview=True, counts=False, logs=False), noting_guesses(hide_guess):
         yield
 
 
 def call_as_repeat(call: Callable[..., T], *arguments: Any) -> T:
-    """Calls a function that runs steps which the message has passed before."""
+    """Calls a function that runs steps for the second time, with their logging and counting turned off."""
     purpose = replace(PURPOSE.get(), is_repeat=True, counts=False, logs=False)
     return call_with(PURPOSE, purpose, call, *arguments)
 

@@ -14,7 +14,9 @@ from esb.plugin.expiry import expiry_of
 
 
 def watch_properties(properties: SenderProperties, message: Message, delivery: NewDelivery) -> NewDelivery:
-    """Notes the properties that the delivery leaves out. Marks a delivery that can outlive its sender's expiration."""
+    """Gives a notice for each property of the sender, such as its reply address, that the delivery leaves out. Returns
+    the delivery, with a mark if it can outlive its sender's expiration.
+    """
     source = message.source
     for omission in properties.left_out:
         if source.get(omission.field) and omission.recipient == delivery.target:
@@ -31,7 +33,9 @@ def watch_properties(properties: SenderProperties, message: Message, delivery: N
 
 
 def note_if_stale(row: StoredDelivery, sent_at: float) -> None:
-    """Notes a marked delivery that was sent too late. That is no problem if it has its own expiry, or is a replay."""
+    """Gives a notice if a marked delivery was sent after its sender's expiration. The notice only informs if the
+    delivery has its own expiry, or is a replay.
+    """
     expires_at, _, field = row.values[STALE_KEY].partition(" ")
     if sent_at > float(expires_at):
         work = replace(WORK.get(), place=("route", row.route), route=row.route, uid=row.uid)

@@ -13,13 +13,17 @@ from esb.plugin.remote_steps import UNDO_PREFIX, Answer, Question
 
 
 def with_stored_names(step: Any, names: Names, request_names: Collection[str]) -> Any:
-    """A RemoteStep or SerialStep whose targets, requests and answers have the stored names."""
+    """Wraps a RemoteStep or SerialStep that asks a renamed target, so that the engine sees the stored names. Any other
+    step is returned as it is.
+    """
     is_renamed = any(names.stored("target", name) != name for name in step.targets)
     return RenamedRequests(step, names, request_names) if is_renamed else step
 
 
 class RenamedRequests:
-    """Has the methods of RemoteStep and of SerialStep. The engine calls those that `step` has."""
+    """Wraps a step that sends requests, and translates target names between their written and stored form. It has the
+    methods of RemoteStep and of SerialStep. The engine calls those that `step` has.
+    """
 
     def __init__(self, step: Any, names: Names, request_names: Collection[str]) -> None:
         self._step = step
@@ -58,7 +62,9 @@ class RenamedRequests:
 
 
 def _as_exchange(to_stored: Mapping[str, str]) -> dict[str, str]:
-    """Makes the names one-to-one for any request, also for one that a step has named like a stored name."""
+    """Completes a map from written to stored names so that it is one-to-one. That also covers a request which a step
+    has named like a stored name.
+    """
     taken = sorted(set(to_stored.values()) - set(to_stored))
     free = sorted(set(to_stored) - set(to_stored.values()))
     return {**to_stored, **dict(zip(taken, free, strict=True))}

@@ -53,7 +53,9 @@ def failed_reply(uid: str, state: str, reason: str) -> Reply:
 
 
 def refusal_answer(refusal: Invalid) -> Answer:
-    """The reply `reply N` after the commit. It has the fields of a refusal before the commit."""
+    """Builds the error response for a message that `reply N` refuses after its commit. It has the fields of a refusal
+    before the commit.
+    """
     code = refusal.code
     status = refusal.status
     title = "the message is refused"
@@ -85,20 +87,22 @@ def gateway_timeout_reply(uid: str, *, is_unsent: bool = False) -> Reply:
 
 
 def as_expired(reply: Reply) -> Reply:
-    """A `failed_reply` with the state that its message has when nothing is held. Any other reply stays as it is."""
+    """Changes the state in a `failed_reply` to "expired", for a message that is not held. Any other reply stays as it
+    is.
+    """
     if not reply.body.startswith(b'{"type":"urn:esb:D460"'):
         return reply
     return replace(reply, body=_json({**msgspec.json.decode(reply.body), "state": "expired"}))
 
 
 def failed_reply_for(uid: str, why: str) -> Reply:
-    """`failed_reply` for a text `STATE: reason`."""
+    """Builds the 502 reply for an undelivered message from a text of the form `STATE: reason`."""
     state, _, reason = why.partition(": ")
     return failed_reply(uid, state, reason)
 
 
 def answer_reply(uid: str, answer: Answer) -> Reply:
-    """The reply that a step or another route has given."""
+    """Converts the answer of a step or another route into the sender's reply. One without a status gives 502."""
     if not answer.status:
         return failed_reply_for(uid, answer.reason)
     return Reply(status=answer.status, body=answer.body, headers=answer.headers, media_type=answer.media_type)
@@ -135,7 +139,9 @@ def _is_awaited(spec: ReplySpec, delivery: NewDelivery) -> bool:
 def limit_made_messages(
     spec: ReplySpec, accepted_at: float, made_messages: Sequence[NewMessage]
 ) -> Sequence[NewMessage]:
-    """Applies `limit_deliveries` to the messages that were made of a message."""
+    """Returns the messages that were derived from a message, with the reply's timeout as the expiry of each delivery
+    that the sender waits for. Copies stay as they are.
+    """
     if spec.kind != "from" or spec.late == "deliver":
         return made_messages
     limited = []
@@ -198,7 +204,7 @@ class PendingReplies:
 
     @contextmanager
     def expect(self, uid: str) -> Iterator[asyncio.Future[Reply]]:
-        """A future that `resolve` completes. It is removed at the end of the block."""
+        """Registers a waiting request for the time of the block, and yields the future that `resolve` completes."""
         future: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
         self._waiting.setdefault(uid, []).append(future)
         try:
@@ -252,9 +258,10 @@ class PendingReplies:
 
 
 class Senders:
-    """The replies that the senders of each route wait for.
+    """Tells the store which reply the senders of each route wait for, and encodes it.
 
-    The store uses it when a reply comes from a message that was made of theirs."""
+    The store uses it when a reply comes from a message that was derived from the sender's.
+    """
 
     def __init__(self, routes: Mapping[str, ReplySpec]) -> None:
         self._routes = dict(routes)  # a copy, since the store reads it from its own thread

@@ -69,7 +69,9 @@ class RequestBuilder:
         await asyncio.to_thread(getattr, self, "_build")
 
     def build(self, delivery: Delivery) -> BuiltRequest:
-        """Raises the error with which the target would refuse the delivery."""
+        """Builds the request that the target would send for a delivery, with its credentials hidden. Raises the error
+        with which the target would refuse the delivery.
+        """
         content = delivery.content if delivery.size <= MAX_BUILT_BYTES else None
         request = self._build(replace(delivery, content=content, values={**delivery.values, **self._hidden}))
         if request.main and request.main not in request.fields:
@@ -79,7 +81,9 @@ class RequestBuilder:
         return replace(request, fields=fields, compared=hashlib.sha256(request.compared or shown).digest())
 
     def try_build(self, delivery: Delivery) -> BuiltRequest | None:
-        """None when there is no request. Only the adapter's own attempt decides the fate of a delivery."""
+        """Builds the request for a delivery, or returns None if that fails. Only the adapter's own attempt decides the
+        outcome of a delivery.
+        """
         try:
             return self.build(delivery)
         except (EsbError, UnicodeError):
@@ -91,7 +95,9 @@ class RequestBuilder:
             return None
 
     def fill(self, planned: Mapping[str, str]) -> dict[str, str]:
-        """The templates with these planned values. Raises KeyError."""
+        """Fills the target's templates with planned values, and returns them by option. Raises KeyError for a missing
+        value.
+        """
         return {path: fill_template(program, quote, planned) for path, (program, quote) in self._templates.items()}
 
     async def record(self, deliveries: Iterable[Delivery]) -> None:
@@ -112,14 +118,16 @@ class RequestBuilder:
 
 
 class RequestBuilders:
-    """The builders of one configuration, each made at its first use. Without `services` no target has one."""
+    """The RequestBuilder of each target of a configuration, made at its first use. Without `services` no target has
+    one.
+    """
 
     def __init__(self, services: BusServices | None) -> None:
         self.services = services
         self._builders: dict[str, RequestBuilder | None] = {}
 
     def find(self, target: str) -> RequestBuilder | None:
-        """None for a target that sends the body of its delivery."""
+        """Returns the builder of a target, or None for a target that just sends the body of its delivery."""
         if self.services is not None and target not in self._builders:
             spec = self.services.config.targets.get(target)
             self._builders[target] = RequestBuilder(spec, self.services) if spec and builds_request(spec) else None

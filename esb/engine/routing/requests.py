@@ -46,7 +46,9 @@ class PlannedRequest(Struct, frozen=True):
 
 
 class StepCall(Generic[T]):
-    """Calls a function in place of a step, so that the step's `if` and error handling apply. `result` is its result."""
+    """A stand-in step that calls a function, so that the real step's `if` and error handling apply. `result` keeps what
+    the function has returned.
+    """
 
     def __init__(self, call: Callable[[Message], T]) -> None:
         self._call = call
@@ -93,7 +95,9 @@ class AnsweredStep:
             note_guess(meaning, remedy, is_information="unless strict")
 
     def _note_web_pages(self, *, is_dropped: bool) -> None:
-        """Notes each doubtful "not found". `strict` holds the message only if it would be dropped."""
+        """Gives a notice for each target whose unexpected web page has counted as "not found". `strict` holds the
+        message only if it would be dropped.
+        """
         for target in self._doubted:
             meaning = (
                 f'{target} has answered with a web page, unlike its other responses, and that counts as "not found"'
@@ -181,9 +185,9 @@ def _may_miss(step: CompiledStep, target: str) -> bool:
 
 
 def _find_rejected(step: CompiledStep, answers: Mapping[str, Answer]) -> Sequence[str]:
-    """The targets that have refused such a lookup, or whose "not found" is doubtful.
-
-    There are none if the step has enough responses of others."""
+    """Returns the targets that have refused a lookup which may miss, or whose "not found" is doubtful. There are none
+    if the step has enough responses of others.
+    """
     refused = [name for name in step.request_targets if name in answers and answers[name].rejected]
     if refused and not step.serial and step.step.enough(answers, len(refused)):
         return ()
@@ -205,7 +209,9 @@ def apply_answers(
     decisions: DecisionLog,
     listener: PlanListener | None = None,
 ) -> Message:
-    """The message after a staged step, with the replies added. Raises PlanEnded or Invalid."""
+    """Runs a staged step with the replies to its requests, and returns the resulting message. Raises PlanEnded or
+    Invalid.
+    """
     context = PlanContext(decisions, message.raw, message.headers, listener)
     try:
         return planner.steps.run([_with_answers(planner, stop, answers)], [message], context)[0]
@@ -216,7 +222,7 @@ def apply_answers(
 
 
 def _with_answers(planner: Planner, stop: int, answers: Mapping[str, Answer]) -> CompiledStep:
-    """A step that sends requests, together with its replies."""
+    """Binds the step at `stop` to the replies to its requests, so that it can run like a pure step."""
     step = planner.route.steps[stop]
     reads = planner.route.indexed_reads.get(stop, ())
     rejected = _find_rejected(step, answers)

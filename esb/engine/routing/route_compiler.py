@@ -197,11 +197,12 @@ class RouteCompiler:
     def _find_backlogs(
         self, spec: RouteSpec, routes: Sequence[RouteSpec], steps: Sequence[CompiledStep]
     ) -> frozenset[str]:
-        """The targets in `to` of the reached routes, and all that the route asks. `strict` adds those that later
-        routes must ask.
+        """Returns the targets whose full backlog makes the route refuse new messages.
 
-        The full backlog of a tap drops copies, and must refuse no message. A delivery for a member or with a question
-        waits in the backlog of the target that names them."""
+        These are the targets in `to` of the reached routes, and all that the route asks. `strict` adds those that later
+        routes must ask. The full backlog of a tap drops copies, and must refuse no message. A delivery for a member or
+        with a question waits in the backlog of the target that names them.
+        """
         targets = [target.name for target in targets_of(self._config, routes, without=OUTSIDE_TO)]
         asked = [name for step in steps for name in step.request_targets]
         later = RouteGraph(self._config.routes, ONWARD_EDGES).reached([spec.name]) if spec.strict else ()
@@ -438,7 +439,9 @@ class RouteCompiler:
         )
 
     async def _compile_request_target(self, step: StepSpec, name: str) -> CompiledTarget:
-        """A target that a step sends requests to. For a route only the time limit of its reply is set."""
+        """Compiles a target that a step sends requests to. For a called route it gives a placeholder without steps,
+        with the time limit of that route's reply.
+        """
         route = requested_route(name)
         changes = may_change(self._config, step, name)
         if route is not None:
@@ -453,7 +456,7 @@ class RouteCompiler:
         return replace(await self.compile_target(self._config.targets[name]), may_change=changes)
 
     def _locate(self, spec: ComponentSpec, error: OptionError) -> Problem:
-        """The problem of an option, with its file, line and column."""
+        """Turns the error of an option into a Problem with its file, line and column."""
         problem = error.problems[0]
         option = error.option or spec.component.main
         name = spec.component.name if option == spec.component.main else option
@@ -479,7 +482,7 @@ def _decides_by_body(spec: RouteSpec) -> bool:
 
 
 def _merge_placeholders(placeholders: Iterable[Placeholder]) -> tuple[Placeholder, ...]:
-    """One placeholder for each key, with the address parts of all that have this key."""
+    """Merges the placeholders that have the same key into one, which gets the address parts of all."""
     merged: dict[str, Placeholder] = {}
     for placeholder in placeholders:
         earlier = merged.get(placeholder.key)

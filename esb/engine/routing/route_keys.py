@@ -37,9 +37,11 @@ class RouteKeys:
         self.of_parts = route.part_once is not None or bool(route.part_keys) or has_order(route.spec)
 
     def fill_whole(self, message: Message, once: str | None, context: PlanContext) -> str | None:
-        """Returns the idempotency key, and sets the business keys and the turn in the context.
+        """Computes the keys of a whole message. Returns its idempotency key, and sets its business keys and its turn in
+        the context.
 
-        `once` is the key of the source. A missing field is bad data."""
+        `once` is the key that the source has given. A missing field is bad data.
+        """
         scope = self._scope(message)
         route = self._route
         hint = "" if route.split_index is None else SPLIT_HINT
@@ -69,9 +71,10 @@ class RouteKeys:
         context.turn = self._turn_of_part(part, context)
 
     def _turn_of_part(self, part: Message, context: PlanContext) -> Turn | None:
-        """The turn of a part; None without an order.
+        """Returns the position of a part in the order of its key, or None if the route keeps no order.
 
-        Parts without a key of their own follow each other within the turn of their message. Raises MessageError."""
+        Parts without a key of their own follow each other within the turn of their message. Raises MessageError.
+        """
         line = f"{self._spec.name} part"
         template = self._route.part_order_by
         if template is not None:
@@ -82,9 +85,10 @@ class RouteKeys:
         return Turn(f"{line} of", key=parent_uid or "", mode=self._spec.when_stuck)
 
     def _turn_of_whole(self, message: Message, context: PlanContext, hint: str) -> Turn | None:
-        """The turn of a whole message; None without an order.
+        """Returns the position of a whole message in the order of its key, or None if it need not wait.
 
-        Where only parts have keys, their messages must come to the split in order. Raises MessageError."""
+        Where only parts have keys, their messages must come to the split in order. Raises MessageError.
+        """
         route = self._route
         if route.order_by is not None:
             return self._fill_turn(self._spec.name, route.order_by, message, context, hint=hint)
@@ -94,9 +98,10 @@ class RouteKeys:
     def _fill_turn(
         self, line: str, template: KeyTemplate, message: Message, context: PlanContext, hint: str = ""
     ) -> Turn | None:
-        """Computes a turn, and informs the listener.
+        """Evaluates an `order_by` template into the message's turn, and informs the listener.
 
-        A test message takes no turn: it must not hold up real ones."""
+        Returns None for a test message, which must not hold up real ones.
+        """
         turn = fill_turn(line, template, self._scope(message), route=self._spec, hint=hint)
         if context.listener is not None:
             context.listener.on_turn(message, template.text, turn.key)

@@ -25,7 +25,7 @@ def noting_missed_rows() -> Iterator[list[MissedRow]]:
 
 
 class RowCounter:
-    """The uses of one table's rows since they were last taken."""
+    """Counts how often each row of a table has matched a message since the last `take`."""
 
     def __init__(self) -> None:
         self._counts: dict[Any, int] = defaultdict(int)
@@ -59,7 +59,7 @@ def note_missed(section: Place, values: Mapping[str, Any]) -> None:
 
 
 def observe_lookup(lookup: Lookup, counter: RowCounter) -> Lookup:
-    """The lookup that reports its hits and misses."""
+    """Returns a copy of the lookup that counts its hits in `counter`, and reports its misses to a dry run."""
 
     def on_miss(key: Key) -> None:
         note_missed(("lookup", lookup.name), dict(zip(lookup.key, key, strict=True)))

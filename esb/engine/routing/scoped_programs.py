@@ -93,7 +93,9 @@ class ScopedProgram(Program):
             raise
 
     def matches(self, message: Message, /) -> bool:
-        """Whether a case is true. Raises MissingField if it lacks a field, and the route has the outcome `missing`."""
+        """Evaluates the expression as the condition of a case. Raises MissingField if it needs a field that the message
+        lacks, and the route has the outcome `missing`.
+        """
         route = self._services.config.routes.get(message.route)
         if route is None or route.missing is None:
             return super().matches(message)
@@ -155,7 +157,7 @@ class ScopedText:
 
 
 class ScopedMapping:
-    """A compiled map over a message."""
+    """A compiled map that components can apply directly to a message."""
 
     def __init__(self, mapping: CompiledMap | MappedList, services: ScopeServices) -> None:
         self._mapping = mapping
@@ -176,7 +178,7 @@ class ScopedMapping:
         return with_composed_texts(tree, self._composed) if self._composed else tree
 
     def for_rows(self, message: Message, own: Callable[[], Message], /) -> Callable[[Any], Any]:
-        """Like `apply`, for the bodies of many rows. See `StepMembers.for_rows`."""
+        """Returns a function that maps the body of one row, for fast use on many rows. See `StepMembers.for_rows`."""
         scope = RowScope(self._services.scope(message), own)
         mapping = self._mapping
         composed = self._composed
@@ -190,7 +192,7 @@ class ScopedMapping:
         return convert
 
     def may_copy_elements(self, tree: Any, /) -> bool:
-        """Whether a result of `apply` may have more of the message than single values."""
+        """Whether a result of `apply` may contain whole elements of the message, and not only single values."""
         return self._mapping.may_copy_elements([tree])
 
     def drop_attributes(self, tree: Any, /, *, warn: bool) -> None:
@@ -199,7 +201,7 @@ class ScopedMapping:
 
 
 class ScopedDecision(DecisionTable):
-    """A decision table over a message."""
+    """A decision table that components can evaluate directly for a message. It counts the uses of its rules."""
 
     def __init__(self, decision: Decision, services: ScopeServices) -> None:
         self.name = decision.name

@@ -29,13 +29,15 @@ _BODY_NAMES: Final = ("body", "outer")
 
 
 class WholeTreeNeeded(Exception):
-    """The route may use any field."""
+    """Ends the search for used fields: the route may use any field, so its read must build the whole tree."""
 
 
 def with_short_read(route: CompiledRoute, config: Config, environment: Environment) -> CompiledRoute:
-    """Returns the route with its `short_read`, if it can have one.
+    """Adds a faster variant of the first read step to a route, which builds only the fields that the route uses.
 
-    A route with hidden fields has none, since a mask searches the whole tree."""
+    The route stays unchanged if these fields cannot be known. So does a route with hidden fields, since a mask searches
+    the whole tree.
+    """
     read = route.steps[0] if route.steps else None
     if read is None or read.kind != "read" or read.condition is not None or not _is_shipped(read.spec):
         return route
@@ -67,7 +69,9 @@ def _is_shipped(step: StepSpec) -> bool:
 
 
 class _PathCollector(StepReads):
-    """Collects `paths` for `CodecMembers.for_paths`. Its methods raise WholeTreeNeeded."""
+    """Collects the top-level fields of the body that a route uses, as `paths` for `CodecMembers.for_paths`. Its methods
+    raise WholeTreeNeeded if any field may be used.
+    """
 
     def __init__(self, read: CompiledStep, config: Config, environment: Environment) -> None:
         super().__init__(config, environment)
@@ -138,7 +142,9 @@ class _PathCollector(StepReads):
         return self.follow(self._environment.compile(text, types).tree, variables)
 
     def follow(self, node: Any, variables: Variables) -> Value:
-        """Adds the paths of an expression, in which a constant name must follow each `body`."""
+        """Adds the fields of the body that an expression reads. Raises WholeTreeNeeded unless a constant name follows
+        each `body`.
+        """
         waiting = [node]
         while waiting:
             node = waiting.pop()

@@ -59,7 +59,9 @@ def types_of(tree: Any) -> list[Any] | None:
 
 
 def with_types(tree: Any, types: list[Any]) -> Any:
-    """Gives a tree that was just decoded the result of `types_of`. A branch that was edited away is skipped."""
+    """Restores the types that `types_of` has collected in a tree that was just decoded. A branch that was edited away
+    is skipped.
+    """
     repeats, kind, *mark = types
     if isinstance(tree, str) and mark:
         is_of_schema = any(mark[1:2])
@@ -77,16 +79,19 @@ def with_types(tree: Any, types: list[Any]) -> Any:
 
 
 def encode_types(tree: Any, marks: Marks) -> bytes:
-    """The types of a tree whose message has these marks. Empty when it has neither."""
+    """Encodes the types of a tree's texts, for storing beside its JSON. The result is empty if the tree has no types
+    and its message no decimal marks.
+    """
     types = types_of(tree)
     return msgspec.msgpack.encode(types or [None, {}]) if types or marks != NO_MARKS else b""
 
 
 def restore_types(tree: Any, types: bytes, marks: Marks) -> Any:
-    """Gives a decoded tree the result of `encode_types`.
+    """Restores the types that `encode_types` has stored in a tree that was decoded from JSON.
 
-    A tree with marks and without types is of an earlier version: its texts are cells of the file, or a step may have
-    converted them."""
+    A tree with decimal marks and without types is of an earlier version: its texts are cells of the file, or a step may
+    have converted them.
+    """
     if types:
         return with_types(tree, msgspec.msgpack.decode(types))
     own, copied = marks
@@ -102,7 +107,7 @@ class ItemArray:
         self._types: dict[int, msgspec.Raw] = {}
 
     def piece(self, values: Iterable[bytes], *, is_last: bool = True) -> bytes:
-        """The next bytes of the array."""
+        """Appends these stored items, and returns their bytes of the array. `is_last` adds the closing bracket."""
         pieces = []
         for value in values:
             data, _, types = value.partition(TYPES_MARK)

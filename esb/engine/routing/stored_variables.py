@@ -51,13 +51,15 @@ def encode_variables(local: Mapping[str, Any]) -> str:
 
 
 def decode_variables(text: str) -> dict[str, Any]:
-    """The variables of `encode_variables`."""
+    """Restores the variables of a message from the text that `encode_variables` has made."""
     local: dict[str, Any] = _untagged(msgspec.msgpack.decode(b64decode(text)))
     return local
 
 
 def source_with_variables(message: Message) -> Mapping[str, Any]:
-    """The `source` of a message that is made of this one, and gets its variables. Raises MessageError."""
+    """Returns the `source` fields for a message derived from this one, with this one's variables encoded in them.
+    Raises MessageError.
+    """
     if message.local:
         return {**message.source, VARIABLES_KEY: encode_variables(message.local)}
     return without_variables(message.source)

@@ -31,7 +31,9 @@ from esb.message.xml.element_text import operand_text
 
 
 class TableRules:
-    """The rules of the table of one `section`. `programs` give the values of its columns."""
+    """Finds the rules of one table that a message meets, and reports a miss to a dry run. `section` is the table's
+    place in the configuration, and `programs` give the values of its columns.
+    """
 
     def __init__(self, decision: Decision, section: Place, programs: Sequence[Program], finder: RuleFinder) -> None:
         self._columns = tuple(decision.when)
@@ -51,6 +53,9 @@ class TableRules:
             note_missed(self._section, dict(zip(self._columns, marked, strict=True)))
 
     def _check_lists(self, values: list[Any], scope: MessageScope) -> None:
+        """Refuses a repeated field where a column expects one value. In a numbered format, such as HL7, that applies
+        only if the repetitions affect the choice.
+        """
         is_numbered = TreeRules.of(scope.format).numbered
         for index, (program, value) in enumerate(zip(self._programs, values, strict=True)):
             if type(value) is list and (not is_numbered or self._depends_on_items(values, index)):
@@ -96,7 +101,9 @@ class RuleCases:
         return self._choose(scope, limit=None)
 
     def decided(self, index: int, leaves: int, *, held: bool) -> tuple[LeafResult, ...]:
-        """The number and the conditions of a row. An `otherwise` has none."""
+        """Describes a row for an explanation, by its number and its conditions. `held` says whether it was true. The
+        result is empty for an `otherwise`.
+        """
         when = self._cases[index].when
         return () if when is None else (LeafResult(f"{name_row(index)} ({when})", held),)
 
@@ -120,7 +127,9 @@ class RuleCases:
         return self._usual[cases[0]] if len(cases) == 1 else Choice(cases)
 
     def _note_passed_ranges(self, values: Sequence[Any], scope: MessageScope, limit: int | None) -> None:
-        """Gives the information of `<` and `>` if a row with a range is passed over only for lack of a value."""
+        """Gives a notice if a row with a range is skipped only because a field has no value. It is the notice that `<`
+        and `>` give in that case.
+        """
         try:
             undecided = without_guesses(self._find_undecided, values, scope, limit)
         except MessageError:
@@ -145,7 +154,9 @@ class RuleCases:
     def _find_undecided(
         self, values: Sequence[Any], scope: MessageScope, limit: int | None
     ) -> tuple[tuple[int, MissingField], ...]:
-        """The first row that could apply if no value were missing, as in `Choice.missing`."""
+        """Finds the first row that could apply if no value were missing. Returns its index with the missing field, as
+        in `Choice.missing`, or nothing.
+        """
         empty = tuple([column for column in self._needed_columns if has_no_value(values[column])])
         if not empty:
             return ()
@@ -162,7 +173,9 @@ class RuleCases:
 
 
 def find_needed_columns(decision: Decision) -> Iterator[int]:
-    """The columns that need a value. One with a cell `(empty)` provides for messages without."""
+    """Yields the indexes of the columns for which a message must have a value. A column with a cell `(empty)` is not
+    among them.
+    """
     for column in range(len(decision.when)):
         if not any("" in rule.conditions[column].values for rule in decision.rules):
             yield column

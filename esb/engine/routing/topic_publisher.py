@@ -31,7 +31,9 @@ class CompiledTopic(Struct, frozen=True, kw_only=True):
 def build_event(
     topic: CompiledTopic, message: Message, body: NewBody, number: int, source: Mapping[str, str], config_hash: str
 ) -> NewMessage:
-    """The event with this `number` among those that the message publishes to the topic."""
+    """Builds the record of an event that a message publishes to a topic. `number` counts the message's events for that
+    topic, and makes the id unique.
+    """
     marks = {RELEASED_KEY: message.source[RELEASED_KEY], UNATTENDED_KEY: True} if RELEASED_KEY in message.source else {}
     return NewMessage(
         uid=derived_uid(message.uid, "topic", topic.name, str(number)),

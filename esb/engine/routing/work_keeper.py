@@ -34,10 +34,11 @@ _to_json = msgspec.json.Encoder(enc_hook=repr).encode
 
 
 class WorkKeeper:
-    """Caches the work of one route.
+    """Caches the plans and parsed trees of one route's waiting messages, so that their steps need not run again.
 
     With `sees_outside` its messages pass a step that may read the results of earlier messages, so that work from before
-    a turn is of no use."""
+    a turn is of no use.
+    """
 
     def __init__(self, route: CompiledRoute, cache: KeptWork, *, sees_outside: bool) -> None:
         self._sees_outside = sees_outside
@@ -65,7 +66,9 @@ class WorkKeeper:
         return replace(record, kept=self.keep_message(row, pending.messages[0]))
 
     def keep_message(self, row: OpenMessage, message: Message) -> Kept | None:
-        """Reserves a cache entry for a message in front of the step of its row. None: it cannot be cached."""
+        """Reserves a cache entry for a message as it arrives at the staged step where its `row` waits. Returns None if
+        it cannot be cached.
+        """
         if not self._cache.has_room(row.size * _DOCUMENT_PER_BYTE):
             return None
         if self._has_foreign_steps:  # such a step may fill the same map for each message
@@ -88,9 +91,10 @@ def _copy_trees(message: Message) -> dict[str, Any]:
 
 
 def inputs_of(row: OpenMessage) -> object:
-    """The values that decide the result of the steps before the stage of a row.
+    """Returns the values of a stored message on which its cached work depends. The work is valid while they are equal.
 
-    A body in a file is left out: only a release changes it, and that replaces the work."""
+    A body in a file is left out: only a release changes it, and that replaces the work.
+    """
     return (
         (row.uid, row.made, row.route, row.config_hash, row.stage, row.accepted_at, row.caller),
         (row.headers, row.source, row.media, row.size),

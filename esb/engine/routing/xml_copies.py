@@ -1,5 +1,7 @@
-"""The one check for the losses of copied XML. It runs where bytes leave a route, since a later step may restore a
-namespace, or write another format."""
+"""Reports what XML loses when a route copies it into another document: namespaces, or the order of elements.
+
+The check runs where bytes leave a route, since a later step may restore a namespace, or write another format.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +29,7 @@ _Copy = tuple[XmlDocument, set[str], set[str]]
 
 
 def with_documents(message: Message) -> Message:
-    """The message with the XML documents that the running work has read and written."""
+    """Returns the message with the XML documents added that the running step has read or written."""
     noted = WORK.get().documents
     if not noted:
         return message
@@ -38,7 +40,7 @@ def with_documents(message: Message) -> Message:
 
 
 def _documents_of_part(message: Message) -> tuple[XmlDocument, ...]:
-    """A part is read by its split, outside of any step."""
+    """Returns the XML document that a part was split from, if any. The split has read it outside of any step."""
     origin = message.origin
     if message.part is None or origin is None or not hasattr(origin.memory, "as_source"):
         return ()
@@ -47,7 +49,9 @@ def _documents_of_part(message: Message) -> tuple[XmlDocument, ...]:
 
 
 def list_possible_losses(message: Message, tree: Any, more: Sequence[XmlDocument] = ()) -> Losses:
-    """The losses to store with a tree that is made of the documents of a message, and of `more`."""
+    """Lists the namespaces and element order that `tree` may have lost from the XML documents of a message, and from
+    `more`. They are stored with the tree.
+    """
     documents = message.documents or _documents_of_part(message)
     if not documents and not more:
         return ()
@@ -65,7 +69,9 @@ def list_possible_losses(message: Message, tree: Any, more: Sequence[XmlDocument
 
 
 def list_written_losses(message: Message) -> Losses:
-    """The losses of the XML that earlier steps have written. A stored tree may have been read from it."""
+    """Lists the namespaces and element order that were lost in the XML which earlier steps have written. A stored tree
+    may have been read from that XML.
+    """
     documents = message.documents
     if len(documents) < 2:
         return ()
@@ -84,7 +90,9 @@ def list_written_losses(message: Message) -> Losses:
 
 
 def with_possible_losses(message: Message, losses: Losses, *, has_stored_body: bool = True) -> Message:
-    """Gives a message the result of `list_possible_losses` for its stored trees."""
+    """Attaches the stored result of `list_possible_losses` to a restored message, so that these losses of XML are
+    reported when it is sent.
+    """
     if not losses:
         return message
     trees = [message.body if has_stored_body else None, message.parent, dict(message.local)]
@@ -100,8 +108,12 @@ def note_xml_losses(
     lossy: Collection[str] = (),
     is_final: bool = True,
 ) -> None:
-    """Reports the losses in the `sent` body of a message, and in the `values` of its target. They hold the message only
-    with `strict`, and only if the body `is_final`: otherwise it may still be repaired or converted."""
+    """Reports the namespaces and element order that copied XML has lost in the `sent` body of a message, or in the
+    `values` of its target.
+
+    The losses hold the message only with `strict`, and only if the body `is_final`. Otherwise it may still be repaired
+    or converted.
+    """
     documents = with_documents(message).documents
     for stored in documents:
         if isinstance(stored, StoredTree):
@@ -132,7 +144,7 @@ def _tree_of(message: Message) -> Any:
 
 
 def _list_losses(copies: Sequence[_Copy], result: Markup, sources: Sequence[XmlDocument]) -> Iterator[Loss]:
-    """The losses that are not meant."""
+    """Yields the losses of copied XML in `result`, except those that the configuration has declared as intended."""
     inherited = {uri for uri in result.uris if not uri or any(source.has_namespace(uri) for source in sources)}
     for source, names, meant in copies:
         yield from (loss for loss in source.find_losses(result, names, inherited) if loss.kind not in meant)
@@ -146,7 +158,9 @@ def _first_of_each_kind(losses: Iterator[Loss]) -> Collection[Loss]:
 
 
 def _list_copies(written: XmlDocument, sources: Sequence[XmlDocument], lossy: Collection[str]) -> Iterator[_Copy]:
-    """Each source that a document has copied from, with the copied names and the kinds of losses that are meant."""
+    """Yields each source document that `written` has copied from, with the copied names and the kinds of losses that
+    are intended.
+    """
     if len(sources) == 1 and written.has_one_namespace() and sources[0].has_one_namespace():
         lossy = (*lossy, "element namespaces")
     meant = [{*lossy, *written.lossy, *source.lossy} for source in sources]

@@ -1,5 +1,7 @@
-"""Decides what a guess comes to, and finds the setting that corrects it. Begin with `doubts.py`, then read
-`doubt_review.py`.
+"""Handles *guesses*, the assumptions that esb makes about ambiguous data. It decides whether one holds a message, and
+finds the setting that corrects it.
+
+A *doubt* is a guess whose result is probably wrong. Begin with `doubts.py`, then read `doubt_review.py`.
 
 `doubt_review.py` decides which messages `strict` holds. `esb/engine/staged/part_doubts.py` decides that for rows, and
 `esb/engine/delivery/delivery_doubts.py` for deliveries. If a route is not strict, `esb/engine/wrong_results.py` stores

@@ -24,14 +24,16 @@ _WITH_CELLS: Final = frozenset(("delimited", "null cells"))
 
 
 class DoubtReview:
-    """Reviews the plans of one route that have doubts."""
+    """Decides for one route whether the doubtful guesses made in a plan hold its message, or only give notices."""
 
     def __init__(self, route: CompiledRoute, warnings: DoubtWarnings) -> None:
         self._route = route
         self.warnings = warnings
 
     def review(self, pending: Unplanned, record: NewMessage, plan_again: Callable[[], NewMessage]) -> PlanEnded | None:
-        """Returns the end that replaces this plan; None if the plan stays. Reports the doubts that hold nothing."""
+        """Reviews the doubts of a plan, and reports those that hold nothing. Returns the hold or drop that replaces the
+        plan, or None if the plan stays.
+        """
         decisions = pending.context.decisions
         drop = self.find_drop(decisions.doubts)
         if drop is not None:
@@ -55,40 +57,48 @@ class DoubtReview:
         return self._find_hold([*harmful, *_without_rows(decisions.doubts)], pending.message)
 
     def find_drop(self, doubts: Iterable[Doubt]) -> PlanEnded | None:
-        """The end of a stored row with these doubts, if the read now leaves that row out; otherwise None."""
+        """Returns the error that drops a stored row if its doubts show it to be a footer line which the read now skips.
+        Otherwise returns None.
+        """
         if any(map(self._is_foot, doubts)):
             return PlanEnded("dropped", "this line is the foot of its table")
         return None
 
     def require_none(self, doubts: Iterable[Doubt], message: Message) -> None:
-        """Raises PlanEnded if a staged step has guessed for this message."""
+        """Raises PlanEnded if `strict` holds the message for one of these doubts of a staged step."""
         ending = self._find_hold(_without_rows(doubts), message)
         if ending is not None:
             raise ending
 
     def is_open(self, doubt: Doubt, message: Message) -> bool:
-        """Whether a doubt is neither waived, nor cured since its file was read."""
+        """Whether a doubt still applies: it is not waived, and the read's options have not resolved it since its file
+        was read.
+        """
         cure = doubt.rows.cure if doubt.rows is not None and doubt.is_of_part else None
         if cure is not None and self._has_read_option(*cure):
             return False
         return self.warnings.find(doubt, message.route, message.accepted_at, message.source) is not None
 
     def report(self, doubt: Doubt, uid: str, *, is_harmless: bool = False) -> None:
-        """Makes the notice of a doubt."""
+        """Reports a doubt about the message `uid` as a notice, which only informs if it `is_harmless`."""
         work = Work(self._route.report_guess, place=doubt.within, route=self._route.spec.name, uid=uid)
         call_with(WORK, work, work.report, replace(doubt.to_guess(), is_information=is_harmless))
 
     def report_refused(self, pending: Unplanned) -> None:
-        """Makes the notices of a message that its sender has got back, so that nothing can be held."""
+        """Reports the doubts of a message that was refused to its sender. They give only notices, as there is nothing
+        to hold.
+        """
         for doubt in pending.context.decisions.doubts:
             self.report(doubt, pending.message.uid, is_harmless=doubt.rows is not None)
 
     def list_deferred(self, doubts: Iterable[Doubt], message: Message) -> list[Doubt]:
-        """The doubts that a row brings to its group."""
+        """Returns the open doubts about a row itself, which are reviewed later with its aggregation group."""
         return [doubt for doubt in doubts if doubt.is_of_part and self.is_open(doubt, message)]
 
     def review_group(self, doubt: Doubt, record: NewMessage, plan_without: Callable[[], NewMessage] | None) -> None:
-        """Reports the doubt about some rows of a gathered message. Without other rows there is no `plan_without`."""
+        """Reports a doubt about some rows of an aggregated message, as harmless if those rows do not change what is
+        sent. `plan_without` plans the message without them, and is None if it has no other rows.
+        """
         sent = list(_list_sent(record))
         other = None if plan_without is None else call_with_rows(doubt, plan_without, times=0)
         is_unused = not sent or (other is not None and list(_list_sent(other)) == sent)
@@ -150,7 +160,9 @@ class DoubtReview:
         return all_steps(self._route, without=BY_STEPS)
 
     def _is_copy(self, doubt: Doubt) -> bool:
-        """Whether a table stays a table, in which a line that is no record keeps its position."""
+        """Whether the route only converts a table into another table, so that a doubtful line that is no record keeps
+        its position.
+        """
         if doubt.rows is None or doubt.rows.is_misread:
             return False
         steps = (step for step in self._list_steps() if step.effect.body != "same")
@@ -176,7 +188,9 @@ def _without_rows(doubts: Iterable[Doubt]) -> list[Doubt]:
 
 
 def _list_sent(record: NewMessage) -> Iterator[object]:
-    """Everything that leaves the bus by this plan, or may do so later. Copies of a tap do not count."""
+    """Yields everything that leaves the bus by this plan, or may do so later, for comparing two plans. Copies of a tap
+    do not count.
+    """
     for delivery in record.deliveries:
         yield delivery.target, delivery.values, (delivery.body or record.body).data
     if record.answer is not None:

@@ -23,7 +23,9 @@ from esb.message.message import Message
 
 
 class Doubt(Struct, frozen=True, omit_defaults=True):
-    """A guess as a message carries it through planning. `Guess` and `MadeGuess` explain its texts."""
+    """A guess whose result is probably wrong, in the form that is stored with its message. `Guess` and `MadeGuess`
+    explain its texts.
+    """
 
     meaning: str
     remedy: str
@@ -61,12 +63,14 @@ class Doubt(Struct, frozen=True, omit_defaults=True):
         return self.is_of_part and not (is_edited and self.is_of_shifted_part)
 
     def with_numbers(self, numbers: Sequence[int]) -> Doubt:
-        """The same doubt about other rows."""
+        """Returns a copy of this doubt that refers to the rows with these numbers."""
         assert self.rows is not None
         return replace(self, rows=replace(self.rows, numbers=numbers))
 
     def repeat_rows(self, message: Message, times: int) -> Message:
-        """The result of the read if it had each of these rows so many times. Raises an error if it is no table."""
+        """Returns the message with each doubtful row of its table repeated `times` times, or left out for 0. Raises an
+        error if the body is no table.
+        """
         assert self.rows is not None
         rows = message.body["rows"]
         numbers = set(self.rows.numbers or [len(rows)])
@@ -93,7 +97,7 @@ def add_doubt(doubts: tuple[Doubt, ...], new: Doubt) -> tuple[Doubt, ...]:
 
 
 class DoubtWarnings:
-    """Finds the warnings for the doubts under one configuration."""
+    """Turns doubts into warnings with their line of one configuration, and leaves out those that are waived."""
 
     def __init__(self, config: Config, zone: tzinfo) -> None:
         self._zone = zone
@@ -131,7 +135,9 @@ class DoubtWarnings:
         return MessageError(reason, code=first.code, errors=errors)
 
     def describe(self, warning: Problem) -> str:
-        """The reason of a hold: the guess, its line and its cure."""
+        """Builds the reason of a message that `strict` holds: the line of the configuration, the guess and its
+        remedy.
+        """
         line = format_line(self.config, warning)
         return f"held by strict: {line}{warning.code} {warning.message}; {warning.hint}"
 

@@ -31,7 +31,9 @@ Lines = Sequence[tuple[Place, str]]
 
 
 class MadeGuess(Struct, frozen=True):
-    """A guess with the work that made it. `route` and `uid` are "" where they are not known."""
+    """A guess together with where it was made: the expression, the component, the route and the message. `route` and
+    `uid` are "" where they are not known.
+    """
 
     guess: Guess
     text: str
@@ -56,14 +58,18 @@ class MadeGuess(Struct, frozen=True):
 
 
 class GuessLines(Struct, frozen=True):
-    """The `lines` of a guess, each as its section and its text, and a warning for each."""
+    """The lines of the configuration at which a guess was made, each as its section and its text, and a warning for
+    each.
+    """
 
     lines: frozenset[tuple[Place, str]]
     problems: Sequence[Problem]
 
 
 def add_origin(guess: Guess) -> MadeGuess:
-    """Adds the running expression and the running work. Call it while the guess is made."""
+    """Returns the guess with the expression, component, route and message that are being processed. Call it while the
+    guess is made.
+    """
     work = WORK.get()
     text = guess.place
     fields = []
@@ -96,9 +102,11 @@ def list_lines(config: Config) -> Lines:
 
 
 def locate_guess(notice: MadeGuess, config: Config, lines: Lines) -> GuessLines:
-    """Finds the lines that are the text of a guess, those of its route first.
+    """Finds the lines of the configuration that have caused a guess, and builds a warning for each.
 
-    Without such a line the shortest one that contains the text counts, and without that a section or the step."""
+    Lines that equal the text of the guess count first, those of its route before others. Without such a line the
+    shortest one that contains the text counts, and without that a section or the step.
+    """
     guess = notice.guess
     own_sections = {place[:2] for place in places_of_route(config, notice.route)}
     within = config.names.shown_place(notice.within)

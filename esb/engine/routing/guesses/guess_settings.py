@@ -73,7 +73,9 @@ def _read_section(config: Config, section: Place) -> Settings:
 
 
 def _with_stored_names(settings: Settings, config: Config) -> Settings:
-    """A rename corrects nothing, so it must not change the hash."""
+    """Replaces the names of renamed recipients in these settings by their stored names. A rename corrects nothing, so
+    it must not change the hash.
+    """
     naming = {spec.component.name for spec in (*steps_of_config(config), *config.targets.values()) if spec.names}
     result = dict(settings)
     for place, value in settings.items():

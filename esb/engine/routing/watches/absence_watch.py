@@ -29,10 +29,11 @@ FIRST_MESSAGES: Final = 100
 
 
 class PointWatch:
-    """Watches the names that are read at one point of a route.
+    """Tracks whether messages have the fields that expressions read at one point of a route.
 
-    `reads` and `typed` have not found their field yet. `runs` has the history of each name that a sender may give
-    up."""
+    `reads` and `typed` have not found their field yet. `runs` has the history of each name that a sender may stop
+    sending.
+    """
 
     def __init__(self, point: Point) -> None:
         self.reads = [read for read in point.reads if read.use != "value"]
@@ -46,11 +47,13 @@ class PointWatch:
 
     @property
     def is_awake(self) -> bool:
-        """Whether it must see the next message."""
+        """Whether this point still has something to learn, and so must inspect the next message."""
         return bool(self.reads or self.typed) or any(run.is_awake for run in self.runs)
 
     def searches(self, ahead: int = 0) -> bool:
-        """Whether the message that was counted last is searched, or the one that comes so many after it."""
+        """Whether the message that was counted last is searched for absent fields, or the one `ahead` messages after
+        it.
+        """
         number = self.messages + ahead
         return bool(self.reads or self.typed) and (number <= FIRST_MESSAGES or not number % FIRST_MESSAGES)
 
@@ -73,10 +76,11 @@ class PointWatch:
 
 
 class AbsenceWatch:
-    """Watches the names that one route reads.
+    """Detects fields that a route reads but its messages lack, because they are misspelt or no longer sent.
 
     A point leaves `points` when many messages in a row have had its names, and then costs nothing. It returns when an
-    expression misses one."""
+    expression misses one.
+    """
 
     def __init__(self, route: CompiledRoute) -> None:
         points = RouteReads(route).points
@@ -102,10 +106,10 @@ class AbsenceWatch:
         return name in self._named and other not in self._named
 
     def note_missing(self, scope: BodyScope, name: str, compared: str) -> None:
-        """Counts a missing name without which the running step or case goes on.
+        """Records that the running step or case goes on although the message lacks the field `name`.
 
-        Rows that share a plan have no id yet, and are not counted, since `notes_at` does not see the rows between
-        them."""
+        Rows that share a plan have no id yet, and are not counted, since `notes_at` does not see the rows between them.
+        """
         work = WORK.get()
         for key in self._keys.get(work.place, ()):
             for run in self.watches[key].runs:
@@ -116,7 +120,9 @@ class AbsenceWatch:
                 self.count_missing(key, run, scope)
 
     def count_missing(self, key: PointKey, run: NameRun, scope: BodyScope) -> None:
-        """Counts the running message for one run of a point, which may wake that point."""
+        """Counts the current message as lacking the field that `run` tracks. That may make its point inspect messages
+        again.
+        """
         uid = WORK.get().uid
         if uid:
             run.count_missing(scope.get("body"), TREE_RULES[scope.format], uid, counts=PURPOSE.get().counts)
@@ -124,9 +130,11 @@ class AbsenceWatch:
             self.points[key] = self.watches[key]
 
     def note_list(self, scope: BodyScope, path: Keys, *, has_items: bool) -> None:
-        """Learns from the document of an `each`, or checks one without items.
+        """Records the shape of a document in which an `each` has found items, or checks whether one without items is
+        suspicious.
 
-        A list that has gone or has another name has a more exact notice."""
+        A list that has gone or has another name has a more exact notice.
+        """
         tree = scope.get("body")
         if has_items:
             self.lists.learn(tree, path)
@@ -137,7 +145,9 @@ class AbsenceWatch:
             self.lists.check_empty(tree, path, rules, is_record=True)
 
     def notes_at(self, key: PointKey, message: Message) -> Sequence[str]:
-        """Counts a message that has reached a point, and returns its notes."""
+        """Counts a message that has reached a point of the route, and returns a note for each field there that seems
+        misspelt.
+        """
         watch = self.points.get(key)
         if watch is None or PURPOSE.get().is_preview:
             return ()
@@ -153,5 +163,5 @@ class AbsenceWatch:
 
 
 def suggestion(absence: Absence) -> str:
-    """The end of a sentence about an absent name."""
+    """Returns the text `; did you mean "x"?` for an absent field that has a similar name, else ""."""
     return f'; did you mean "{absence.meant:.80}"?' if absence.meant.isprintable() and absence.meant else ""

@@ -27,7 +27,9 @@ _MAX_SIBLINGS: Final = 300
 
 
 class NameRun:
-    """The history of one name at one point of a route."""
+    """Tracks the runs of messages with and without one field at one point of a route, to detect that senders have
+    stopped sending it.
+    """
 
     def __init__(self, point: Point, path: Keys, *, is_list: bool) -> None:
         self.name = path[-1]
@@ -62,9 +64,10 @@ class NameRun:
         return not is_optional and self._run_length >= LONG_RUN and self._gap_length + 1 >= SEVERAL
 
     def count_present(self, owner: Iterable[str] | None) -> None:
-        """Counts a message if it has the name. Another one may never reach the expression, and is no evidence.
+        """Counts a message that has the field. One without it is no evidence, as it may never reach the expression.
 
-        `owner` has the names of the object in which `find_owner` has found it."""
+        `owner` has the names of the object in which `find_owner` has found the field, or is None.
+        """
         if owner is None:
             self._idle += 1
             return
@@ -104,7 +107,9 @@ class NameRun:
             self._report_gap(guess)
 
     def count_harmless_miss(self, uid: str, *, is_elsewhere: bool) -> None:
-        """Counts like `count_missing` while `may_be_gone` is false. `is_elsewhere`: another object has the name."""
+        """Counts a message without the field, and reports nothing. Use it only while `may_be_gone` is false.
+        `is_elsewhere` says that another object of the message has the field.
+        """
         is_new = uid != self._last_uid
         self._last_uid = uid
         if is_new and not is_elsewhere and self._short_runs < _SHORT_RUNS_OF_OPTIONAL:
@@ -112,7 +117,9 @@ class NameRun:
             self._unreported.append(uid)
 
     def is_gone(self, tree: Any, rules: TreeRules) -> bool:
-        """Whether `count_missing` reports this message."""
+        """Whether the field, which this tree lacks, seems to have gone or been renamed, so that `count_missing` reports
+        it.
+        """
         return self._short_runs < _SHORT_RUNS_OF_OPTIONAL and self._find_evidence(tree, rules) is not None
 
     def _find_evidence(self, tree: Any, rules: TreeRules) -> Guess | None:
@@ -132,7 +139,9 @@ class NameRun:
         return (owner for owner in values_at(tree, self._path[:-1]) if isinstance(owner, MAP_TYPES))
 
     def find_owner(self, tree: Any, rules: TreeRules) -> Mapping[str, Any] | None:
-        """An object that has the name. In XML an empty list is made by `arrays`, and is not in the document."""
+        """Returns an object of the tree that has the tracked field, or None. In XML an empty list does not count:
+        `arrays` has made it, and it is not in the document.
+        """
         for owner in self._owners(tree):
             if self.name in owner and not (rules.xml and owner[self.name] == []):
                 return owner
@@ -173,7 +182,9 @@ class NameRun:
 
 
 def runs_of(point: Point) -> list[NameRun]:
-    """A run for each list of a point, and for each name of a condition, unless the point calls it optional."""
+    """Creates a NameRun for each list that a point reads, and for each field of a condition. Fields that the point
+    treats as optional get none.
+    """
     optional = {path for read in point.reads if read.is_guarded for path in read.paths}
     lists = {path for read in point.reads if read.use == "list" for path in read.paths}
     paths = {path for read in point.reads for path in read.paths} if point.is_condition else lists

@@ -46,7 +46,9 @@ def find_reads(route: RouteSpec, index: int, readings: Sequence[Reading], templa
 
 
 def _until_removed(route: RouteSpec, index: int, into: Path, readings: Sequence[Reading]) -> Sequence[Reading]:
-    """The readings of a response in the body, up to the step that takes it out; none if the body may leave before."""
+    """Returns the expressions and steps that can see a response in the body, up to the step that removes it. There are
+    none if the body may leave the route before.
+    """
     if not route.do[index].effect.responses:  # a loop reads its response itself
         return ()
     subjects = [reading.subject for reading in readings]
@@ -65,7 +67,9 @@ def _until_removed(route: RouteSpec, index: int, into: Path, readings: Sequence[
 
 
 def _texts(subject: str | StepSpec) -> list[str]:
-    """The texts that may read. Inner steps are subjects of their own."""
+    """Returns the texts of an expression or of a step's options that may read a field. Inner steps are subjects of
+    their own.
+    """
     if isinstance(subject, str):
         return [subject]
     written = (getattr(subject.options, "into", ""), *subject.effect.removes)

@@ -16,9 +16,11 @@ from esb.plugin.known_documents import KnownDocuments, Partner
 
 
 class ListWatch:
-    """Watches the lists of one route, whose expressions read the `read_paths`.
+    """Detects a document whose list is unexpectedly empty or missing, by comparing it with earlier documents of its
+    route.
 
-    A dry run collects its own evidence."""
+    `read_paths` are the paths that the route's expressions read. A dry run collects its own evidence.
+    """
 
     def __init__(self, route: str, read_paths: Iterable[Keys]) -> None:
         self._place = f"route.{route}.do"
@@ -27,12 +29,12 @@ class ListWatch:
         self._is_live = False
 
     def use_evidence(self, documents: KnownDocuments) -> None:
-        """Uses the evidence of a running bus, to which a preview adds nothing."""
+        """Switches to the running bus's record of known documents, to which a preview adds nothing."""
         self._documents = documents
         self._is_live = True
 
     def partner(self, path: Keys) -> Partner:
-        """The sender of the list at this path below `body`."""
+        """Returns what is known about earlier documents with a list at this path below `body`."""
         return self._documents.partner(self._place, *path)
 
     def learn(self, tree: Any, path: Keys) -> None:

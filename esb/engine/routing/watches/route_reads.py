@@ -98,7 +98,7 @@ class RouteReads:
         return bodies
 
     def _body_of_parts(self, split: CompiledStep) -> BodyUse:
-        """The body behind a split, with the reads of its keys and of the `types` that apply to parts."""
+        """Describes how the body of a split's parts is used: by their keys, and by the `types` that apply to parts."""
         route = self._route
         reads = _reads_of([route.part_once, route.part_order_by, *route.part_keys.values()])
         types = route.steps[route.steps.index(split) - 1].members.tree_types if route.streaming else None

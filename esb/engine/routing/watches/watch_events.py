@@ -22,7 +22,9 @@ Names = tuple[str, ...]
 
 
 class Reached(NamedTuple):
-    """A message has reached a point. Points and their runs have the same numbers in each process."""
+    """The event that a message has reached a point of its route. Points and their runs have the same numbers in each
+    process.
+    """
 
     point: int
     siblings: Sequence[Names | None]
@@ -30,7 +32,7 @@ class Reached(NamedTuple):
 
 
 class Missed(NamedTuple):
-    """An expression has gone on without the name of a run."""
+    """The event that an expression has gone on without the field that a NameRun tracks."""
 
     point: int
     run: int
@@ -39,7 +41,7 @@ class Missed(NamedTuple):
 
 
 class Listed(NamedTuple):
-    """An `each` has found items. `owners` are the names of the objects on the way to them."""
+    """The event that an `each` has found items. `owners` has the field names of the objects on the way to them."""
 
     path: Keys
     owners: Sequence[Names]
@@ -49,7 +51,9 @@ Event = Reached | Missed | Listed
 
 
 class RecordingWatch(AbsenceWatch):
-    """The watch in a process of the pool. It learns nothing, and leaves a message without its list to the bus."""
+    """The AbsenceWatch of a pool process, which only records events for the bus. It raises NeedsBus for a message that
+    lacks its list.
+    """
 
     def __init__(self, route: CompiledRoute) -> None:
         super().__init__(route)
@@ -85,7 +89,7 @@ class RecordingWatch(AbsenceWatch):
 
 
 class WatchTally:
-    """The `Tally` of a route's watch."""
+    """Moves the events of a route's AbsenceWatch from a pool process (`take`) to the bus (`add`). It is a `Tally`."""
 
     def __init__(self, watch: AbsenceWatch) -> None:
         self._watch = watch
@@ -99,6 +103,9 @@ class WatchTally:
         return events
 
     def can_add(self, events: list[Event]) -> bool:
+        """Whether the events are enough for the bus. They are not if it must search the message, or may have to report
+        it.
+        """
         visits: dict[int, int] = {}
         for event in events:
             if isinstance(event, Reached):
