@@ -1,8 +1,9 @@
 """The expression language: CEL (github.com/google/cel-spec) without protobuf.
 
-`Environment.compile` turns a text into a `Program`, which is evaluated on plain trees and never copies them. Begin
-reading in `environment.py`; then follow a text through `syntax/`, `checks/` and `generation/`. The generated code
-calls the functions in `library/`, and the operators and value rules in this folder.
+`Environment.compile` turns a text into a `Program`, which is evaluated on plain trees and never copies them. Begin with
+`environment.py` and `program.py`. Then follow a text through `syntax/` (parsing), `checks/` (type checking) and
+`generation/` (Python code). The generated code calls the functions in `library/`, and the operators and value rules in
+this folder.
 """
 
 from esb.expressions.environment import Environment

@@ -1,4 +1,4 @@
-"""Holds the reads of expressions against a body: the names that it lacks, and the fields that nothing uses."""
+"""Compares what expressions read with an actual body, to find names that it lacks and fields that nothing uses."""
 
 from __future__ import annotations
 
@@ -27,8 +27,11 @@ class Absence(NamedTuple):
 
 
 class BodyUse:
-    """All reads of one body, from the step that makes it to the one that replaces it. `typed` has a read for each
-    path of `types`, until a watch takes them."""
+    """Records which fields of a body the expressions read, to find missing and unused fields.
+
+    It covers one body, from the step that makes it to the one that replaces it. `typed` has a read for each path of
+    `types`, until a watch takes them.
+    """
 
     def __init__(self, reads: Iterable[Read] = (), typed: Mapping[str, Read] | None = None) -> None:
         self.typed = typed or {}
@@ -82,7 +85,11 @@ class BodyUse:
         return [absence for absence in found if absence is not None]
 
     def _absence(self, path: Keys, tree: Any, *, is_list: bool, rules: TreeRules) -> Absence | None:
-        """None too where the owner is empty, since that shows nothing about its names."""
+        """Describes a missing path, with the sibling field that is probably meant.
+
+        Returns None if no sibling fits, unless the path is the list of a loop. An empty parent always gives None, since
+        it shows nothing about its names.
+        """
         owners = (owner for owner in values_at(tree, path[:-1]) if isinstance(owner, Mapping))
         beside = {name: value for owner in owners for name, value in owner.items()}
         names = [name for name in islice(beside, _MAX_COMPARED_NAMES) if isinstance(name, str)]
@@ -99,7 +106,9 @@ class BodyUse:
 
 
 def typed_reads(types: TreeTypes | None, below: Keys = ()) -> dict[str, Read]:
-    """A read for each path of `types`, in the body or in its parts at the path `below`."""
+    """Turns each path that the option `types` declares into a `Read`, so that its presence can be checked. The paths
+    are relative to the body, or to its parts at the path `below`.
+    """
     found = {
         text: frozenset(keys[len(below) :] for keys in paths if keys[: len(below)] == below)
         for text, paths in (types.keys_of_paths() if types else {}).items()
@@ -108,7 +117,9 @@ def typed_reads(types: TreeTypes | None, below: Keys = ()) -> dict[str, Read]:
 
 
 def absent_types(typed: Mapping[str, Read], tree: Any, rules: TreeRules) -> dict[str, Absence]:
-    """The absence of each path of `types`. A name that expressions read may be the meant one."""
+    """Explains for each path of `types` why the tree lacks it, with the field that is probably meant. That may also be
+    a field that expressions read.
+    """
     use = BodyUse(typed.values())
     unexplained = Absence((), "", False, False)
     return {text: next(iter(use.absences([read], tree, rules)), unexplained) for text, read in typed.items()}

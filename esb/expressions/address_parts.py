@@ -1,5 +1,8 @@
-"""Values that are a whole part of an address: a segment of a URL's path, a word of a routing key. Without such a value
-the address is that of something else, such as the list of all orders."""
+"""Refuses an empty placeholder that is a whole part of an address, such as a URL's path segment or a routing key's
+word.
+
+Without that value the address is that of something else, such as the list of all orders.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,9 @@ subscribed to a key with a wildcard in that place."""
 
 
 class AddressPart(Struct, frozen=True):
-    """The placeholders that make up one part, mostly one. Without `is_certain` format 1 lets it be empty."""
+    """The placeholders (mostly one) that make up a whole part of an address, and so must not be empty. Without
+    `is_certain`, format 1 lets the part be empty.
+    """
 
     programs: tuple[Program, ...]
     place: str
@@ -38,7 +43,9 @@ class AddressPart(Struct, frozen=True):
 
 
 def address_parts(option: str, template: TemplateProgram, quote: str | None) -> Iterator[AddressPart]:
-    """The parts in a template of an option: placeholders with no letter or digit beside them, before any query."""
+    """Yields the placeholders of an option's template that form a whole part of a URL or another address. They have no
+    letter or digit beside them, and stand before any query.
+    """
     is_url = quote == "url"
     if not is_url and (quote is not None or option not in ADDRESS_OPTIONS):
         return

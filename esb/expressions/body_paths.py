@@ -1,4 +1,4 @@
-"""The paths of constant names by which an expression reads the body. It uses nothing outside of their ends."""
+"""Finds the constant field paths by which an expression reads the body. It uses no field outside of them."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ PRESENCE: Final = ""
 
 
 def body_paths(program: Program, format: str, codec_module: str) -> frozenset[Keys]:
-    """`body.a.b[0].c` has the path a, b, and `FORMAT(body, "literal")` its literal. The empty path is the whole
-    message, also by `raw`, or by a function of a plugin that gets the scope. The codec answers for its own."""
+    """Returns the paths of constant field names by which an expression reads the body.
+
+    `body.a.b[0].c` has the path a, b, and `FORMAT(body, "literal")` its literal. The empty path is the whole
+    message, also by `raw`, or by a function of a plugin that gets the scope. The codec answers for its own.
+    """
 
     def is_unknown(name: str) -> bool:
         function = program.functions.get(name)

@@ -1,6 +1,6 @@
-"""Follows the fields of the body through expressions: into loops, variables, sorted lists and groups.
+"""Finds the fields of the body that expressions read, also through loops, variables, sorted lists and groups.
 
-A path has no indexes, so the items of a list have the path of their list.
+This is a static data-flow analysis. A path has no indexes, so the items of a list have the path of their list.
 """
 
 from __future__ import annotations
@@ -32,7 +32,9 @@ ANY_KEY: Final = "\0"
 
 
 class Origin(NamedTuple):
-    """A value is the field of the body at `path`, or it holds that field under the keys `within`."""
+    """The field of the body that a value comes from. The value is the field at `path`, or holds that field under the
+    keys `within`.
+    """
 
     path: Keys
     within: Keys = ()
@@ -65,7 +67,7 @@ class Read(NamedTuple):
 
 
 class Comparison(NamedTuple):
-    """A field is compared with a literal for equality."""
+    """The record that an expression compares the field at `path` with the literal `value` for equality."""
 
     path: Keys
     value: Any
@@ -73,7 +75,9 @@ class Comparison(NamedTuple):
 
 
 class ReadCollector:
-    """Collects the reads of expressions. `place` is that of the current expression in the configuration."""
+    """Walks syntax trees, and collects the fields of the body that they read or compare with literals. `place` is that
+    of the current expression in the configuration.
+    """
 
     def __init__(self) -> None:
         self.place: tuple[str | int, ...] = ()
@@ -86,7 +90,7 @@ class ReadCollector:
         return tuple(self._reads)
 
     def use(self, node: Any, variables: Variables = BODY) -> None:
-        """Follows an expression whose value is used as a whole."""
+        """Records the reads of an expression whose value is used as a whole, with all fields in it."""
         self.use_value(self.follow(node, variables))
 
     def use_value(self, value: Value) -> None:
@@ -94,7 +98,7 @@ class ReadCollector:
         self._add("value", [origin.path for origin in value])
 
     def items(self, node: Any, variables: Variables) -> Value:
-        """Follows an expression that gives the list of a loop, and returns its items."""
+        """Records the reads of an expression that gives the list of a loop, and returns the origins of its items."""
         value = self.follow(node, variables)
         match node:
             case Macro(name="default", operand=Index(index=Selector(choice=None))):
@@ -103,7 +107,7 @@ class ReadCollector:
         return value
 
     def field(self, owner: Value, name: str) -> Value:
-        """A field of a value."""
+        """Records that the field `name` of `owner` is read, and returns the origins of that field."""
         paths = [(*origin.path, name) for origin in owner if not origin.within]
         self._add("name", paths)
         held = (Origin(path, within[1:]) for path, within in owner if within[:1] in ((name,), (ANY_KEY,)))
@@ -158,6 +162,7 @@ class ReadCollector:
         return COMPUTED.union(*(self.follow(node, variables) for node in nodes))
 
     def _computed(self, nodes: Iterable[Any], variables: Variables) -> Value:
+        """Records that each node is used as a whole, for a result that is no field of the body."""
         for node in nodes:
             self.use(node, variables)
         return COMPUTED
@@ -168,7 +173,9 @@ class ReadCollector:
         return held_under(name, self.follow(value, variables))
 
     def _selected(self, operand: Any, selector: Selector, variables: Variables) -> Value:
-        """A selector reads the field that it compares, which an item may lack."""
+        """Records the reads of a path with a selector, and returns the origins of its items. The selector also reads
+        the field that it compares, which an item may lack.
+        """
         choice = selector.choice
         items = (self.items if choice is not None and selector.is_every else self.follow)(operand, variables)
         self._computed(children(selector), variables)
@@ -178,7 +185,7 @@ class ReadCollector:
         return items
 
     def _item(self, node: Index, variables: Variables) -> Value:
-        """A computed index may be a position or any key."""
+        """Returns the origins of `operand[index]` with a computed index, which may be a position or any key."""
         self.use(node.index, variables)
         with self._guarded(node.optional):
             owner = self.follow(node.operand, variables)
@@ -213,6 +220,7 @@ class ReadCollector:
         return COMPUTED
 
     def _compared(self, subject: Any, literal: Any, variables: Variables) -> Value:
+        """Records the comparison of `subject` with a literal, or with each item of a literal list."""
         value = self.follow(subject, variables)
         self.use_value(value)
         if len(value) == 1 and isinstance(subject, (Select, Index, Name)):
@@ -223,7 +231,7 @@ class ReadCollector:
         return self._computed([literal], variables)
 
     def _without(self, owner: Value, names: Sequence[Any], variables: Variables) -> Value:
-        """A name that is left out may be absent, or misspelt."""
+        """Records the reads of `without(owner, names)`. Each name counts as optional: it may be absent, or misspelt."""
         for name in (one for given in names for one in (given.items if isinstance(given, ListLiteral) else [given])):
             if isinstance(name, Constant) and type(name.value) is str:
                 with self._guarded(True):
@@ -242,7 +250,9 @@ class ReadCollector:
         return self._loop(node, variables) if node.variables else self._computed(children(node), variables)
 
     def _loop(self, node: Macro, variables: Variables) -> Value:
-        """The last of two variables is an item of a list, or a value of a map."""
+        """Records the reads of a loop macro, and returns the origins of its result. The last of two variables is an
+        item of a list, or a value of a map.
+        """
         items = self.items(node.operand, variables)
         is_pair = len(node.variables) == 2 and node.name not in FOLDS
         item = items | _any_field(items) if is_pair else items
@@ -256,7 +266,7 @@ class ReadCollector:
 
 
 def held_under(key: str, value: Value) -> Value:
-    """A map that has the value under a key."""
+    """Returns the origins of a map that holds `value` under `key`."""
     return frozenset(Origin(path, (key, *within)) for path, within in value)
 
 

@@ -28,9 +28,12 @@ _ARITHMETIC: Final = frozenset(("+", "-", "*", "/", "-_"))
 
 
 def index_findings(node: Macro, variables: Iterable[str]) -> Iterator[tuple[Any, str, str, str]]:
-    """Finds the loops with two variables that walk the fields of a single item, where its index may be meant. Returns
-    the node, code, message and hint for a loop whose text does not show whether it walks items or fields. `variables`
-    are those of the outer loops."""
+    """Yields W752 or E440 for a loop with two variables that may walk the fields of a single item, where an index is
+    meant.
+
+    That is a loop whose text does not show whether it walks items or fields. A finding is the node, code, message and
+    hint. `variables` are those of the outer loops.
+    """
     names = origin(node.operand, dict.fromkeys(variables, ("", ONE_ITEM)))
     uses_key = loop_use(node)["uses_key"]
     if not depends_on_variable_name(node, names) or (uses_key and is_list_of(*names[-2:])):
@@ -53,7 +56,9 @@ def depends_on_variable_name(node: Macro, names: Names) -> bool:
 
 
 def with_meaning(node: Call, known: Mapping[str, Function]) -> Call:
-    """A checked call, rewritten where its arguments show another meaning than the plain one."""
+    """Rewrites a type-checked call whose arguments ask for a variant of the function, such as `contains` with a
+    list.
+    """
     if not node.arguments:
         return node
     function = known[node.name]
@@ -90,7 +95,11 @@ def _is_digest(node: Any, known: Mapping[str, Function]) -> bool:
 
 
 def call_findings(node: Call, function: Function) -> Iterator[tuple[Any, str, str, str]]:
-    """The node, code, message and hint of each doubt about a checked call."""
+    """Yields warnings and errors for a call: a truncated calculation with doubles, `hex()` of a number, a plain HMAC
+    key.
+
+    A finding is the node, code, message and hint.
+    """
     if not function.argument_types or not node.arguments:
         return
     first = node.arguments[0]

@@ -52,7 +52,9 @@ class Choice(Struct, frozen=True, eq=False):
 
 
 class LiteralLookup:
-    """Consecutive `cases` that compare the value of `program` with literals. `cases_by_literal` has the true ones."""
+    """Decides consecutive cases that compare one expression with literals by a single dict lookup. `program` is that
+    expression, and `cases_by_literal` has the cases that are true for each literal.
+    """
 
     def __init__(self, cases: Sequence[int], program: Program, cases_by_literal: Mapping[Any, tuple[int, ...]]) -> None:
         self.cases = cases
@@ -84,6 +86,7 @@ class LiteralLookup:
 
 
 def _by_letters(cases_by_literal: Mapping[Any, tuple[int, ...]], _scope: Any, value: Any) -> tuple[int, ...]:
+    """Returns the cases whose literal equals the value exactly, as CEL compares."""
     return cases_by_literal.get(value, ()) if isinstance(value, str) or is_number(value) else ()
 
 
@@ -94,6 +97,7 @@ def _by_value(
     scope: Any,
     value: Any,
 ) -> tuple[int, ...]:
+    """Returns the cases whose literal has the same meaning as the value, in any spelling, as format 2 compares."""
     places = index_in_zone(zone_of_scope(scope)).find(with_mark_of_scope(scope, value))
     return tuple(sorted({case for place in places for case in cases_by_literal[literals[place]]}))
 
@@ -191,14 +195,16 @@ class Cases:
         return self.is_strict and missing.code == MissingField.code and missing.place not in self._may_be_empty
 
     def _new_choice(self, cases: tuple[int, ...], leaves: int) -> Choice:
-        """The first `_MAX_CACHED_CHOICES` results are cached."""
+        """Builds a `Choice`, and caches it if fewer than `_MAX_CACHED_CHOICES` are cached."""
         choice = Choice(cases, (), leaves, len(self._choices) < _MAX_CACHED_CHOICES)
         if choice.usual:
             self._choices[cases, leaves] = choice
         return choice
 
     def decided(self, index: int, leaves: int, *, held: bool) -> tuple[LeafResult, ...]:
-        """The leaves that made a case true or false (`held`). An `otherwise` has none."""
+        """Returns the sub-conditions (leaves) that decided the case `index`, from the recorded bits `leaves`. `held` is
+        whether the case was true. An `otherwise` has no leaves.
+        """
         program = self.programs[index]
         bit = self._first_bits[index]
         if program is None:

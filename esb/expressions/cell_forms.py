@@ -54,7 +54,9 @@ def find_cell_form(text: str, kind: str) -> CellForm | None:
 
 
 def advise_conversion(value: Any, kind: str) -> str:
-    """The cure for a `decimal` or a `date` that a schema refuses in this spelling; else ""."""
+    """Returns advice on how to convert a string that a schema refuses as a `decimal` or a `date`, or "" if there is
+    none.
+    """
     if not isinstance(value, str) or cell_number(value) is not None:
         return ""
     form = find_cell_form(value, kind)

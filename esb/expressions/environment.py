@@ -53,12 +53,16 @@ _TABLE_ROW: Final = re.compile(r'(\(.+\) == )"([\w ./:@+-]*)"')
 
 
 def time_functions(zone: tzinfo, format: ConfigFormat, holidays: Holidays) -> dict[str, Function]:
-    """The functions by name. The check of an expression finds the result types of `date` and of those that add."""
+    """Returns the date and calendar functions by name, bound to a time zone, a format and holidays. The type check
+    finds the result types of `date` and of the functions that add.
+    """
     dates = DateFunctions(zone, format)
     calendar = CalendarFunctions(dates, holidays)
     day = "day" if format.applies("day") else "string"
 
     def noting(name: str, method: Callable[[DateFunctions], Any], types: str, result: str, least: int) -> Function:
+        """Declares a date function that is bound to the place of each call, so that its notes can name that place."""
+
         def at_place(place: str) -> Any:
             return method(DateFunctions(zone, format, place))
 
@@ -99,8 +103,10 @@ class ExpressionGroup(Protocol):
 
 
 class Environment:
-    """The variables, functions, step budget, time zone and format of expressions. Caches programs by their text.
-    `mask` gives the mask for their errors."""
+    """Compiles expressions and templates into programs, and caches them by their text.
+
+    It holds their variables, functions, step budget, time zone and format. `mask` gives the mask for their errors.
+    """
 
     def __init__(
         self,

@@ -105,7 +105,7 @@ def hide_values(error: ExpressionError, mask: Mask, text: str, scope: Mapping[st
 
 
 class ErrorMapper:
-    """Maps the exceptions of one compiled expression."""
+    """Turns the Python exceptions of one compiled expression into ExpressionErrors that name the failed part."""
 
     def __init__(
         self,
@@ -142,8 +142,11 @@ class ErrorMapper:
         return found
 
     def _of_several_messages(self, error: LazyMissingField, scope: Mapping[str, Any]) -> ExpressionError:
-        """The error for a field of one message in a body of several, which must not pass as a missing field. An
-        expression that reads the list of messages is meant for both kinds of body."""
+        """Replaces a missing-field error by M751 if the body is a batch, and the field belongs to a single message.
+
+        That must not pass as a missing field. The error stays if the expression also reads the list of messages,
+        because it is then meant for both kinds of body.
+        """
         rules = TREE_RULES[body_scope(scope).format]
         messages = rules.messages_of(error.owner, error.field) if isinstance(error.field, str) else None
         if messages is None or re.search(rf"body\W{{1,3}}{re.escape(rules.messages)}\b", self._text):
@@ -254,7 +257,7 @@ class ErrorMapper:
         return self._type_error(message, self._field_offset(node), path, node.operand, owner)
 
     def _type_error(self, message: str, offset: int, place: str, holder: Any, value: Any) -> ExpressionError:
-        """An M254, with advice if the `value` of the path `holder` is a list."""
+        """Builds the type error M254, with advice on lists if the `value` of the path `holder` is a list."""
         is_path = isinstance(holder, (Select, Index, Name)) and holder.type == "dyn"
         is_in_brackets = offset > holder.end and ")" in self._text[holder.end : offset]
         if self._tree is None or not is_path or is_in_brackets or not isinstance(value, (list, tuple)):
@@ -294,6 +297,7 @@ class ErrorMapper:
         return self._type_error(message, part.start, holder, part, values[0])
 
     def _operands_error(self, error: TypeMismatch, parts: Sequence[Any]) -> ExpressionError:
+        """Builds the error for two operands whose types do not fit, with the conversion to write."""
         operator = error.operator
         values = error.values
         holders = [self._source(part) for part in parts]
@@ -328,7 +332,9 @@ class ErrorMapper:
 
 
 def _sought_values(node: Any, scope: Mapping[str, Any]) -> list[tuple[str, str, str]]:
-    """The single values from outside the list that `LIST.filter(...)[0]` or `LIST[a=...]` looks for, by their paths."""
+    """Returns the values that `LIST.filter(...)[0]` or `LIST[a=...]` searched for, for the message of its error. Each
+    is a single value from outside the list, as its path, its text and its quoted text.
+    """
     match node:
         case Index(index=Selector(value=value)) if value is not None:
             paths = list(_paths_in(value, ()))
@@ -359,7 +365,7 @@ def _paths_in(node: Any, bound: Sequence[str]) -> Iterator[tuple[str, ...]]:
 
 
 def _operands(node: Any) -> tuple[Any, ...]:
-    """The parts of the expression whose values a TypeMismatch has."""
+    """Returns the operand nodes of a node, in the order of the values of its TypeMismatch."""
     match node:
         case Call(arguments=arguments):
             return tuple(arguments)

@@ -101,7 +101,9 @@ def escape(raw: str, quote: str | None, text: str, offset: int = 0) -> str:
 
 
 def _escape_for_filter(raw: str, text: str, offset: int) -> str:
-    """An empty value would turn `(cn={name}*)` into a search for everybody."""
+    """Escapes a value for an LDAP search filter. Raises ExpressionError for an empty value, which would turn
+    `(cn={name}*)` into a search for everybody.
+    """
     if not raw.strip():
         message = f"{{{text:.60}}} is empty: it cannot be used in a filter"
         raise ExpressionError(message, code="M262", text=text, offset=offset, place=text[:80])

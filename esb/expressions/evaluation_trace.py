@@ -20,7 +20,8 @@ own, which record no bits."""
 
 
 class Leaf(Struct, frozen=True, kw_only=True):
-    """One leaf: its text, its offset, its value or error, and whether it decided the whole value.
+    """One sub-condition of a traced expression: its text, offset, value or error, and whether it decided the whole
+    value.
 
     `sides` has the text of each side of a comparison, and its value or ExpressionError.
     """
@@ -89,7 +90,7 @@ class EvaluatedParts:
         return self._results[id(node)]
 
     def leaf(self, node: Any, decided: bool) -> Leaf:
-        """Describes one leaf."""
+        """Evaluates a sub-condition and the sides of its comparison, and returns them as a `Leaf`."""
         value, error = self.value_of(node)
         compared = isinstance(node, Call) and node.name in _COMPARISONS
         sides = tuple((self._source(part), self._value_or_error(part)) for part in node.arguments) if compared else ()
@@ -168,7 +169,7 @@ class RecordedParts:
 
 
 def _deciding_nodes(node: Any, values: PartValues, depth: int = 0) -> Iterator[Any]:
-    """The leaves that decided the value of this part."""
+    """Yields the sub-conditions that decided the value of `node`, such as the first false operand of `&&`."""
     if depth >= _MAX_DEPTH:
         yield node
         return

@@ -101,7 +101,7 @@ def note_doubted_comma(text: str, place: str = "") -> None:
 
 @lru_cache(maxsize=256)
 def _seen_by(call: int, file: str) -> set[bool]:
-    """The `seen` of a call in an expression, for one file."""
+    """Returns the set in which `note_other_mark` remembers the kinds of numbers that one call has met in one file."""
     return set()
 
 
@@ -115,7 +115,9 @@ def _ungrouped_number(text: str) -> Decimal | None:
 
 
 def decimal_of_file(scope: Any, value: Any, mark: Any = None) -> Decimal:
-    """`decimal(x)` and `decimal(text, ",")`."""
+    """Implements `decimal(x)` and `decimal(text, ",")`. Without `mark`, a string is read by the decimal mark of its
+    file.
+    """
     if mark is not None or not isinstance(value, str):
         if mark == "." and has_doubted_comma(value):
             note_doubted_comma(value)
@@ -127,18 +129,23 @@ def decimal_of_file(scope: Any, value: Any, mark: Any = None) -> Decimal:
 
 
 def of_file(call: Callable[..., Any]) -> Callable[..., Any]:
-    """A function of a number that reads a text as `decimal()` does. It takes the scope first."""
+    """Wraps a function of a number, so that it reads a string argument as `decimal()` does. The wrapper takes the scope
+    first.
+    """
     return lambda scope, value, *more: call(decimal_of_file(scope, value) if isinstance(value, str) else value, *more)
 
 
 def double_of_file(scope: Any, value: Any) -> float:
-    """`double(x)`."""
+    """Implements `double(x)`. A string is read by the decimal mark of its file."""
     return float(_read(body_scope(scope), value, to_double)) if isinstance(value, str) else to_double(value)
 
 
 def _read(scope: BodyScope, text: str, convert: Callable[[str], Any]) -> Any:
-    """Reads as `cell_number` does, by the text's own mark. A text that does not know its mark, such as a header, takes
-    that of the file that was read."""
+    """Parses a string as a number by its decimal mark, as `cell_number` does, and passes the result to `convert`.
+
+    A text that does not know its own mark, such as a header, takes that of the file that was read. Raises
+    UnreadableValue if the number is ambiguous.
+    """
     own = getattr(text, "mark", "")
     is_own = bool(own) and (own != "?" or scope.decimal_mark != ",")
     mark: Any = own if is_own else scope.decimal_mark

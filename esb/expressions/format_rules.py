@@ -23,7 +23,9 @@ _SECOND_BUDGET: Final = 100_000
 
 
 class Rule(Struct, frozen=True, eq=False):
-    """One place of an expression whose result may depend on the format. `place` is its text."""
+    """Picks the behaviour of configuration format 1 or 2 for one place of an expression, and records where they differ.
+    `place` is the text of that place.
+    """
 
     format: ConfigFormat
     place: str
@@ -38,14 +40,18 @@ class Rule(Struct, frozen=True, eq=False):
         self.format.note(difference, self.place)
 
     def note_if_absent(self, error: ExpressionError) -> ExpressionError:
-        """Returns the error of an operand, which format 2 does not raise for an absent field."""
+        """Records a difference between the formats if `error` is an absent operand, which format 2 tolerates. Returns
+        the error.
+        """
         if not self.format.is_noted(self.place) and is_absent(error):
             self.note("no value in comparisons")
         return error
 
     def choose(self, difference: str, old: Callable[..., Any], new: Callable[..., Any]) -> Callable[..., Any]:
-        """The function for this format. Both take the same arguments. A refusal of format 1 is not noted, since it is
-        not silent."""
+        """Returns `new` in format 2, and in format 1 a wrapper of `old` that records when `new` gives another result.
+
+        Both take the same arguments. A refusal of format 1 is not noted, since it is not silent.
+        """
         if self.is_new:
             return new
         is_noted = self.format.is_noted

@@ -34,7 +34,9 @@ MAX_REMEMBERED_KEYS: Final = 4096
 
 
 class RespelledKey(str):
-    """A key together with its `former` text, for an interface that passes only a text."""
+    """A key string that also carries its spelling in format 1 (`former`), for an interface that passes only a
+    string.
+    """
 
     __slots__ = ("former",)
     former: str
@@ -56,7 +58,7 @@ class FilledKey(Struct, frozen=True, gc=False):
         return self.other if self.is_by_value else None
 
     def as_text(self) -> str:
-        """The text, from which `former_text` gets the former one."""
+        """Returns the key as a string, which also carries a differing spelling of format 1 for `former_text`."""
         if self.former is None:
             return self.text
         text = RespelledKey(self.text)
@@ -85,7 +87,9 @@ def value_or_null(program: Program, scope: Mapping[str, Any]) -> Any:
 
 
 class KeyTemplate:
-    """A template as a key. In format 2 each placeholder is written by `key_of`."""
+    """Fills a template to make a key that identifies, orders or groups messages. In format 2 each placeholder is
+    normalised by `key_of`.
+    """
 
     def __init__(self, template: TemplateProgram, format: ConfigFormat, names: Names = NO_NAMES) -> None:
         self.text: Final = template.text
@@ -100,14 +104,17 @@ class KeyTemplate:
         self._has_names = bool(names) and any(program.text.strip() in FIELDS_WITH_NAMES for program in self._programs)
 
     def fill(self, scope: Mapping[str, Any], *, required: bool = True) -> FilledKey:
-        """Raises MessageError. In format 2 a `required` key needs a value in each placeholder that has no default;
-        in any other key no value is an empty text."""
+        """Evaluates the placeholders, and returns the key. Raises MessageError.
+
+        In format 2 a `required` key needs a value in each placeholder that has no default. In any other key, no value
+        is an empty text.
+        """
         if self._template.constant is not None:
             return FilledKey(self._template.constant, None, self.is_by_value)
         return self._fill_with(self._values(scope, required), scope, required=required)
 
     def fill_order(self, scope: Mapping[str, Any]) -> FilledKey:
-        """Like `fill`, for a key that puts messages in one line. One without a value makes a notice."""
+        """Returns the ordering key of a message, like `fill`. A placeholder without a value makes a notice."""
         if self._template.constant is not None:
             return self.fill(scope)
         values = self._values(scope, False)
@@ -115,7 +122,9 @@ class KeyTemplate:
         return self._fill_with(values, scope, required=False)
 
     def fill_once(self, scope: Mapping[str, Any]) -> FilledKey:
-        """Like `fill`, for an idempotency key, which the store may have from before its texts had types."""
+        """Returns the idempotency key of a message, like `fill`. Its `other` is the spelling that the store may have
+        from before the key's texts had types.
+        """
         if not self.is_by_value or self._template.constant is not None:
             return self.fill(scope)
         values = self._values(scope, True)
@@ -134,7 +143,9 @@ class KeyTemplate:
         return [set(map(root_of, program.fields)) <= {"body", "parent"} for program in self._programs]
 
     def _with_stored_name(self, program: Program, value: Any, scope: Mapping[str, Any]) -> Any:
-        """A key with `{message.route}` must stay the same when that route is renamed."""
+        """Replaces the name of a route or a source in a placeholder's value by its stored name. So a key with
+        `{message.route}` stays the same when that route is renamed.
+        """
         field = program.text.strip()
         if not self._has_names or field not in FIELDS_WITH_NAMES or not isinstance(value, str):
             return value
@@ -158,7 +169,9 @@ class KeyTemplate:
         return FilledKey(written, None if written == key else key)
 
     def fill_text(self, scope: Mapping[str, Any], *, required: bool) -> str:
-        """Like `fill`, as one text. A word or a whole number is its own key."""
+        """Returns the key as a string instead of a `FilledKey`. A word or a whole number is its own key, and takes a
+        fast path.
+        """
         if self._is_single and not self._has_names:
             try:
                 value = self._programs[0].evaluate(scope)
@@ -184,7 +197,9 @@ class KeyTemplate:
         return [key for item in items if (key := _searched_key(item, mark_of_scope(scope), self.text))] or None
 
     def fill_for_hash(self, scope: Mapping[str, Any]) -> str:
-        """The key of a single placeholder whose hash makes a choice. Each other text can change that choice."""
+        """Returns the key of a single placeholder, as the text to hash for a choice. Any other spelling could change
+        that choice, so format 1 notes where format 2 spells it differently.
+        """
         if self.is_by_value:
             return self.fill(scope, required=False).text
         [program] = self._programs
@@ -195,7 +210,9 @@ class KeyTemplate:
         return written
 
     def fill_for_lookup(self, scope: Mapping[str, Any]) -> Sequence[Any]:
-        """The value of a single placeholder. Else the text as it is written, and in format 2 also its key."""
+        """Returns the keys to try in a lookup. A single placeholder gives its value. Any other template gives its text
+        as it is written, and in format 2 also its normalised key.
+        """
         if not self.is_by_value or self._template.constant is not None:
             return (self._template.fill(scope),)
         values = self._values(scope, False)
@@ -216,7 +233,7 @@ class KeyTemplate:
     def _spell(
         self, values: Sequence[Any], scope: Mapping[str, Any], spell_key: Callable[[Any, str, str], str] = guessed_key
     ) -> tuple[str, str]:
-        """The text of format 1, and that of format 2."""
+        """Joins the placeholders' values into the key, and returns its spellings in format 1 and in format 2."""
         spell_key = spell_key if self.is_by_value else _unnoted_key
         if self._is_single:
             value = values[0]
@@ -240,7 +257,9 @@ class KeyTemplate:
         return "".join(written), "".join(keys)
 
     def _require_values(self, values: Sequence[Any]) -> None:
-        """Messages without a value would all have one key. Format 1 only notes them."""
+        """Raises MissingField if a placeholder of a required key has no value, since all such messages would share one
+        key. Format 1 only notes them.
+        """
         empty = [program for program, value in zip(self._programs, values, strict=True) if _is_empty(value)]
         if len(empty) < len(values):
             empty = [program for program in empty if type(program.tree) is ListLiteral or not has_default(program.tree)]
@@ -265,12 +284,12 @@ class KeyTemplate:
 
 
 def _unnoted_key(value: Any, decimal_mark: str, _place: str) -> str:
-    """A key that is only compared with the one that counts, and so makes no guess."""
+    """Normalises a value to a key without reporting a guess, for a key that is only compared with the real one."""
     return key_of(value, decimal_mark)
 
 
 def _searched_key(value: Any, decimal_mark: str, place: str) -> str:
-    """A search has no decimal mark, so the customer `1.250` must keep its letters."""
+    """Normalises a value to a search key. A search has no decimal mark, so the customer `1.250` keeps its letters."""
     return value.strip() if has_thousands(value) else guessed_key(value, decimal_mark, place)
 
 
@@ -286,5 +305,5 @@ def _is_empty(value: Any) -> bool:
 
 
 def _flatten(items: list[Any]) -> list[Any]:
-    """A list within a list is an element that is repeated in some of the parents."""
+    """Flattens nested lists. A list within a list is an element that is repeated in some of the parents."""
     return [one for item in items for one in (_flatten(item) if isinstance(item, list) else (item,))]

@@ -24,10 +24,13 @@ _INDEX: Final = re.compile(r"""\[[^"']""")
 
 
 class ListAdvice:
-    """`hint` names the parts to write. `for_all_items` is the whole text that takes all items."""
+    """Suggests how to rewrite an expression that met a list where it expects one item.
+
+    `hint` names the parts to write. `for_all_items` is the whole text that takes all items.
+    """
 
     def __init__(self, text: str, tree: Any, functions: Mapping[str, Function], holder: Any, items: Any) -> None:
-        """`items` is the value of the node `holder`."""
+        """Works out the advice. `holder` is the node that gave the list, and `items` is that list."""
         self._text = text
         self._functions = functions
         self._parents = {id(child): node for node in walk(tree) for child in children(node)}
@@ -60,6 +63,7 @@ class ListAdvice:
         return node, lists
 
     def _may_be_list(self, node: Any) -> bool:
+        """Whether the expression around `node` would accept a list in its place."""
         match parent := self._parents.get(id(node)):
             case None | MapLiteral():
                 return True
@@ -75,7 +79,7 @@ class ListAdvice:
         return False
 
     def _write_loop(self, part: Any, lists: list[Any]) -> str:
-        """The part once for each item of the last list."""
+        """Returns the source of a `map` or `exists` loop that evaluates `part` for each item of the last of `lists`."""
         words = set(re.findall(r"\w+", self._text))
         name = next(name for name in ("x" * length for length in count(1)) if name not in words)
         body = ""
@@ -87,4 +91,5 @@ class ListAdvice:
         return f"{items}.{'exists' if part.type == 'bool' else 'map'}({name}, {body})"
 
     def _write(self, node: Any, endings: Mapping[int, str]) -> str:
+        """Returns the source of a node, with the texts of `endings` inserted at their offsets."""
         return "".join(self._text[at] + endings.get(at + 1, "") for at in range(node.start, node.end))

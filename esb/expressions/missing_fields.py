@@ -1,4 +1,6 @@
-"""Runs only when a condition or a loop lacks a name: refuses another letter case, and tells the watch of the route."""
+"""Handles a field that a condition or a loop lacks: refuses a wrong letter case, and tells the route's watch. It runs
+only when a name is missing.
+"""
 
 from __future__ import annotations
 
@@ -19,8 +21,11 @@ MISSING_REMEDY: Final = (
 
 
 def check_missing(error: ExpressionError, scope: Any, test: Any = None) -> None:
-    """Call it before going on without the field of this error. `test` is a part of the expression around that field.
-    Raises ExpressionError if the name is there in another letter case."""
+    """Reports a missing field to the route's watch, or raises ExpressionError if the name exists in another letter
+    case.
+
+    Call it before going on without the field of `error`. `test` is a part of the expression around that field.
+    """
     owner, name = _owner_and_name(error)
     refuse_other_case(owner, name, error.place)
     if isinstance(name, str) and (owner or test is not None):  # an empty parent of a list says nothing about names
@@ -28,7 +33,9 @@ def check_missing(error: ExpressionError, scope: Any, test: Any = None) -> None:
 
 
 def note_missing(scope: Any, name: str, compared: str = "") -> None:
-    """Tells the watch of the running route. `compared` is the spelling of the field if it is in `<` or `>`."""
+    """Tells the watch of the running route that the field `name` is missing. `compared` is the spelling of the field if
+    it is in `<` or `>`.
+    """
     if (watch := WORK.get().watch) is not None:
         watch.note_missing(body_scope(scope), name, compared)
 
@@ -42,8 +49,10 @@ def note_compared(field: str) -> None:
 
 
 def choose_error(first: Exception | None, error: ExpressionError, scope: Any, test: Any) -> Exception:
-    """The error that `&&` or `||` of a condition keeps. An optional field must not hide a misspelt one. `test` is None
-    where a missing field has an outcome of its own."""
+    """Returns the error to keep when an operand of `&&` or `||` fails: a misspelt name, or else the first error.
+
+    An optional field must not hide a misspelt one. `test` is None where a missing field has an outcome of its own.
+    """
     if find_other_case(*_owner_and_name(error)):
         return error
     if test is not None:

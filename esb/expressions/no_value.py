@@ -40,13 +40,16 @@ def none_if_absent(error: ExpressionError, scope: Any, test: Any) -> None:
 
 
 def require_compared(value: Any, place: str) -> None:
-    """Raises MissingField for a compared field without a value. An empty list is an answer."""
+    """Raises MissingField for a compared field without a value. An empty list counts as a value."""
     if type(value) is not list and has_no_text(value):
         raise MissingField(f"{place} has no value", place=place)
 
 
 def has_no_text(value: Any) -> bool:
-    """Like `has_no_value` where a single value is wanted: `<Total currency="EUR"/>` has none."""
+    """Whether a value is empty where a single value is wanted.
+
+    Unlike for `has_no_value`, `<Total currency="EUR"/>` is.
+    """
     return has_no_value(operand_text(value))
 
 
@@ -64,7 +67,7 @@ def has_value_in(owner: Any, field: str) -> bool:
 
 
 def only_with_value(found: Optional) -> Optional:
-    """None in the place of an optional whose value is null, empty or blank."""
+    """Returns the empty optional if the value of `found` is null, empty or blank, and else `found`."""
     return NONE if found.has_value and has_no_value(found.value) else found
 
 

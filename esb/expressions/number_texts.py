@@ -1,6 +1,8 @@
-"""Reads a field with a number that is used as a text. It keeps the digits of the sender: the revision 2.0 is `2.0`.
-But a REAL column and pandas also write the order 4711 as 4711.0, and a shape makes the number 3 of the month `03`.
-Also checks the digits that are used as seconds."""
+"""Checks number fields that are used as text, and digits that `timestamp()` takes for seconds.
+
+A number keeps the digits of the sender: the revision 2.0 is `2.0`. But a REAL column and pandas also write the order
+4711 as 4711.0, and a shape makes the number 3 of the month `03`.
+"""
 
 from __future__ import annotations
 

@@ -39,7 +39,9 @@ MAX_LENGTH: Final = 50_000_000
 
 
 class TypeMismatch(ExpressionError):
-    """The types do not fit. `operator`, `values` and the index of the `argument` let the message name the fields."""
+    """An operator or function got values of the wrong types. `operator`, `values` and the index of the `argument` let
+    the message name the fields.
+    """
 
     code = "M254"
 
@@ -62,7 +64,9 @@ class InexactMismatch(TypeMismatch):
 
 
 class UnreadableValue(ExpressionError):
-    """A text that is no number, timestamp or pattern. Its beginning is shown, except for fields that hold secrets."""
+    """The error for a text that cannot be parsed as a number, timestamp or pattern. Its message shows the beginning of
+    the text, except for fields that hold secrets.
+    """
 
     code = "M259"
 
@@ -77,7 +81,7 @@ class UnreadableValue(ExpressionError):
 
 
 class Meter:
-    """Counts the steps of one evaluation."""
+    """Counts the steps of one evaluation, and stops it when its budget is spent."""
 
     __slots__ = ("budget", "left")
 

@@ -84,7 +84,9 @@ class TemplateProgram:
 
 
 def fields_of(tree: Any) -> frozenset[str]:
-    """Returns the longest paths: `body.Order.Total`, `header["x-channel"]`. A loop variable has its list's path."""
+    """Returns the full paths of the message fields that a syntax tree reads: `body.Order.Total`, `header["x-channel"]`.
+    A loop variable has its list's path.
+    """
     return frozenset(_paths(tree, {}))
 
 
@@ -239,7 +241,9 @@ class Program:
         return self._fields
 
     def reads(self, variable: str, /) -> bool:
-        """Whether the expression has this variable. A field, a text or a macro's variable of that name is none."""
+        """Whether the expression reads this variable. A field, a text or a macro's variable of that name does not
+        count.
+        """
         return _reads(self.tree, variable)
 
     def evaluate(self, scope: Mapping[str, Any]) -> Any:
@@ -255,7 +259,9 @@ class Program:
             del failed  # otherwise the error and this frame would reference each other
 
     def prepare(self) -> EvaluateFunction:
-        """Returns the function, which is generated on first use: checking a configuration does not need it."""
+        """Generates and returns the Python function of the expression. That happens on first use, because checking a
+        configuration does not need it.
+        """
         if self._run is not None:
             return self._run
         compiler = ExpressionCompiler(self._functions)
@@ -275,7 +281,7 @@ class Program:
         return self._hidden(self._error_mapper.map_error(error, scope), scope).with_traceback(None)
 
     def _hidden(self, error: ExpressionError, scope: Mapping[str, Any]) -> ExpressionError:
-        """Each error passes here before it leaves the expression."""
+        """Removes hidden values and secrets from an error, and returns it. Each error passes here before it leaves."""
         hide_values(error, self._mask(), self.text, scope)
         return error
 
@@ -317,7 +323,9 @@ class Program:
         return program
 
     def truth(self, scope: Mapping[str, Any]) -> Any:
-        """The value of a condition. In format 2 a field may spell true or false, and is false without a value."""
+        """Evaluates the expression as a condition. In format 2 a field may spell true or false, and is false without a
+        value.
+        """
         if self.type != "dyn" or not is_new(self.tree):
             return element_text(self.evaluate(scope))
         try:
@@ -336,7 +344,9 @@ class Program:
         return self._for_items
 
     def with_all_matches(self, choice: PathChoice | None = None) -> Program:
-        """The list of all matches, if the expression is a path with selectors; else this program."""
+        """Returns a program that gives the list of all matches, if this one is a path with selectors; else this
+        program.
+        """
         if not is_selection(self.tree):
             return self
         return Program(
@@ -353,5 +363,5 @@ class Program:
         return deciding_leaves(self, bits)
 
     def trace(self, scope: Mapping[str, Any]) -> Trace:
-        """The value, the value of every leaf, and which leaves decided."""
+        """Evaluates the expression, and returns its value, that of every sub-condition, and which of them decided."""
         return trace_evaluation(self, scope)

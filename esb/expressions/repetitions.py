@@ -121,8 +121,9 @@ def _note_meaning(value: Any, use: ListUse, rules: TreeRules, names: tuple[str, 
 
 
 def declared_repeat(scope: Any, value: Any, use: ListUse) -> bool | None:
-    """Whether a shape lets the field of a single value repeat; None when none has said it. A number or a boolean has no
-    mark, so its path is looked up."""
+    """Whether a shape declares that the field of a single value may repeat; None if no shape says. A number or a
+    boolean has no mark, so its path is looked up.
+    """
     if isinstance(value, (str, dict)):
         return may_repeat(value)
     return None if (field := declared_field(scope, use.names)) is None else field.repeats
@@ -137,7 +138,9 @@ def _asks_for_keys(value: Any, use: ListUse) -> bool:
 
 
 def _without_items(scope: Any, value: Any, use: ListUse, rule: Rule) -> Any:
-    """A field without a value has no items. In format 1 an empty element is one item."""
+    """Returns the empty list for a field without a value, or "" for the size of a text. In format 1 an empty element is
+    one item.
+    """
     if rule.is_new:
         is_text = use.kind == "size" and isinstance(value, str) and not TREE_RULES[body_scope(scope).format].xml
         return "" if is_text else []
@@ -148,7 +151,9 @@ def _without_items(scope: Any, value: Any, use: ListUse, rule: Rule) -> Any:
 
 
 def _may_be_components(value: Any) -> bool:
-    """A variable outlasts the format of the body that it was taken from."""
+    """Whether a value looks like one field with numbered components, as in HL7 or EDI. The value must tell, because a
+    variable outlasts the format of the body that it was taken from.
+    """
     is_numbered = type(value) is dict and all(
         isinstance(key, str) and len(key) < 3 and is_position(key) for key in value
     )
@@ -160,6 +165,10 @@ def _repetition(rules: TreeRules, names: tuple[str, ...]) -> str:
 
 
 def _is_one_field(value: Any, use: ListUse, repetition: str) -> bool:
+    """Whether a single field of a numbered format (HL7, EDI) counts as a list of one.
+
+    Raises M752 if that is ambiguous.
+    """
     if type(value) is dict:
         if use.kind == "size":
             return repetition != "never"
@@ -179,17 +188,19 @@ def _is_one_field(value: Any, use: ListUse, repetition: str) -> bool:
 
 
 def size_hint(path: str) -> str:
-    """The two forms of `size` that have one meaning for a text that can repeat."""
+    """Returns the advice to write `length()` or `count()` in place of an ambiguous `size()` of a text that can
+    repeat.
+    """
     return f"write length({path}) for its characters, or count({path}) for its repetitions"
 
 
 def letters_hint(path: str, call: str) -> str:
-    """The two forms of a call that takes a text or a list."""
+    """Returns the advice on how to apply an ambiguous call to the characters of a text, or to its repetitions."""
     return f"write string({path}).{call} for the characters, or {path}[*].{call} for the repetitions"
 
 
 def loop_hint(path: str) -> str:
-    """The two forms of a loop that have one meaning for an element that came once."""
+    """Returns the advice on how to loop over the repetitions, or over the names, of an element that came once."""
     return f"loop over {path}[*] for its repetitions, or over {path}.keys() for its names"
 
 
@@ -203,7 +214,9 @@ def _two_meanings(use: ListUse, found: str, hint: str) -> ExpressionError:
 
 
 def is_length(compared_with: int | None) -> bool:
-    """Whether the size of a text is its length, or the answer is the same for a list of one."""
+    """Whether `size()` of a text may be taken as its length, judged by the number that it is compared with. That is so
+    for 5 or more, and for 0 or less, where a list of one gives the same answer.
+    """
     return compared_with is not None and not 0 < compared_with < _FEWEST_CHARACTERS
 
 
@@ -220,6 +233,7 @@ def _is_one_segment(use: ListUse) -> bool:
 
 
 def _is_one_element(scope: Any, value: Any, use: ListUse, names: tuple[str, ...], repeats: bool | None) -> bool:
+    """Whether a single XML element counts as a list of one in this use. Raises M752 if that is ambiguous."""
     if use.kind in ("list", "index") or (use.kind == "loop" and use.fields):
         return names[-1] != TEXT_KEY
     is_item = repeats is None and is_list_of(names[-2], names[-1])
@@ -268,8 +282,11 @@ def _is_one_object(value: dict[Any, Any], use: ListUse) -> bool:
 
 
 def absent_list(scope: Any, error: ExpressionError, use: ListUse, offset: int) -> list[Any]:
-    """Returns the list for a path whose last name, at `offset` or behind it, is missing. Raises the error for any other
-    fault, and in a format that writes empty lists."""
+    """Returns the list that stands for a missing repeatable field: the empty one, or the body as its only message.
+
+    The last name of the path, at `offset` or behind it, must be the missing one. Raises `error` for any other fault,
+    and in a format that writes empty lists.
+    """
     rules = TREE_RULES[body_scope(scope).format]
     name = (full_names(scope, use.names) or use.names)[-1]
     if getattr(error, "field", None) != name or error.offset < offset:
@@ -316,6 +333,7 @@ def _head_above(tree: Any, name: str) -> str:
 
 
 def _is_empty_list(rules: TreeRules, names: tuple[str, ...], use: ListUse) -> bool:
+    """Whether a missing field at this path means an empty list in the body's format."""
     if not rules.numbered:
         return rules.xml and names[0] == "body" and not is_attribute(names[-1])
     if not is_position(names[-1]):

@@ -17,7 +17,9 @@ PARTS_NAME: Final = "parts of the lines"
 
 
 class Line(Struct, frozen=True):
-    """A line of Python. `node` is the part that may fail there, `base` the first name in its chain of fields."""
+    """A line of generated Python. `node` is the part of the expression that may fail there, and `base` the first name
+    in its chain of fields.
+    """
 
     text: str
     node: Any = None
@@ -30,7 +32,7 @@ class Line(Struct, frozen=True):
 
 
 class LineParts:
-    """The parts that can guess in the lines of one generated module."""
+    """Maps the running line of a generated module to its node of the expression, if that node can make a guess."""
 
     __slots__ = ("_by_instruction", "_lines")
 
@@ -49,7 +51,9 @@ class LineParts:
 
 
 def running_part() -> Any:
-    """The node of the innermost running part that can guess. None outside of expressions."""
+    """Searches the call stack for the expression node that is being evaluated, so that a guess can name it. Returns the
+    innermost node that can guess, or None outside of expressions.
+    """
     frame = currentframe()
     while frame is not None:
         parts = frame.f_globals.get(PARTS_NAME)

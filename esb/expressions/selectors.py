@@ -27,8 +27,9 @@ MATCHES: Final = "matches"
 
 
 def split_path(node: Any) -> tuple[Any, list[Any]]:
-    """The part of a path before its first selector, and the nodes from that selector on. A path without a selector has
-    no such nodes."""
+    """Splits a path at its first selector into the node before it and the list of nodes from it on. The list is empty
+    for a path without a selector.
+    """
     head = node
     steps = list[Any]()
     count = 0
@@ -70,7 +71,9 @@ def has_fields_of_one_list(call: Call) -> bool:
 
 
 def items_above(node: Any) -> Index | None:
-    """The `Line[*]` of `Line[*].Price`, which leaves out the items without that field. None for any other part."""
+    """Returns the list node `Line[*]` of a path such as `Line[*].Price`, or None for any other node. The whole path
+    leaves out the items without that field.
+    """
     if not is_plural(node):
         return None
     steps = split_path(node)[1]
@@ -79,7 +82,9 @@ def items_above(node: Any) -> Index | None:
 
 
 def all_matches(node: Any, choice: PathChoice | None = None) -> Index:
-    """The path as the list of its matches. With `EVERY`, a match that is a list gives its items."""
+    """Wraps a path in a node that gives the list of all its matches. With `EVERY`, a match that is a list gives its
+    items.
+    """
     selector = Selector(start=node.end, end=node.end, choice=choice, is_every=True)
     return Index(start=node.start, end=node.end, operand=node, index=selector, type="list", rules=node.rules)
 
@@ -96,7 +101,7 @@ class ComputedChoice(NamedTuple):
     memo: dict[Any, Any]
 
     def chosen(self, scope: Any, meter: Meter, values: Sequence[Any], *, numbered: bool) -> list[Any]:
-        """The matches among the items of these values."""
+        """Returns the items of `values` that the selector matches. It indexes the items once for repeated searches."""
         searched, items, owners, index = self.memo.get(id(self.choice), ((), [], [], None))
         if index is None or len(searched) != len(values) or not all(map(is_, searched, values)):
             items = _charged_items(meter, values, numbered=numbered)
@@ -114,8 +119,11 @@ class ComputedChoice(NamedTuple):
 
 
 def follow_path(scope: Any, meter: Meter, start: Any, steps: Sequence[Any]) -> list[Any]:
-    """The values that the steps lead to. A step is a name, an index or a choice. Items that lack a name are left
-    out. Raises KeyAbsent when all lack it, unless it names a list and no similar name is there."""
+    """Follows the steps of a path with selectors from `start`, and returns all values that they lead to.
+
+    A step is a name, an index or a choice. Items that lack a name are left out. Raises KeyAbsent when all lack it,
+    unless it names a list and no similar name is there.
+    """
     if type(start) is list and len(steps) == 1 and steps[0] is EVERY:  # each use of a named value
         meter.charge(len(start))
         return start.copy()

@@ -55,7 +55,7 @@ def exact_number(number: int | float | Decimal) -> int | float | Decimal:
 
 
 def truth_in(text: str) -> bool | None:
-    """True or false for these words in any case of letters; else None."""
+    """Parses the words "true" and "false" in any letter case. Returns None for any other text."""
     return _TRUTHS.get(text.strip().lower()) if len(text) < 50 else None
 
 
@@ -76,8 +76,11 @@ def zone_of_scope(scope: Any) -> tzinfo:
 
 
 def with_mark_of_scope(scope: Any, value: Any) -> Any:
-    """A text such as `1,250` or `1.250` that has no decimal mark, with that of the file that was read. Beside a decimal
-    comma the second is unclear: it can be a computed text or a variable."""
+    """Tags an ambiguous number text such as `1,250` or `1.250` with the decimal mark of the file that was read.
+
+    Other values are returned as they are. Beside a decimal comma `1.250` is tagged as unclear, because it can be a
+    computed text or a variable.
+    """
     if type(value) is not str:
         return value
     separator = value[-4:-3]

@@ -67,8 +67,11 @@ def on_other_day(moment: datetime, day: date, zone: tzinfo) -> datetime:
 
 
 def calculate_times(operator: str, left: Any, right: Any, zone: tzinfo | None = None) -> date | timedelta | None:
-    """`left + right` or `left - right`; None if the values do not fit. A text of ISO 8601 counts as its day or time.
-    `zone` is that of the bus. Without it, only a timestamp among the values can tell it."""
+    """Adds or subtracts days, timestamps and durations. Returns None if the values do not fit.
+
+    A text of ISO 8601 counts as its day or time. `zone` is that of the bus. Without it, only a timestamp among the
+    values can tell it.
+    """
     if type(left) is datetime and type(right) is timedelta:  # the usual case
         return _move(left, duration_ns(right) if operator == "+" else -duration_ns(right))
     if isinstance(left, timedelta) and operator == "+":

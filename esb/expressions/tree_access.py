@@ -83,7 +83,9 @@ def is_bare_element(operand: Any, key: Any) -> bool:
 
 
 def position_owner(scope: Any, operand: Any) -> Any:
-    """The value in which a field's number is looked up. It is the operand itself, unless the format has positions."""
+    """Returns the value in which a field number such as `.1` is looked up. In a format with numbered fields that is the
+    operand's numbered parts, and else the operand itself.
+    """
     if not TREE_RULES[body_scope(scope).format].numbered:
         return operand
     if type(operand) is Optional and operand.has_value:
@@ -183,7 +185,7 @@ def refuse_repeated(scope: Any, value: Any, place: str, others: Any) -> None:
 
 
 def require_bool(value: Any) -> bool:
-    """Returns the value of a condition that is an XML element with attributes. Raises NotBool for any other."""
+    """Returns a condition's value as a boolean, also from an XML element with attributes. Raises NotBool otherwise."""
     value = element_text(value)
     if type(value) is bool:
         return value

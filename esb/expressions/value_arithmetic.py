@@ -33,6 +33,7 @@ _OF_INTS: Final = {"+": add_ints, "-": sub, "*": mul}
 
 
 def _calculation(operator: str) -> Calculation:
+    """Builds the function of an arithmetic operator that reads texts as numbers or times, and calculates exactly."""
     of_ints = _OF_INTS.get(operator)
     general = CEL_FUNCTIONS[operator]
 
@@ -81,7 +82,7 @@ def negate_value(scope: Any, value: Any) -> Any:
 
 
 def join_texts(_scope: Any, left: Any, right: Any) -> Any:
-    """`left + right` beside a text: a number or a day is its text, and null is the empty text."""
+    """Concatenates two values for a `+` beside a text. A number or a day gives its text, and null the empty text."""
     if isinstance(left, str) and isinstance(right, str):
         return operators.concatenate(left, right)
     return operators.add(as_text(left), as_text(right))
@@ -95,8 +96,9 @@ def as_text(value: Any) -> Any:
 
 
 def add_fields(scope: Any, left: Any, right: Any) -> Any:
-    """`left + right` where the expression does not say what the fields are. Raises ExpressionError for two texts that
-    are numbers."""
+    """Implements `+` for fields of unknown type: adds or concatenates, as their values suggest. Raises ExpressionError
+    for two texts that are numbers.
+    """
     if isinstance(left, (list, bytes)) or isinstance(right, (list, bytes)):
         return operators.add(left, right)
     numbers = [
@@ -111,7 +113,7 @@ def add_fields(scope: Any, left: Any, right: Any) -> Any:
 
 
 class TwoMeanings(ExpressionError):
-    """`+` got two texts that are numbers."""
+    """The error for `+` of two texts that are numbers, which could be added or joined."""
 
     code = "M410"
 

@@ -43,8 +43,11 @@ _NO_PLAIN_NUMBER: Final = re.compile(r"[^\w\0]|[eE]|\d[A-Za-z]")
 
 
 def equal_values(scope: Any, left: Any, right: Any, meter: Meter) -> bool:
-    """`left == right`. No value equals only no value. A text equals the number, boolean or time that it spells. Raises
-    ExpressionError for a text that only resembles the other value."""
+    """Implements `==` by meaning: a text equals the number, boolean or time that it spells.
+
+    A missing or empty value equals only another such value. Raises ExpressionError for a text that only resembles the
+    other value.
+    """
     if type(left) is type(right):
         if type(left) in _PLAIN_TYPES or (type(left) in (str, SchemaText) and left == right):
             return bool(left == right)
@@ -81,7 +84,9 @@ def equal_as_texts(_scope: Any, left: Any, right: Any, _meter: Meter) -> bool:
 
 
 def is_among(scope: Any, item: Any, container: Any, meter: Meter) -> bool:
-    """`item in container`: an item of a list, or a key of a map. No value has no items."""
+    """Implements `item in container` by meaning, for the items of a list or the keys of a map. A container without a
+    value has no items.
+    """
     if isinstance(container, (list, tuple)):
         meter.charge(len(container) >> 3)
         is_text = isinstance(item, str) and not decimal_mark_of(item)
@@ -96,7 +101,7 @@ def is_among(scope: Any, item: Any, container: Any, meter: Meter) -> bool:
 
 
 def _is_certainly_not_in(text: str, items: Sequence[Any]) -> bool:
-    """Searches a list of texts for another spelling of a text, without a step of Python for each item."""
+    """Whether a list of texts certainly has no other spelling of `text`. A fast path without a Python loop."""
     word = text.strip()
     try:
         joined = "\0".join(items)
@@ -110,7 +115,9 @@ def _is_certainly_not_in(text: str, items: Sequence[Any]) -> bool:
 
 
 def spelling_of_key(scope: Any, operand: Any, key: Any) -> Any:
-    """The key as a map spells it, or as the index of a list. Without such a spelling, the key itself."""
+    """Returns the key of the map that means the same as `key`, or `key` as an index of the list. Without such a
+    spelling, it returns `key` itself.
+    """
     owner = unwrap_optional(operand)
     if isinstance(owner, (list, tuple)):
         place = number_in(scope, key) if isinstance(key, str) else None
@@ -137,7 +144,9 @@ def spelling_of_key(scope: Any, operand: Any, key: Any) -> Any:
 
 
 def required_key(scope: Any, operand: Any, key: Any) -> Any:
-    """Like `spelling_of_key`. Raises KeyAbsent when the item is not there for lack of a value."""
+    """Returns the key as the map or list spells it. Raises KeyAbsent if the item is missing because the key or the
+    container has no value.
+    """
     key = spelling_of_key(scope, operand, key)
     is_entry = isinstance(operand, Mapping) and find(operand, key) is not ABSENT
     if not is_entry and (has_no_value(key) or has_no_value(operand)):
@@ -185,7 +194,7 @@ def _quick_keys(left: Any, right: Any) -> tuple[Any, Any] | None:
 
 
 def _times_of(left: str, right: str) -> tuple[datetime, datetime] | None:
-    """Two declared times, if both have an offset, and at most microseconds."""
+    """Parses two declared times, if both have an offset and at most microseconds; else returns None."""
     try:
         are_plain = _is_plain_time(left) and _is_plain_time(right)
         return (datetime.fromisoformat(left), datetime.fromisoformat(right)) if are_plain else None
@@ -194,8 +203,10 @@ def _times_of(left: str, right: str) -> tuple[datetime, datetime] | None:
 
 
 def order_keys(scope: Any, values: Sequence[Any], operator: str) -> Sequence[Any]:
-    """Values that Python orders as `<` orders the given ones, which all have a value. Raises ExpressionError when texts
-    have no clear order, or cannot be read as the numbers beside them."""
+    """Returns sort keys by which Python orders the values as `<` of expressions does. None of the values may be empty.
+
+    Raises ExpressionError when texts have no clear order, or cannot be read as the numbers beside them.
+    """
     values = [with_mark_of_scope(scope, operand_text(value)) for value in values]
     keys = value_order.order_keys(values, zone_of_scope(scope), operator)
     if keys is values and any(map(is_number, values)):
