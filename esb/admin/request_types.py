@@ -337,6 +337,10 @@ class ResetSourceRequest(NamedSource, Action, total=False):
     id: str
 
 
+class RunSourceRequest(NamedSource, Action, total=False):
+    id: str
+
+
 class SeekSourceRequest(NamedSource, Action, total=False):
     """Has either `offset` (a number, "earliest" or "latest") or the time `at`."""
 

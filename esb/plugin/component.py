@@ -87,7 +87,7 @@ Trait = Literal[
     "null cells", "own days", "own numbers", "no days", "accumulates", "whole lists", "typed columns",
     "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
     "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions", "passes requests", "no body",
-    "partitions", "broker", "unstored", "folder", "polls", "arranges xml", "pure",
+    "partitions", "broker", "unstored", "folder", "polls", "arranges xml", "pure", "runs at open", "runs at reset",
 ]  # fmt: skip
 """A property of a component that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
@@ -100,6 +100,8 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "one process if its messages lead to an order",
     "broker": "targets: publishes to a broker, so esb reports the `properties` of a source that it leaves out",
     "polls": "sources: pauses by `Context.clock` or `Context.stopping`, so any other long wait is a problem",
+    "runs at open": "sources: polls as soon as it opens, and loses nothing when it closes, so **Run now** reopens it",
+    "runs at reset": "sources: `esb sources reset` only begins a run, so **Run now** resets it",
     "login": "sources: logs in at another system, so its `auth` is a login for outgoing calls",
     "waits": "sources: `accept` waits for as long as `limit` or `quota` needs, and does not answer with `OverLimit`",
     "callers": "sources: checks its senders with `Context.authenticate`. `esb check` tests its options `scopes` and "

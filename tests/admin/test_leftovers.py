@@ -27,7 +27,13 @@ pytestmark = pytest.mark.slow
 ENDPOINTS = {(item.method, item.path): item for item in list_endpoints()}
 ONLY_REFUSED = {
     "other nodes": ("/reclaim", "/nodes/forget", "/nodes/change", "/tables/exchange", "/replay", "/replan"),
-    "sources with a position": ("/sources/seek", "/sources/reset", "/sources/release", "/topics/replay"),
+    "sources with a position": (
+        "/sources/seek",
+        "/sources/reset",
+        "/sources/run",
+        "/sources/release",
+        "/topics/replay",
+    ),
     "other ways to deploy": ("/approve", "/drafts/write", "/drafts/close", "/tables/restore", "/tables/accept"),
     "approvers and other editors": ("/tables/approve", "/drafts/merge"),
     "contracts, shadows and channels": ("/waive", "/acks/close", "/compared/forget", "/alerts/test"),

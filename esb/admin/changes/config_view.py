@@ -19,6 +19,7 @@ from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.impact_view import ChangeJson
 from esb.admin.changes.kept_access import AccessConflict, keep_access
 from esb.admin.control_bus import ControlBus
+from esb.admin.operation.sources import can_run_now
 from esb.admin.request_parsing import check_name, parse_limit
 from esb.admin.request_types import ConfigTextRequest, EarlierRequest, Named, NoParameters
 from esb.config.file_paths import plugins_folder
@@ -131,6 +132,7 @@ class CaseJson(TypedDict):
 class RouteConfig(TypedDict):
     why: str
     sources: list[ComponentJson]
+    runnable: list[str]
     from_routes: list[str]
     steps: list[StepText]
     cases: list[CaseJson]
@@ -258,15 +260,17 @@ def mask_value(key: str, value: Any, mask: Mask) -> Any:
 
 
 async def show_route(control: ControlBus, request: Named) -> RouteConfig:
-    """The sources, steps, cases, recipients and settings of a route."""
+    """The sources, steps, cases, recipients and settings of a route. `runnable` names its exports and polls."""
     bus = control.require_bus()
     config = bus.config.written
     route = config.routes[check_name("route", request["name"], config.routes)]
     mask = mask_of(bus)
     retain = retention_by_name(config)[route.name]
+    named = config.named_sources(route.name)
     return {
         "why": route.why,
         "sources": [_describe_component(source, mask) for source in route.sources],
+        "runnable": [name.removeprefix("route.") for name, spec in named.items() if can_run_now(spec)],
         # A subscription is among the sources.
         "from_routes": RouteGraph(config.routes, without=("topic",)).preceding()[route.name],
         "steps": [_with_writes(_describe_step(step, mask), describe_changes(config, step)) for step in route.do],

@@ -11,7 +11,7 @@ from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.operation.backup import back_up_store
 from esb.admin.operation.pauses import drain_bus, pause, resume
 from esb.admin.operation.source_seek import RELEASE_PATH, SEEK_PATH, release_source, seek_source
-from esb.admin.operation.sources import list_sources, reset_source
+from esb.admin.operation.sources import list_sources, reset_source, run_source
 from esb.admin.operation.targets import probe_target, retry_now
 from esb.admin.operation.topics import list_topics, replay_subscription
 
@@ -31,6 +31,13 @@ OPERATION_ENDPOINTS: Final = (
         about="Lets a source begin at its start, or at other values; an id makes it one reset for all workers",
         handler=reset_source,
         request=requests.ResetSourceRequest,
+    ),
+    Endpoint(
+        method="POST",
+        path="/sources/run",
+        about="Lets an export or a poll run now, and keeps its position; an id makes it one run for all workers",
+        handler=run_source,
+        request=requests.RunSourceRequest,
     ),
     Endpoint(
         method="POST",

@@ -1,4 +1,4 @@
-"""Endpoints that list and reset the positions of sources."""
+"""Endpoints that list and reset the positions of sources, and that let a source run now."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from esb.admin.api.name_fields import SourceName, show_source
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.source_lag import SourceLag, list_source_lags, merge_lags
 from esb.admin.request_parsing import BadRequest, UnknownName, check_name, parse_action
-from esb.admin.request_types import ResetSourceRequest, Withholding
+from esb.admin.request_types import ResetSourceRequest, RunSourceRequest, Withholding
 from esb.admin.serializers import WithNext
 from esb.admin.store import source_positions
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
 from esb.config.specs.components import SourceSpec
-from esb.engine.ingress.source_runner import sources_of
+from esb.engine.ingress.source_runner import SourceState, sources_of
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox import positions
 from esb.engine.store.outbox.transaction import Transaction
@@ -46,6 +46,10 @@ class SourceList(TypedDict):
 class SourceReset(WithNext):
     reset: SourceName
     position: str
+
+
+class SourceRun(WithNext):
+    started: SourceName
 
 
 async def list_sources(control: ControlBus, request: Withholding) -> SourceList:
@@ -91,9 +95,7 @@ async def reset_source(control: ControlBus, request: ResetSourceRequest) -> Sour
             raise BadRequest(f"source {shown} needs an offset or a time, such as --offset earliest")
         raise _no_position(shown, component.name)
     check_name("source", name, known, control.names)
-    at = int(control.current_time * 1000)
-    values = request.get("values") or {}
-    reset = msgspec.json.encode({"id": request.get("id") or uuid4().hex, "at": at, "values": values})
+    reset = _encode_reset(control, request.get("id"), request.get("values") or {})
     position = await _describe(control, name, known[name], reset)
     if not position:
         raise _no_position(shown, known[name].component.name)
@@ -104,11 +106,52 @@ async def reset_source(control: ControlBus, request: ResetSourceRequest) -> Sour
         source_positions.save_reset(transaction, f"route.{name}", reset)
 
     await control.access.commit(save)
-    if control.bus is not None:
-        for state in control.bus.inbound.sources:
-            if state.name == f"route.{name}":
-                state.changed.set()
+    for state in _list_states(control, name):
+        state.changed.set()
     return {"reset": name, "position": position, "next": "esb sources"}
+
+
+async def run_source(control: ControlBus, request: RunSourceRequest) -> SourceRun:
+    """Lets an export or a poll run outside its schedule. A poll goes on from its position, so it repeats nothing."""
+    control.require_bus()
+    known = {name.removeprefix("route."): spec for name, _, spec in sources_of(control.config)}
+    name = check_name("source", resolve_source_name(control.config, request["name"]), known, control.names)
+    shown = show_source(control.names, name)
+    if not can_run_now(known[name]):
+        raise BadRequest(f"source {shown} is neither an export nor a poll, so it cannot be started")
+    states = _list_states(control, name)
+    if any(state.pause_reason is not None for state in states):
+        raise BadRequest(f"source {shown} is paused, so it was not started. Resume it first")
+    if any(state.closed_reason for state in states):
+        raise BadRequest(f"source {shown} is outside its window, so it was not started. Wait until the window opens")
+    action = parse_action(request, "run")
+    reset = _encode_reset(control, request.get("id"), {})
+
+    def save(transaction: Transaction) -> None:
+        log_action(transaction, action, f"source {name}")
+        if "runs at reset" in known[name].traits:
+            source_positions.save_reset(transaction, f"route.{name}", reset)
+
+    await control.access.commit(save)
+    for state in states:
+        state.changed.set()
+    return {"started": name, "next": "esb status"}
+
+
+def can_run_now(spec: SourceSpec) -> bool:
+    """Whether a source can be started outside its schedule."""
+    return not spec.traits.isdisjoint(("runs at open", "runs at reset"))
+
+
+def _encode_reset(control: ControlBus, given_id: str | None, values: dict[str, str]) -> bytes:
+    at = int(control.current_time * 1000)
+    return msgspec.json.encode({"id": given_id or uuid4().hex, "at": at, "values": values})
+
+
+def _list_states(control: ControlBus, name: str) -> list[SourceState]:
+    """The states of a source in this process, which opens it again when they change."""
+    states = () if control.bus is None else control.bus.inbound.sources
+    return [state for state in states if state.name == f"route.{name}"]
 
 
 def resolve_source_name(config: Config, given: str) -> str:

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import datetime, tzinfo
 from typing import Any, Final, Literal
+from uuid import uuid4
 
 from aiohttp import web
 
@@ -14,6 +15,7 @@ from esb.admin.changes.config_view import RouteConfig, TargetConfig
 from esb.admin.messages.search import SearchResult
 from esb.admin.monitoring.part_activity import Activity
 from esb.admin.operation.pauses import Paused, Resumed
+from esb.admin.operation.sources import SourceRun
 from esb.admin.operation.targets import Probed
 from esb.admin.request_parsing import BadRequest, check_name
 from esb.admin.typed_times import place_in_zone
@@ -52,6 +54,20 @@ async def pause(visit: Visit) -> web.Response:
 
 async def resume(visit: Visit) -> web.Response:
     return await resume_part(visit, "route")
+
+
+async def run_now(visit: Visit) -> web.Response:
+    """Starts an export or a poll of the route, and goes back to its page."""
+    name = visit.request.match_info["name"]
+    source = (await visit.form()).get("source") or name
+    try:
+        response = await visit.post(SourceRun, "/sources/run", name=source, id=uuid4().hex)
+    except Refused as error:
+        if error.status != 400:
+            raise
+        return await show_route(visit, notice=Notice("failing", f"Not started: {error}."), http_status=400)
+    text = f"Source {response['started']} runs now. Its messages appear under Recent messages."
+    return visit.redirect(part_url("route", name), done(response, text, ""))
 
 
 def part_url(scope: Scope, name: str) -> str:

@@ -74,6 +74,7 @@ PAGES: Final = (
     Page("GET", "/ui/routes/{name}", parts.show_route, is_live=True),
     Page("POST", "/ui/routes/{name}/pause", parts.pause),
     Page("POST", "/ui/routes/{name}/resume", parts.resume),
+    Page("POST", "/ui/routes/{name}/run", parts.run_now),
     Page("GET", "/ui/targets/{name}", target.show_target, is_live=True),
     Page("POST", "/ui/targets/{name}/pause", target.pause),
     Page("POST", "/ui/targets/{name}/resume", waiting_update.resume),

@@ -153,7 +153,7 @@ S3_SOURCE: Final = Component(
     warnings=lambda options: [*bucket_warnings(options), *order_warnings(options)],
     exclusive_names=s3_source.exclusive_names,
     probe=s3_source.probe,
-    traits=lambda options: ["polls"] if options.notifications is None else [],
+    traits=lambda options: ["polls", "runs at open"] if options.notifications is None else [],
     rereads=lambda options: options.after == "leave",
     real_location=s3_source.real_location,
     placement="one node",

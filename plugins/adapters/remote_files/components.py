@@ -214,7 +214,7 @@ def _source(name: str, about: str, options: type[Any], library: str, server: str
         source_fields=lambda options: [*file_fields(options.unpack), "path", "folder", "mtime"],
         calls=_calls,
         open=open_source,
-        traits=lambda options: ["polls", "waits"],  # some servers let a file be read only once
+        traits=lambda options: ["polls", "runs at open", "waits"],  # some servers let a file be read only once
         trusted=True,
         check=check_options,
         warnings=order_warnings,

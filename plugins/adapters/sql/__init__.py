@@ -87,6 +87,13 @@ def position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) 
     return describe_position(options, checkpoint, reset)
 
 
+def source_traits(options: SqlSource) -> list[Trait]:
+    """The traits of a source. One that only listens is not reopened, because it would lose notifications."""
+    if options.export is not None:
+        return ["polls", "runs at reset"]
+    return ["polls", "runs at open"] if options.table or options.query else ["polls"]
+
+
 def source_peer(folder: Path) -> AbstractAsyncContextManager[SourcePeer]:
     """Opens the SQLite outbox table from which the source reads in `esb plugin check`."""
     from esb_plugins.adapters.sql.peers import outbox_table
@@ -234,7 +241,7 @@ SOURCE: Final = Component(
     needs_with=driver_of,
     probe=probe,
     position=position,
-    traits=lambda options: ["polls"],
+    traits=source_traits,
     # With `growing` a restart reads again all rows above the floor, such as rows with a time in the future.
     source_id_lifetime=lambda options: 6 * 3600.0 if options.growing is None else None,
     rereads=lambda options: options.growing is not None or options.export is not None,
