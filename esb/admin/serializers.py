@@ -162,10 +162,12 @@ class Contacts(TypedDict):
 
 
 class HoldJson(TypedDict, total=False):
-    """`hold` decides which actions can work, and `waivable` is the rule that a waiver would pass.
-    `is_reconfigured` means that the running configuration is not the one that planned the message."""
+    """`hold` decides which actions can work, and `waivable` is the rule that a waiver would pass. `advised` is the
+    action that the cause makes the right one, or "". `is_reconfigured` means that the running configuration is not the
+    one that planned the message."""
 
     hold: str
+    advised: str
     waivable: str
     is_reconfigured: bool
 

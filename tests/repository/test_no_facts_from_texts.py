@@ -42,7 +42,7 @@ EXCEPTIONS = {
     "the value is `KIND NAME` or `KIND: TEXT`, and the bus writes the kind": """_MENDED erase_from_journal
         audit.html merge_findings format_syslog failed_reply_for count_repairs""",
     "the text is in a file beside the user's files, whose format is fixed": "EarlyFiles.refresh _find_reason",
-    "the editor opens at the row and the cell that the error names": "find_bad_row _find_column find_wrong_value",
+    "the editor opens at the row and the cell that the error names": "find_bad_row _find_column _find_position _find_item",
     "a check of plugins, or their documentation": "_check_example _names_with_reason",
     "the text is a heading of the manual": "_find_names",
     "no words are read": "_of_problems _parse_reply_text is_simple_delivered decoding_error _source_box",

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, Literal
 
+from msgspec import Struct
+
 from esb.message.causes import Cause
 
 HeldAction = Literal["correct", "try-again", "send-anyway", "discard"]
@@ -38,13 +40,42 @@ ACTIONS: Final[Mapping[str, tuple[HeldAction, ...]]] = {
     "undecided": ("try-again", "correct", "send-anyway", "discard"),
     "unknown-outcome": ("send-anyway", "discard"),
 }
-"""The actions for each hold, the advised one first. A hold is the stored cause of an item, or stands in for one."""
+"""The actions for each hold, the most likely one first. A hold is the stored cause of an item, or stands in for one."""
 
 OVERWRITING_HOLDS: Final = frozenset({"order-unknown", "outdated", "replaced"})
 """To send such an item anyway is to overwrite a value that may be newer."""
 
 _DATA_CLASSES: Final = ("decode", "encode", "invalid", "expression")
 _DOUBT_CODE: Final = "W481"
+_NEEDLESS_HOLDS: Final = ("corrected", "duplicate", "replaced", "unstored")
+"""The target has the content of such an item or a newer one, or the item cannot be sent at all."""
+_PASSING_CLASSES: Final = frozenset({"transient", "throttled"})
+_CONTENT_STATUSES: Final = (400, 422)
+"""With any other status a target refuses the address or the login, or has the record already."""
+_CONTENT_CODES: Final = (
+    *("M210", "M211", "M212", "M217", "M218", "M225", "M226", "M229", "M230", "M231", "M232", "M250", "M251", "M254"),
+    *("M255", "M257", "M258", "M259", "M261", "M262", "M291", "M293", "M294", "M344", "M351", "M353", "M361", "M370"),
+    *("M371", "M387", "M388", "M389", "M430"),
+)
+"""The errors about a value of the message. Any other may as well need a change of the configuration or of a table."""
+
+
+class Circumstances(Struct, frozen=True, kw_only=True):
+    """The facts beside its hold that decide whether one action is the right one for an item."""
+
+    code: str = ""
+    status: int | None = None
+    """The status of the target's last response."""
+    attempts: frozenset[str] = frozenset()
+    """The error classes of the attempts of a delivery, or of the failed requests of a message."""
+    maybe_sent: bool = False
+    has_body: bool = True
+    has_target: bool = False
+    """Whether the running configuration has the target of a delivery."""
+    lacks_value: bool = False
+    """Whether a case needs a field that has no value."""
+    may_be_response: bool = False
+    """Whether the wrong value may come from the response of another system."""
 
 
 def name_hold(
@@ -65,10 +96,25 @@ def name_hold(
 
 
 def list_actions(hold: str) -> tuple[HeldAction, ...]:
-    """The actions that can work, the advised one first. A node of another release may name no hold, or a new one."""
+    """The actions that can work, the most likely one first. Another release may name no hold, or a new one."""
     return ACTIONS.get(hold, ACTIONS["undecided"])
 
 
-def advise(hold: str) -> HeldAction | None:
-    """The action to highlight. A list that seems too short has none, since either action can lose rows."""
-    return None if hold == "unconfirmed" else list_actions(hold)[0]
+def advise(hold: str, facts: Circumstances) -> HeldAction | None:
+    """The action that the cause makes the right one. There is none if that depends on something which only a person
+    knows or does, such as whether a second invoice corrects the first, or whether a login has been repaired."""
+    if hold in _NEEDLESS_HOLDS:
+        return "discard"
+    if not facts.has_body:
+        return None
+    if hold == "no-target":
+        return "try-again" if facts.has_target else None
+    if hold == "rejected":
+        return "correct" if facts.status in _CONTENT_STATUSES else None
+    if hold not in ("broken-rule", "failed", "invalid", "parked-by-case"):
+        return None
+    if facts.attempts:
+        is_outage = hold in ("failed", "invalid") and facts.attempts <= _PASSING_CLASSES
+        return "try-again" if is_outage and not facts.maybe_sent else None
+    is_wrong_value = facts.lacks_value or facts.code in _CONTENT_CODES
+    return "correct" if is_wrong_value and not facts.may_be_response else None

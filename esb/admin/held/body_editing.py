@@ -9,7 +9,7 @@ from __future__ import annotations
 import codecs
 import hashlib
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from difflib import SequenceMatcher
 from typing import TYPE_CHECKING, Final
@@ -128,24 +128,6 @@ def _match_lines(old: Sequence[str], new: Sequence[str]) -> Iterator[tuple[int, 
     blocks = SequenceMatcher(None, was, now).get_opcodes() if is_short else [("", 0, len(was), 0, len(now))]
     for _, begin, end, new_begin, new_end in blocks:
         yield from zip(range(head + begin, head + end), range(head + new_begin, head + new_end), strict=False)
-
-
-def find_wrong_value(text: str, error: Mapping[str, object]) -> tuple[int, int] | None:
-    """The start and end of the value that an error is about, as a browser counts them. None where several places fit.
-
-    It is the value of the field that the error names, in JSON or XML, or else the value that the error quotes."""
-    text = _LINE_END.sub("\n", text)
-    patterns = []
-    for name in re.findall(r"[^\W\d][\w-]*", str(error.get("place", "")))[-1:]:
-        patterns += [rf'"{name}"\s*:\s*"([^"]*)"', rf'"{name}"\s*:\s*([\w.+-]+)', rf"<(?:\w+:)?{name}>([^<]*)<"]
-    for value in re.findall(r'"([^"]+)"', str(error["message"])):
-        patterns.append(rf"(?<!\w)({re.escape(value)})(?!\w)")
-    for pattern in patterns:
-        places = [found.span(1) for found in re.finditer(pattern, text)]
-        if len(places) == 1:
-            start, end = (len(text[:position].encode("utf-16-le", "replace")) // 2 for position in places[0])
-            return start, end
-    return None
 
 
 def release_body(item: HeldDetails) -> BodyJson | None:

@@ -222,6 +222,7 @@ async def show_held(control: ControlBus, request: HeldDetailsRequest) -> HeldPag
         details["release"] = preview
         if preview["changed"] and details.get("hold") not in OVERWRITING_HOLDS:
             details["hold"] = "changed-write"
+            details["advised"] = ""
         if preview["changed"]:
             details["waivable"] = ""  # a waiver cannot make the choice
     for details in items:

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import TypedDict
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor
-from esb.admin.held.actions import list_actions, name_hold
+from esb.admin.held.actions import Circumstances, advise, list_actions, name_hold
 from esb.admin.held.release_preview import ReleasePreview
 from esb.admin.held.row_editing import CsvForm
+from esb.admin.held.shown_responses import ResponseJson, read_responses
 from esb.admin.messages.next_steps import HeldFacts, error_class_of, held_next_step
 from esb.admin.serializers import (
     AttemptJson,
@@ -33,6 +36,7 @@ from esb.config.contracts.waivers import FINDING_CODES, broken_rules, rule_name
 from esb.config.model import Config
 from esb.config.sections.part_keys import part_once
 from esb.config.specs.routes import RouteSpec
+from esb.engine.routing.plan_context import decode_decisions
 from esb.engine.staged.bad_parts import TooManyBadParts
 from esb.engine.store.outbox.newer_values import Outdated
 from esb.engine.store.records import file_name
@@ -103,6 +107,7 @@ class HeldDetails(HeldItemJson, FailureJson, VersionsJson, EditNote, WithNext):
     corrected: str
     conflict: ConflictJson | None
     release: ReleasePreview | None
+    responses: list[ResponseJson]
 
 
 class BodyVersions(Struct, frozen=True):
@@ -130,6 +135,11 @@ class DeadLetterDetails(Struct, frozen=True):
         edit = None if record.edited is None else await self._read_last_edit(item)
         content = await self._read_versions(record, edit)
         redactor = (await redactor.with_stored(self.access, record.journey, content.original)).with_body(content.edited)
+        responses = await self.access.query(read_responses, record, self.config.routes.get(item.route))
+        if responses.answers:  # a step may give a value of a response the name of a hidden field
+            redactor = responses.teach(redactor).with_body(content.failing)
+        if responses.repeat_login:
+            content = replace(content, failing=None)
         return {
             **dead_letter_json(record.letter, redactor),
             **self._describe_failure(record, redactor),
@@ -142,6 +152,7 @@ class DeadLetterDetails(Struct, frozen=True):
             "corrected": "",
             "conflict": None,
             "release": None,
+            "responses": await responses.describe(redactor, cut, knows_secrets=content.failing is not None),
             "next": "",
         }
 
@@ -151,7 +162,12 @@ class DeadLetterDetails(Struct, frozen=True):
         if record is None:
             return {}
         hold = _describe_hold(record, outdated, self.config.routes.get(record.letter.route))
-        return {**hold, "is_reconfigured": record.journey.config_hash != self.config.stable_hash}
+        facts = await self.access.query(_read_circumstances, record, self.config)
+        return {
+            **hold,
+            "advised": advise(hold["hold"], facts) or "",
+            "is_reconfigured": record.journey.config_hash != self.config.stable_hash,
+        }
 
     async def read_answer(self, name: str, redactor: Redactor) -> str:
         """The beginning of the target's last response to a delivery, on one line; "" when there was none."""
@@ -265,6 +281,24 @@ def _describe_hold(record: DeadLetterRecord, outdated: Outdated | None, route: R
     return {"hold": hold, "waivable": rule}
 
 
+def _read_circumstances(db: sqlite3.Connection, record: DeadLetterRecord, config: Config) -> Circumstances:
+    letter = record.letter
+    route = config.routes.get(letter.route)
+    sent = message_queries.read_sent_records(db, record.journey.message.row).get(letter.row) if letter.target else None
+    decisions = decode_decisions(record.journey.trace)
+    has_no_case = record.step == "cases" and not (letter.target or letter.cause or decisions.cases or decisions.errors)
+    return Circumstances(
+        code=record.code,
+        status=sent.record.status if sent else None,
+        attempts=frozenset(attempt.kind for attempt in record.attempts or record.call_attempts),
+        maybe_sent=record.maybe_sent,
+        has_body=(record.edited or record.sent) is not None,
+        has_target=letter.target in config.targets,
+        lacks_value=has_no_case and bool(decisions.missing and route and route.missing),
+        may_be_response=bool(read_responses(db, record, route).suspects.steps),
+    )
+
+
 def describe_next_step(details: HeldDetails) -> str:
     """The next step for an item whose hold is known."""
     facts = HeldFacts(
@@ -276,6 +310,9 @@ def describe_next_step(details: HeldDetails) -> str:
         error_class=details["class"],
         rule=details.get("waivable", ""),
         is_corrected=details["is_edit_untried"],
+        advised=details.get("advised", ""),
+        has_asked=bool(details["responses"] or details["failed_calls"]),
+        has_written=details["release"] is not None,
     )
     return held_next_step(facts)
 

@@ -16,6 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.held.held_plans import plan_held
 from esb.admin.held.release_preview import StoredRequests, preview_release, read_requests
 from esb.admin.messages.message_words import describe_release
 from esb.admin.messages.past_configs import ConfigUnavailable
@@ -75,6 +76,10 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
     edited_body: bytes | None = None
     is_partial: bool = False
     has_more: bool = False
+    lacks_reply: bool = False
+    """Whether the result of a message depends on a reply that only its release gets."""
+    only_looks_up: bool = False
+    """Whether it lacks a reply and has tried no write, so that another failure says nothing about other messages."""
     stale_routes: tuple[str, ...] = ()
     """The routes whose stored event or reply was used, though they may give another one now."""
     is_built_otherwise: bool = False
@@ -245,12 +250,12 @@ def _message_trial(letter: DeadLetter, result: ReplanResult, mask: Mask, config:
 def _try_message(item: StoredItem, replanner: Replanner, mask: Mask) -> DeliveryTrial:
     """The trial of a held message with its writes. A replay makes no choice, so it leaves a message that needs one."""
     seen = SeenMessages()
-    result = replanner.plan(item.message, seen)
+    result = plan_held(replanner, item.message, item.requests, seen)
     mask = seen.hidden_by(mask)
     trial = _message_trial(item.letter, result, mask, replanner.config)
-    trial = replace(trial, edited_body=result.content() if item.letter.edited else None)
+    trial = replace(trial, edited_body=result.content() if item.letter.edited else None, lacks_reply=result.lacks_reply)
     if item.requests is None:
-        return trial
+        return replace(trial, only_looks_up=trial.lacks_reply)
     preview = preview_release(item.requests, replanner.config, replanner, lambda describe: describe(mask))
     lines = tuple(describe_release(preview))
     if preview["changed"]:

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
+
+from msgspec.structs import replace
 
 from esb.admin.messages.next_steps import error_class_of
 from esb.admin.store.dead_letter_queries import DeadLetterRecord
@@ -13,8 +16,9 @@ from esb.engine.routing.compiled_route import CompiledStep
 from esb.engine.routing.plan_context import PlanListener
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.purpose import planning_with
-from esb.engine.staged.resume import replan, stored_message
-from esb.engine.store.records import NewBody
+from esb.engine.staged.resume import NextPlan, decisions_of, replan, restore, stored_message
+from esb.engine.store.outbox.facts import Stage
+from esb.engine.store.records import NewBody, NewMessage
 from esb.engine.store.staged.open_messages import message_with_answers
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import MessageError, NotReady, StoreCorrupt
@@ -42,7 +46,7 @@ class FailureListener(PlanListener):
 
 async def replay_to_failure(bus: Bus, record: DeadLetterRecord, data: bytes) -> bytes | None:
     """The body of the message where its planning failed. None when it may harm the process, or when its configuration
-    can no longer be built."""
+    can no longer be built, or a response is missing."""
     journey = record.journey
     if error_class_of(record) in UNSAFE_CLASSES:
         return None
@@ -65,15 +69,34 @@ async def replay_to_failure(bus: Bus, record: DeadLetterRecord, data: bytes) -> 
         return None
 
 
-def _plan_to_failure(planner: Planner, message: Message, row: OpenMessage, json: Any) -> bytes:
+def _plan_to_failure(planner: Planner, message: Message, row: OpenMessage, json: Any) -> bytes | None:
     """Plans until the failure. A part or an aggregated message begins behind the step that made it."""
     listener = FailureListener(message)
     with planning_with(counts=False, logs=False):
         if row.made not in ("part", "gathered"):
-            planner.plan(message, NewBody(data=message.raw), may_refuse=False, listener=listener)
+            new = planner.plan(message, NewBody(data=message.raw), may_refuse=False, listener=listener).message
         else:
-            replan(planner, row, message.raw, json, listener)
-    return _encode_body(listener.message, json)
+            new = replan(planner, row, message.raw, json, listener)
+        is_at_failure = _pass_requests(planner, new, replace(row, body=message.raw, body_file=None), json, listener)
+    return _encode_body(listener.message, json) if is_at_failure else None
+
+
+def _pass_requests(planner: Planner, new: NewMessage, row: OpenMessage, json: Any, listener: PlanListener) -> bool:
+    """Plans on through the steps with requests, with their stored answers. False: an answer is not stored."""
+    failing = decisions_of(row).step
+    while Stage.parse(new.stage).kind == "remote":
+        waiting = restore(planner, replace(row, stage=new.stage, trace=new.trace), json)
+        if isinstance(waiting, NextPlan):
+            return False
+        answers = row.answers.get(waiting.stop)
+        is_last = all(index <= waiting.stop for index in row.answers)
+        is_skipped = not answers and waiting.attempt(partial(waiting.call, lambda _: True)) is None
+        if is_last and not is_skipped and failing in (waiting.step.name, planner.route.step_name(waiting.stop)):
+            return True
+        if not (answers or is_skipped):
+            return False
+        new = waiting.go_on(answers, listener).new
+    return True
 
 
 def _encode_body(message: Message, json: Any) -> bytes:

@@ -48,6 +48,7 @@ _REMEDIES = {
 """The step before another try, by the hold or by the error class."""
 _INTRODUCTIONS = {
     ("send-anyway", "changed-write"): "choose between the old and the changed requests (esb docs M356):",
+    ("send-anyway", "conflict"): "if the target needs both messages, send it anyway:",
     ("send-anyway", "order-unknown"): "if the target has no newer value:",
     ("send-anyway", "outdated"): "if the target has no newer value:",
     ("send-anyway", "replaced"): "to overwrite the newer value:",
@@ -76,6 +77,11 @@ class HeldFacts(Struct, frozen=True, kw_only=True):
     error_class: str = ""
     rule: str = ""
     is_corrected: bool = False
+    advised: str = ""
+    has_asked: bool = False
+    """Whether a request or its response may be the cause."""
+    has_written: bool = False
+    """Whether it has made a write, which a release does not repeat."""
 
 
 def error_class_of(record: DeadLetterRecord) -> str:
@@ -118,7 +124,8 @@ def delivery_next_step(row: DeliveryRow) -> str:
 
 def held_next_step(item: HeldFacts) -> str:
     """The actions that can work, the advised one first. A discard is left out behind two better ones."""
-    actions = list_actions(item.hold)
+    first = "try-again" if item.has_asked and item.hold == "invalid" else item.advised
+    actions = sorted(list_actions(item.hold), key=lambda action: action != first)
     if item.is_corrected and "try-again" in actions and item.hold not in OVERWRITING_HOLDS:
         return f"esb held release {item.id}"
     offered = [action for action in actions if action != "discard" or action in actions[:2]]
@@ -149,6 +156,8 @@ def _describe_action(action: HeldAction, item: HeldFacts) -> str:
 
 
 def _find_remedy(item: HeldFacts) -> str:
+    if item.hold == "invalid" and item.has_asked and not item.has_written:
+        return "remove the cause at the system that was asked, or fix the configuration"
     if item.hold == "failed" and item.error_class in _REMEDIES:
         return _REMEDIES[item.error_class]
     return _REMEDIES.get(item.hold, "fix the configuration")

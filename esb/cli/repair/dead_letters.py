@@ -328,6 +328,10 @@ def _print_dead_letter(item: HeldDetails) -> None:
         print_line(
             f"  {attempt['n']}. {attempt['at']} {format_failure(attempt, item['target'])} {attempt['ms']} ms {result}"
         )
+    for response in item.get("responses", ()):
+        title = "response" if response["is_read"] else "earlier response"
+        print_line(f"{title} of {printable(response['target'])}{_describe_body(response['body'])}:")
+        print_text(body_text(response["body"]))
     for title, body in (
         ("original", item["original"]),
         ("at the failing step", item["failing"]),

@@ -71,16 +71,21 @@ class DecisionLog(Struct, omit_defaults=True):
 _encode = msgspec.msgpack.Encoder().encode
 
 
+def decode_decisions(trace: bytes) -> DecisionLog:
+    """Decodes the stored decisions of a message, which may have none."""
+    return msgspec.msgpack.decode(trace, type=DecisionLog) if trace else DecisionLog()
+
+
 def with_first_notes(trace: bytes, notes: Sequence[str]) -> bytes:
     """Adds notes to encoded decisions, before the notes that they have."""
-    decisions = msgspec.msgpack.decode(trace, type=DecisionLog) if trace else DecisionLog()
+    decisions = decode_decisions(trace)
     decisions.notes = (*notes, *decisions.notes)
     return _encode(decisions)
 
 
 def with_known_to(trace: bytes, steps: Sequence[str], held_in: str | None = None) -> bytes:
     """Adds steps to `known_to` of encoded decisions, and sets `held_in` if it is given."""
-    decisions = msgspec.msgpack.decode(trace, type=DecisionLog) if trace else DecisionLog()
+    decisions = decode_decisions(trace)
     decisions.known_to = tuple(dict.fromkeys((*decisions.known_to, *steps)))
     if held_in is not None:
         decisions.held_in = held_in

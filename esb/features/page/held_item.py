@@ -10,10 +10,11 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.held.body_editing import MAX_EDITED_BYTES, decode_body, find_wrong_value, fingerprint, release_body
+from esb.admin.held.body_editing import MAX_EDITED_BYTES, decode_body, fingerprint, release_body
 from esb.admin.held.dead_letter_commands import Edited, HeldPage
 from esb.admin.held.dead_letter_details import HeldDetails
 from esb.admin.held.row_editing import BadRow, find_bad_row
+from esb.admin.held.wrong_values import WrongValue, find_wrong_value
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import BodyJson, body_bytes
 from esb.features.page.held import release_selection, send_anyway
@@ -130,6 +131,14 @@ def _open_errors(letter: HeldDetails) -> Sequence[Mapping[str, object]]:
     return letter["errors"] or [{"message": letter["reason"]}]
 
 
+def _locate_error(letter: HeldDetails, text: str, error: Mapping[str, object]) -> WrongValue | None:
+    """The place of an error in the body. An error that is about a response has none."""
+    if any(response["is_read"] for response in letter.get("responses", ())):
+        return None
+    place = str(error.get("place", ""))
+    return find_wrong_value(text, place, str(error["message"]), is_unreadable=letter["class"] == "decode")
+
+
 def _item_of(visit: Visit) -> tuple[str, str]:
     return visit.request.match_info["kind"], visit.request.match_info["id"]
 
@@ -157,7 +166,8 @@ async def _render(
         editor=editor,
         row=row,
         fields=row.list_fields(errors) if row else None,
-        wrong_value=find_wrong_value(editor.text, errors[0]) if errors else None,
+        wrong_value=_locate_error(letter, editor.text, errors[0]) if letter and errors else None,
+        fault=errors[0]["message"] if errors else "",
         offer=offer,
         is_unmasked=bool(unmasking),
         sections=await read_held_notices(visit, letter["message"]) if letter else [],

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.held.actions import OVERWRITING_HOLDS, HeldAction, advise, list_actions
+from esb.admin.held.actions import OVERWRITING_HOLDS, HeldAction, list_actions
 from esb.admin.held.dead_letter_commands import HeldList, HeldRow
 from esb.admin.serializers import GroupJson, HeldItemJson
 from esb.features.page.held_selection import HeldSelection
@@ -50,14 +50,16 @@ def make_offer(
         common: list[HeldAction] = ["try-again", "discard"] if may_try else ["discard"]
         return Offer(selection=selection, count=count, example=example, actions=common, advised=None)
     hold = first.get("hold", "")
+    advice = {item.get("advised") for item in members}
     if hold == "replaced" and count > len(members) and first.get("outdated") != count:
         hold = "failed"  # the example of this group is outdated, but others are not
+        advice = set()
     return Offer(
         selection=selection,
         count=count,
         example=example,
         actions=list_actions(hold),
-        advised=advise(hold),
+        advised=next((action for action in list_actions(hold) if advice == {action}), None),
         hold=hold,
         rule=first.get("waivable", ""),
         is_reconfigured=first.get("is_reconfigured", False),
@@ -69,7 +71,7 @@ async def with_advice(visit: Visit, offer: Offer) -> Offer:
     configuration has been corrected."""
     if offer.overwrites or "correct" not in offer.actions:
         return offer
-    if offer.hold and offer.advised in ("correct", "try-again"):
+    if offer.hold and offer.actions[0] in ("correct", "try-again"):
         for part in list_parts():
             if not part.held_correction:
                 continue

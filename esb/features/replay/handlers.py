@@ -73,6 +73,7 @@ _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9-]{0,63}")
 
 class TrialDetails(TrialJson):
     sent: bool
+    lacks_reply: bool
     outputs: list[OutputJson]
 
 
@@ -82,6 +83,7 @@ class ReplayPreview(WithNext):
     last: Latest[str | None]
     tried: int
     ready: int
+    lacking_reply: int
     replaces_edits: int
     repeats: list[str]
     unguarded: list[str]
@@ -156,7 +158,7 @@ class ReplayStopped(WithNext):
 
 async def preview_replay(control: ControlBus, request: PreviewRequest) -> ReplayPreview:
     """The dry run of a replay. Nothing is changed. `selected` counts all items, `counts` the oldest ones, which are
-    planned; `deliveries` shows the first planned ones."""
+    planned; `deliveries` shows the first planned ones. The results of `lacking_reply` ready items depend on a reply."""
     items = await control.query(select_items, request, MAX_ROWS)
     through = request.get("through") or "now"
     redactor = masking_redactor(control.config, request)
@@ -182,6 +184,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
         "last": format_time(items[-1].accepted_at) if items else None,
         "tried": len(trials),
         "ready": len(ready),
+        "lacking_reply": sum(item.lacks_reply for item in ready),
         "replaces_edits": count_replaced_edits(ready, through),
         "warnings": list_warnings(outdated),
         "repeats": await _list_repeats(control, items),
@@ -233,6 +236,7 @@ async def describe_trial(
         "failure": redactor.redact_text(trial.failure),
         "details": [] if request.get("withhold") else [redactor.redact_text(line) for line in trial.details],
         "sent": trial.is_sent,
+        "lacks_reply": trial.lacks_reply,
         "outputs": outputs,
     }
 

@@ -98,6 +98,9 @@ class ReplayJob(ABC):
         self._configuration = self._bus.config.stable_hash
         self._outdated: set[tuple[str, str]] = set()
         """Released messages, each with a target at which the preview has skipped it. Being held there is no failure."""
+        self._looking_up: set[str] = set()
+        """Released messages whose lookup may miss again. That fails the replay, but only after the other items."""
+        self._misses: list[Setback] = []
 
     @abstractmethod
     def _open(self) -> AbstractAsyncContextManager[Groups]:
@@ -146,6 +149,10 @@ class ReplayJob(ABC):
                 if sent:
                     next_step = began + max(1.0, sent / per_second)
                     size = max(1, min(size * 2, math.floor(per_second)))
+        if self._misses:
+            count = partial(records.count_outcomes, name=self._name, succeeded=0, failed=self._misses, late=())
+            await self._control.access.commit(count)
+            raise Ended("failed")
 
     async def _wait_for_turn(self, moment: float) -> None:
         """Waits for the time of the next step. Raises Ended when the replay has failed in another store, whose record
@@ -207,7 +214,8 @@ class ReplayJob(ABC):
         return sent
 
     async def _await_outcomes(self, sent: Sequence[str]) -> None:
-        """Waits until each item has arrived or failed, or the time is over. Raises Ended unless all have arrived."""
+        """Waits until each item has arrived or failed, or the time is over. Raises Ended unless all have arrived,
+        or have only missed in a lookup."""
         clock = self._bus.clock
         pending = list(sent)
         deadline = clock.now() + self._wait_s
@@ -224,7 +232,10 @@ class ReplayJob(ABC):
             ended = [name for name in sent if name not in failed and name not in late]
             dropped = await self._control.query(_find_dropped, ended)
             self._dropped += dropped
-            count = partial(records.count_outcomes, name=self._name, failed=failed.values(), late=late.values())
+            missed = [name for name, item in failed.items() if name in self._looking_up and not item.target]
+            self._misses += [failed.pop(name) for name in missed]
+            setbacks = [*failed.values(), *self._misses] if failed else []
+            count = partial(records.count_outcomes, name=self._name, failed=setbacks, late=late.values())
             await self._control.access.commit(partial(count, succeeded=len(ended) - len(dropped)))
         if failed or late:
             raise Ended("failed" if failed else "slow")
@@ -293,6 +304,7 @@ class Resending(ReplayJob):
             ready = [item for item in ready if item.id not in needless]
         ready = await control.query(self._repeats.check, ready)
         await self._check_halts(targets_of(ready))
+        self._looking_up.update(item.id for item in ready if item.only_looks_up)
         stored = {
             item.id: await write_outputs(control, () if item.is_as_stored else item.outputs)
             for item in ready

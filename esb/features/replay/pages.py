@@ -158,7 +158,7 @@ async def _has_new_result(visit: Visit, name: str) -> bool:
         found = await visit.get(ReplayPreview, "/held/{kind}/preview", kind="held", ids=[name], through=KEEPING_EDITS)
     except Refused:
         return False  # the list must stay in reach; Try again shows the refusal
-    return found["ready"] > 0 and "same" not in found["counts"]
+    return found["ready"] > found.get("lacking_reply", 0) and "same" not in found["counts"]
 
 
 PAGE_PART: Final = PagePart(

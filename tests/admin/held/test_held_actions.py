@@ -6,7 +6,7 @@ from typing import get_args
 
 import pytest
 
-from esb.admin.held.actions import ACTIONS, advise, name_hold
+from esb.admin.held.actions import ACTIONS, Circumstances, advise, name_hold
 from esb.message.causes import Cause, DeliveryCause, MessageCause
 
 NEVER_HELD = {"circuit-open", "discarded", "erased", "occupied", "replayed", "unmounted", "unnumbered"}
@@ -19,20 +19,30 @@ def test_each_cause_of_a_hold_has_its_own_actions(cause: Cause) -> None:
 
 
 @pytest.mark.parametrize(
-    ("state", "error_class", "advised"),
+    ("state", "error_class", "hold"),
     [
-        ("dead", "permanent", "correct"),
-        ("dead", "transient", "try-again"),
-        ("dead", "unknown", "try-again"),
-        ("parked", "unknown", "send-anyway"),
-        ("quarantined", "expression", "correct"),
-        ("quarantined", "fault", "try-again"),
+        ("dead", "permanent", "rejected"),
+        ("dead", "transient", "failed"),
+        ("dead", "unknown", "failed"),
+        ("parked", "unknown", "unknown-outcome"),
+        ("quarantined", "expression", "invalid"),
+        ("quarantined", "fault", "failed"),
     ],
 )
-def test_without_a_cause_the_error_class_decides(state: str, error_class: str, advised: str) -> None:
-    assert advise(name_hold("", state, error_class)) == advised
+def test_without_a_cause_the_error_class_decides(state: str, error_class: str, hold: str) -> None:
+    assert name_hold("", state, error_class) == hold
 
 
-def test_a_guess_never_advises_a_discard() -> None:
-    advising = {hold for hold in ACTIONS if advise(hold) == "discard"}
-    assert advising == {"corrected", "duplicate", "replaced", "unstored", "whole-list"}
+@pytest.mark.parametrize(
+    "facts",
+    [
+        Circumstances(attempts=frozenset({"transient", "unknown"})),
+        Circumstances(attempts=frozenset({"transient"}), maybe_sent=True),
+        Circumstances(attempts=frozenset({"auth"})),
+        Circumstances(code="M251", has_body=False),
+        Circumstances(code="M290"),
+        Circumstances(code="M350"),
+    ],
+)
+def test_no_action_is_advised_that_may_repeat_a_delivery_or_cannot_work(facts: Circumstances) -> None:
+    assert [advise(hold, facts) for hold in ("failed", "invalid")] == [None, None]

@@ -9,10 +9,9 @@ from pathlib import Path
 import pytest
 from aiohttp import FormData
 from playwright.async_api import Browser, Page, expect
+from support.held_causes import open_causes, read_highlights
 from support.page_bus import PageBus, check_accessibility, open_page_bus, open_tab, take_screenshots
 from support.users import USERS, bearer
-
-from esb.admin.held.body_editing import find_wrong_value
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -98,6 +97,23 @@ async def test_correct_opens_the_wrong_value_or_the_table(browser: Browser, tmp_
         assert [json.loads(body)["n"] for body in bus.harness.targets["erp"].bodies] == [10, 5, 20]
 
 
+async def test_a_long_json_or_xml_body_opens_at_the_wrong_value(browser: Browser, tmp_path: Path) -> None:
+    numbers = ["7"] * 150 + ["7,5"] + ["7"] * 150
+    bodies = {
+        "lines": json.dumps({"lines": [{"sku": "A", "n": number} for number in numbers]}),
+        "xml": "<Order>{}</Order>".format("".join(f"\n<Line><Qty>{number}</Qty></Line>" for number in numbers)),
+    }
+    async with open_causes(tmp_path) as bus, open_tab(browser, bus.url) as tab:
+        for route, body in bodies.items():
+            await send(bus, route, body)
+            await follow_advice(tab, "/ui/held", "Correct", route)
+            await expect(tab.locator(".wrong-value mark")).to_have_text("7,5")
+            middle = "field => (field.scrollTop + field.clientHeight / 2) / field.scrollHeight"
+            assert await tab.locator("textarea:focus").evaluate(middle) == pytest.approx(0.5, abs=0.03)
+            await type_and_send(tab, "8", "Save and send")
+        assert len(bus.harness.targets["erp"].bodies) == 2
+
+
 async def test_send_anyway_passes_a_doubt_and_journals_the_reason(browser: Browser, tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG, FILES) as bus, open_tab(browser, bus.url) as tab:
         erp = bus.harness.targets["erp"]
@@ -114,23 +130,15 @@ async def test_send_anyway_passes_a_doubt_and_journals_the_reason(browser: Brows
         places = {"conflict": "/ui/held?route=checked", "doubt": f"/ui/messages/{doubted}", "lost": "/ui/held"}
         for name, address in places.items():
             before = len(erp.bodies)
-            if name == "doubt":
-                assert await read_advice(bus, address) == "Correct"
-                await tab.goto(address)
-                await tab.locator(".held-actions .button:visible", has_text="Send anyway").click()
-            else:
-                await follow_advice(tab, address, "Send anyway", name)
+            assert not await read_highlights(bus, address)
+            await tab.goto(address)
+            await tab.locator(".held-actions .button:visible", has_text="Send anyway").first.click()
             if name == "lost":
                 await check_accessibility(tab)
             await type_and_send(tab, f"checked the {name}", "Send it")
             await bus.harness.settled()
             assert len(erp.bodies) == before + 1
             assert f"checked the {name}" in await bus.text("/ui/audit")
-
-
-async def read_advice(bus: PageBus, address: str) -> str:
-    bar = (await bus.text(address)).split('class="row held-actions"')[1]
-    return re.findall(r'class="button primary".*?</svg>([\w ]+)', bar)[0]
 
 
 async def test_try_again_is_advised_once_the_configuration_gives_another_result(tmp_path: Path) -> None:
@@ -140,10 +148,10 @@ async def test_try_again_is_advised_once_the_configuration_gives_another_result(
         await send(bus, "lists", "sku,n\nA,5\nB,2\nTotal,7\n")
         pages = ("/ui/held/dead", f"/ui/held/dead/item/{refused}.erp", "/ui/held/quarantine")
         await bus.harness.apply_config(CONFIG.replace("Sales IT", "Sales"))
-        assert [await read_advice(bus, page) for page in pages] == ["Correct", "Correct", "Correct"]
+        assert [await read_highlights(bus, page) for page in pages] == [[]] * 3
         cured = '{ read = "csv", foot = 0, types = { n = "int" } }, { write'
         await bus.harness.apply_config(CONFIG.replace('{ read = "csv" }, { write', cured))
-        assert [await read_advice(bus, page) for page in pages] == ["Try again"] * 3
+        assert [set(await read_highlights(bus, page)) for page in pages] == [{"Try again"}] * 3
 
 
 async def test_try_again_passes_no_doubt_without_a_reason(tmp_path: Path) -> None:
@@ -190,11 +198,3 @@ async def test_a_body_that_is_no_text_is_corrected_as_a_file_by_those_who_may(tm
             form.add_field("file", b"\0\2", filename="body")
             assert (await bus.client.post(f"{address}/upload", data=form, headers=bearer(user))).status == status
         assert await (await bus.client.post(f"{address}/download", headers=bearer("paula"))).read() == b"\0\2"
-
-
-@pytest.mark.parametrize(
-    ("text", "place", "span"),
-    [('{"a": 7, "n": 7}', "body.n", (14, 15)), ("<a>😀\r\n<n>x</n>", "body.a.n", (9, 10)), ("x;x", "", None)],
-)
-async def test_the_wrong_value_is_found_where_one_place_fits(text: str, place: str, span: object) -> None:
-    assert find_wrong_value(text, {"place": place, "message": 'it is "x"'}) == span

@@ -50,16 +50,28 @@ function takeCorrection(form, typed) {
   corrected.delete(typed);
 }
 
+// A browser does not scroll to a selection, and lines may wrap. So a copy with the text before it gives the height.
+function scrollToWrongValue() {
+  const field = document.querySelector("[data-wrong-value] #fix-text textarea");
+  if (!field?.offsetWidth) return;
+  const [start, end] = field.closest("[data-wrong-value]").dataset.wrongValue.split(" ").map(Number);
+  const copy = Object.assign(document.createElement("textarea"), { value: field.value.slice(0, end), rows: 1 });
+  Object.assign(copy.style, { position: "absolute", visibility: "hidden", width: `${field.offsetWidth}px` });
+  field.after(copy);
+  field.setSelectionRange(start, end);
+  field.scrollTop = copy.scrollHeight - field.clientHeight / 2;
+  copy.remove();
+}
+
 function selectWrongValue() {
   const cell = document.querySelector("#fix [aria-invalid]");
   const field = cell ?? document.querySelector("#fix :is(input:not([type=hidden]), textarea)");
-  const place = document.querySelector("[data-wrong-value]")?.dataset.wrongValue;
-  if (field?.name === "text" && place) field.setSelectionRange(...place.split(" ").map(Number));
   field?.focus();
   cell?.select();
+  scrollToWrongValue();
 }
 
-addEventListener("load", () => location.hash === "#fix" && selectWrongValue());
+addEventListener("load", () => (location.hash === "#fix" ? selectWrongValue() : scrollToWrongValue()));
 document.addEventListener("click", (event) => {
   if (!event.target.closest('a[href="#fix"]')) return;
   event.preventDefault();
