@@ -194,7 +194,8 @@ def _scan_json(text: str) -> Iterator[Node]:
             if path and isinstance(path[-1], int):
                 path[-1] += 1
             yield _json_node(tuple(path), token)
-            path += {"{": [""], "[": [-1]}.get(token[0], [])
+            if token[0] in ("{", "["):
+                path.append("" if token[0] == "{" else -1)
 
 
 def _json_node(path: Path, token: re.Match[str]) -> Node:
