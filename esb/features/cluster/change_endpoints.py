@@ -1,6 +1,8 @@
-"""The share of each node in a command with `--all-nodes`. It plans and changes as if the command were typed there.
+"""Endpoints that plan, apply or roll back a configuration on one node, for a command with `--all-nodes`.
 
-The first worker speaks for its node, and the supervisor changes all workers or none."""
+Each node plans and changes as if the command were typed there. The first worker answers for its node, and the
+supervisor changes all workers or none.
+"""
 
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 import asyncio
@@ -23,12 +25,17 @@ from esb.errors import EsbError
 
 
 class EarlierOfNodesRequest(TypedDict, total=False):
+    """The parameters for planning a rollback on each node."""
+
     table: str
     restore: list[str]
 
 
 class ChangeNodesRequest(ChangeRequest, total=False):
-    """Only the nodes in `hashes` change, each by the hash that it has planned. Other fields belong to `command`."""
+    """A request to apply or roll back on several nodes.
+
+    Only the nodes in `hashes` change, each by the hash that it has planned. Other fields belong to `command`.
+    """
 
     command: Required[Literal["apply", "rollback"]]
     hashes: Required[dict[str, str]]
@@ -62,6 +69,9 @@ def _node_name(bus: Bus) -> str:
 
 
 async def _respond(bus: Bus, work: Callable[[], Awaitable[NodeChange]]) -> NodeChanges:
+    """Runs `work` on the first worker, and returns its result or its refusal as this node's entry. Other workers return
+    no entry.
+    """
     if bus.cluster.workers.number != 1:
         return {"nodes": []}
     node = NodeChange(name=_node_name(bus))
@@ -92,6 +102,7 @@ async def _plan_rollback(bus: Bus, request: EarlierOfNodesRequest) -> NodeChange
 
 
 async def _change(control: ControlBus, request: ChangeNodesRequest, planned: str) -> NodeChange:
+    """Applies or rolls back the change with the hash `planned` on this node, through the supervisor if it has workers."""
     bus = control.require_bus()
     endpoint = find_endpoint("POST", f"/{request['command']}")
     fields = endpoint.parse({"body": {**request, "plan": planned, "table": planned}})

@@ -1,4 +1,4 @@
-"""`nodes reclaim`: list the nodes of the group, remove one, and send deliveries again that the broker has lost."""
+"""The commands `esb nodes` (list the nodes, or remove one) and `esb reclaim` (resend deliveries the broker has lost)."""
 
 from __future__ import annotations
 
@@ -89,7 +89,9 @@ def _print_loss(node: ForgottenNode) -> None:
 
 
 def _confirm_loss(*, needs_yes: bool) -> None:
-    """Returns when the person agrees. A script without `--yes` is refused with `needs_yes`, and else warned."""
+    """Asks the user to confirm that a node's messages are lost, and raises CommandError on "no". Without a terminal it
+    raises if `needs_yes`, and otherwise only warns.
+    """
     if can_ask():
         if not click.confirm("Forget this node?", err=True):
             raise CommandError("the node was not removed", 1)

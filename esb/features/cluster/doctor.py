@@ -42,7 +42,9 @@ def _check_nodes(config: Config) -> list[Finding]:
 
 
 def _check_node(item: NodeJson, local: NodeJson) -> Finding:
-    """The state of another node, as the local one knows it. A node of version 0.6 has no shared hash."""
+    """Checks that another node is up and runs the same configuration as the local one. A node of version 0.6 has no
+    shared hash.
+    """
     key = "shared" if item.get("shared") else "table"
     differs = item["state"] == "up" and item.get(key) != local.get(key)
     text = (
@@ -54,6 +56,7 @@ def _check_node(item: NodeJson, local: NodeJson) -> Finding:
 
 
 def _find_plain_broker(config: Config, services: BusServices) -> list[str]:
+    """Returns the name of the broker setting if it connects to another machine without TLS."""
     if not config.bus.broker.startswith("amqp://"):
         return []
     try:

@@ -26,13 +26,18 @@ _NOT_CONNECTED_YET = "not known yet: the broker was not available, or this node 
 
 
 class ForgetNodeRequest(Named, Action, total=False):
+    """A request to remove a node. `unheard` removes it even if its state is unknown, and `dry` only previews."""
+
     unheard: bool
     dry: bool
 
 
 class ForgottenNode(Forgotten):
-    """`sources` has the sources that continue behind the lost messages, and whether each can be reset. `homes` has
-    the routes that lose their home."""
+    """The result of removing a node, with what is lost.
+
+    `sources` has the sources that continue behind the lost messages, and whether each can be reset. `homes` has
+    the routes that lose their home.
+    """
 
     lost: LossJson
     sources: dict[SourceName, bool]
@@ -40,7 +45,7 @@ class ForgottenNode(Forgotten):
 
 
 async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:
-    """This node first, then the others by name."""
+    """Lists the nodes of the group with their states: this node first, then the others by name."""
     bus = control.require_bus()
     nodes = [
         NodeJson(
@@ -104,6 +109,7 @@ async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> Forgot
 
 
 def _continuing_sources(control: ControlBus) -> dict[str, bool]:
+    """Returns the sources that will not read a removed node's messages again, and whether each can be reset."""
     return {
         name.removeprefix("route."): spec.component.position is not None
         for name, _, spec in sources_of(control.config)
@@ -146,6 +152,8 @@ def _find_absent(peers: "Membership", request: ForgetNodeRequest) -> "Member":
 
 
 class Reclaimed(WithNext):
+    """The number of deliveries that were taken back from the broker and are due again."""
+
     reclaimed: int
 
 

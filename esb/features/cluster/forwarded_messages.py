@@ -93,7 +93,7 @@ def to_forwarded(message: Incoming, body: bytes, file: str = "") -> ForwardedMes
 
 
 def to_incoming(item: ForwardedMessage) -> Incoming:
-    """The message as it was received by the other process."""
+    """Turns a forwarded message back into the `Incoming` that the other process received."""
     file = Path(item.file)
     return Incoming(
         body=StoredBody(BodyFile(file.parent, file.name)) if item.is_stored else file if item.file else item.body,
@@ -123,7 +123,7 @@ _ERROR_KINDS = (Busy, Closing, Conflict, Invalid, MessageError)
 
 
 def to_result(result: Accepted | Exception) -> AcceptResult:
-    """The result that is returned to the process that forwarded the message."""
+    """Converts an accepted message or an error into the result for the process that forwarded the message."""
     if isinstance(result, Exception):
         return AcceptResult(
             kind=next((kind.__name__ for kind in _ERROR_KINDS if isinstance(result, kind)), "StoreError"),

@@ -26,7 +26,7 @@ _WORDS: Final = {
 
 
 def describe_loss(node: str, name: str, mark: Mark | None, names: Names = NO_NAMES) -> LossJson:
-    """The contents of a node's store, by its last mark."""
+    """Describes what a node's store held at its last mark, and is lost with the node."""
     if mark is None or mark.counts is None:
         return {"id": node, "node": name, "at": None, "counts": [], "journal_records": None, "summary": "not known"}
     counts = [_with_written_name(item, names) for item in mark.counts]
@@ -51,7 +51,7 @@ def _describe_count(item: Count) -> str:
 
 
 def read_losses(db: sqlite3.Connection) -> list[LossJson]:
-    """The losses, the oldest first."""
+    """Reads the records of what was lost with forgotten nodes, the oldest first."""
     losses = [_decode(node, data) for node, data in read_saved_losses(db).items()]
     return sorted(losses, key=lambda item: (item["at"] or "", item["id"]))
 

@@ -1,5 +1,8 @@
-"""The components that fail with the broker, another node or a system that is read. They would fail at every node, so
-a load balancer that counted them would have no node left."""
+"""Lists the components that do not count for a node's readiness.
+
+They fail with the broker, another node or a system that is read. They would fail at every node, so a load balancer that
+counted them would have no node left.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,9 @@ def list_group_components(bus: Bus) -> Iterator[str]:
 
 
 def _fetches(spec: ComponentSpec) -> bool:
-    """A listener has callers, also if its `placement` keeps it to one node."""
+    """Whether this is a source that fetches its input, unlike a listener. A listener has callers, also if its
+    `placement` keeps it to one node.
+    """
     return isinstance(spec, SourceSpec) and "line" not in spec.traits and is_read_at_home(replace(spec, placement=None))
 
 

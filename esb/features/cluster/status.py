@@ -66,7 +66,9 @@ async def list_homes(bus: Bus | None, *, only_down: bool = False) -> list[HomeJs
 
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
-    """The problems of the group with which this node stays ready."""
+    """Lists the group's problems that leave this node ready: lost or stuck messages of inboxes, missing marks, and
+    absent homes.
+    """
     losses = await control.query(deposits.read_losses)
     lost = [_lost_deposits(loss, control.node_name(""), control.names) for loss in losses]
     if control.bus is None or find_node(control.bus) is None:

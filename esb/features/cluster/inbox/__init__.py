@@ -1,1 +1,6 @@
-"""The way from a listener on any node to the home of its route. Begin with `inboxes.py`."""
+"""Forwards messages from a listener on any node to the home of their route, through a queue at the broker (the inbox).
+
+Begin with `inboxes.py`. `forwarder.py` sends the frames of `frames.py`, and `reader.py` accepts them at the home. A
+deposit is a message that was acknowledged while its home was away: `deposits.py` stores it, and `ledger.py` tracks it
+until then.
+"""

@@ -24,7 +24,9 @@ RECOVERY_S = 8.0
 
 
 class BrokerProbe:
-    """Tries logins during one outage, and only while there are callers."""
+    """Finds out by trial logins whether the broker is reachable. It serves one outage, and tries only while callers
+    wait.
+    """
 
     def __init__(self, broker: RabbitMQBroker, tasks: Tasks) -> None:
         self._broker = broker

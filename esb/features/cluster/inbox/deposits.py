@@ -53,6 +53,7 @@ async def _store_messages(bus: Bus, frame: InboxFrame, messages: Sequence[Incomi
 
 
 async def _without_route(bus: Bus, frame: InboxFrame, message: Incoming) -> Acceptance:
+    """Builds a quarantined message for a deposit whose route was removed while it waited."""
     held = NewMessage(
         uid=uid_of_source_id(frame.route, message.id_seed or message.source_id or ""),
         made="source",

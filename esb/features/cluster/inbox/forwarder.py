@@ -50,7 +50,9 @@ Results = Sequence[Accepted | Exception]
 
 
 class HomeForwarder:
-    """Wraps `local`, the way into this node's store, and has its methods."""
+    """Accepts a source's messages: into this node's store if it is the route's home, otherwise through the home's
+    inbox. It wraps `local`, which accepts into this store, and has the same methods.
+    """
 
     def __init__(
         self,
@@ -106,11 +108,14 @@ class HomeForwarder:
         return await self._local.many(messages)
 
     def _is_direct(self) -> bool:
+        """Whether messages can go straight into this store: the route needs no home, or this is its home and no earlier
+        message can be in the inbox.
+        """
         inbox = self._inboxes.get(self._route)
         return inbox is None or (self._homes.is_here(self._route) and not inbox.may_have_deposits)
 
     async def _refuse(self, messages: Sequence[Incoming], error: Exception) -> Results:
-        """Urgent messages have no other copy, so they are held here."""
+        """Refuses messages with `error`. Urgent messages have no other copy, so they are held on this node instead."""
         if all(message.urgent for message in messages):
             problem = Problem(Busy.code, f"its source has ended, and {describe(error)}")
             return await self._local.many([replace(item, problem=problem, can_reject=False) for item in messages])
@@ -130,7 +135,7 @@ class HomeForwarder:
         return results
 
     async def _forward_next(self, inbox: Inbox, messages: Sequence[Incoming], has_reader: bool) -> Results:
-        """The results of the first messages."""
+        """Forwards as many of the first messages as fit one frame, and returns their results."""
         bodies = _small_bodies(messages[: MAX_FRAME_DELIVERIES if has_reader else 1])
         if not bodies:
             written = await self._store.bodies.write(messages[0].body)
@@ -187,8 +192,9 @@ class HomeForwarder:
         return await self._local.many([replace(message, problem=Problem("M284", text))])
 
     def _pack(self, message: Incoming, body: bytes) -> ForwardedMessage:
-        """The home recognises a second copy by its id. A request that ends with its caller's wait needs none. A
-        position belongs to this node."""
+        """Converts a message for a frame, and gives it an id by which the home recognises a second copy. A request that
+        ends with its caller's wait needs no id. The position is removed, because it belongs to this node.
+        """
         ends_with_wait = (self._acceptor.reply.kind, self._acceptor.reply.late) == ("from", "expire")
         return replace(
             to_forwarded(message, body),
@@ -206,8 +212,9 @@ class HomeForwarder:
             raise kind(f"the home of route {self._route} cannot be reached: {error}") from error
 
     async def _ask(self, inbox: Inbox, frame: InboxFrame, unreported: dict[int, Incoming]) -> Results:
-        """The home's results; none if it is silent or stops. Messages leave `unreported` when their source is told that
-        they are stored."""
+        """Publishes a frame and waits for the home's results. Returns none if the home is silent or stops. Messages
+        leave `unreported` when their source is told that they are stored.
+        """
         reply_s = frame.reply.timeout if frame.kind == "request" else 0.0
         is_abandoned = unreported[0].is_abandoned if len(unreported) == 1 else None
         with self._channel.expect() as (address, answers), ExitStack() as watchers:
@@ -250,14 +257,16 @@ class HomeForwarder:
         return results
 
     async def _foresee(self, item: ForwardedMessage) -> Accepted:
-        """The result with the id that the message has at its home, which may be made of its idempotency key."""
+        """Predicts the result of a message at its home, above all its id, which may be made of its idempotency key."""
         if (plan := await self._acceptor.preparer.preview(to_incoming(item))) is None:
             return Accepted(id=uid_of_source_id(self._route, item.id_seed or item.claim or ""))
         return Accepted(id=plan.message.uid, version=plan.version, variant=_name_variant(plan))
 
 
 def _name_variant(plan: Acceptance) -> str:
-    """Tells apart the messages with one idempotency key whose outcomes may differ."""
+    """Returns a short hash that tells apart messages with one idempotency key whose outcomes may differ. It is empty
+    without a key.
+    """
     if plan.key is None:
         return ""
     own_id = "" if plan.duplicate == "answer" else plan.source_id or ""

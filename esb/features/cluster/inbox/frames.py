@@ -82,7 +82,7 @@ _decode_answer = msgspec.msgpack.Decoder(InboxAnswer).decode
 
 
 def decode_answer(body: bytes) -> InboxAnswer:
-    """Raises DecodeError."""
+    """Decodes an answer of another node. Raises DecodeError."""
     return decode_versioned(_decode_answer, body, "answer of a home", VERSION)
 
 
@@ -95,17 +95,19 @@ class InboxChannel:
         node.membership.message_handlers["inbox"] = self._on_answer
 
     async def publish(self, queue: str, frame: InboxFrame) -> None:
-        """Returns after the broker's confirm. Raises one of PUBLISH_ERRORS."""
+        """Encrypts and publishes a frame, and waits for the broker's confirm. Raises one of PUBLISH_ERRORS."""
         await self.node.broker.publish(queue, self.node.frames.seal(encode(frame)), MEDIA_TYPE)
 
     def decode(self, body: bytes) -> InboxFrame | None:
-        """None for a frame whose key this node lacks. Raises DecodeError."""
+        """Decrypts and decodes a frame. Returns None if this node lacks its key. Raises DecodeError."""
         opened = self.node.frames.open(body)
         return decode_versioned(_decode_frame, opened.data, "frame of an inbox", VERSION) if opened.is_whole else None
 
     @contextmanager
     def expect(self) -> Iterator[tuple[Address, asyncio.Queue[InboxAnswer]]]:
-        """A new address and its answers. Answers that come after the block are ignored."""
+        """Yields a new reply address and the queue that receives its answers. Answers that come after the block are
+        ignored.
+        """
         address = Address(self.node.control_channel.address, uuid4().hex)
         try:
             yield address, self._waiters.setdefault(address.id, asyncio.Queue())
@@ -113,7 +115,7 @@ class InboxChannel:
             del self._waiters[address.id]
 
     async def answer(self, to: Address, answer: InboxAnswer) -> None:
-        """An answer may get lost: its waiter has a time limit."""
+        """Sends an answer to a waiter at another node. The answer may get lost, so each waiter has a time limit."""
         asked = ControlMessage("", b"", to.queue, "")
         body = encode(msgspec.structs.replace(answer, to=to.id, node=self.node.membership.local_id))
         with suppress(Disconnected):
@@ -128,7 +130,9 @@ class InboxChannel:
     async def ask_all(
         self, kind: str, question: InboxAnswer, is_final: Callable[[InboxAnswer], bool] = lambda answer: False
     ) -> list[InboxAnswer]:
-        """The answers that the running nodes give in time, up to a final one; none without the broker."""
+        """Broadcasts a question, and collects the answers that the running nodes give in time, up to a final one.
+        Returns none without the broker.
+        """
         found: list[InboxAnswer] = []
         left = self.list_running_nodes()
         with self.expect() as (address, answers), suppress(Disconnected):
@@ -147,7 +151,7 @@ class InboxChannel:
 
 
 async def next_answer(answers: asyncio.Queue[InboxAnswer], more_s: float = 0.0) -> InboxAnswer | None:
-    """None if the other node stays silent."""
+    """Waits for the next answer, for the usual timeout plus `more_s`. Returns None if the other node stays silent."""
     with suppress(TimeoutError):
         async with asyncio.timeout(ANSWER_TIMEOUT_S + more_s):
             return await answers.get()

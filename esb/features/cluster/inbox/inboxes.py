@@ -95,7 +95,9 @@ class Inboxes:
         )
 
     async def count_unstored(self) -> dict[str, int]:
-        """The inboxes with messages that no store has. The numbers of all nodes are added, so all but one give 0."""
+        """Counts, for each inbox, the acknowledged messages that no store has yet. The numbers of all nodes are added
+        up, so all nodes but one give 0.
+        """
         await asyncio.shield(self.ledger.check())
         is_counting = self._node.membership.local_id == min(self._channel.list_running_nodes())
         found = {}

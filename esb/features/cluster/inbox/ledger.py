@@ -42,7 +42,9 @@ MAX_OPEN_QUESTIONS: Final = 16
 
 
 class DepositLedger:
-    """The deposits of this node. `waiting` counts them by inbox and route."""
+    """Tracks the messages that this node has left in inboxes, until they are stored or lost. `waiting` counts them by
+    inbox and route.
+    """
 
     def __init__(self, bus: Bus, channel: InboxChannel) -> None:
         self.waiting = Counter[tuple[str, str]]()
@@ -124,13 +126,13 @@ class DepositLedger:
             self._sizes[deposit.inbox, deposit.route] += sign * deposit.size
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Checks the open deposits at regular intervals, until cancelled."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             await self.check()
 
     async def prune_aliases(self) -> None:
-        """Runs until cancelled."""
+        """Deletes obsolete aliases of message ids at regular intervals, until cancelled."""
         while True:
             await asyncio.sleep(PRUNE_INTERVAL_S)
             with suppress(StoreError):
@@ -149,7 +151,9 @@ class DepositLedger:
                     await self._find_lost(inbox, route, may_probe=bool(finished))
 
     async def _find_lost(self, inbox: str, route: str, *, may_probe: bool) -> None:
-        """A node that gives no tickets may be of version 0.7, which cannot read a probe."""
+        """Marks deposits as lost if their inbox is empty and no node has their tickets. `may_probe` is false when a
+        node gives no tickets: it may be of version 0.7, which cannot read a probe.
+        """
         homes = self._node.homes
         if route in homes.groups and not (homes.is_here(route) or homes.is_up(route)):
             return
@@ -181,7 +185,9 @@ class DepositLedger:
             await self._settle(list(filter(None, found)))
 
     async def _make_up_ticket(self, uid: str, deposit: Deposit) -> Ticket | None:
-        """A node that already saved tickets proves nothing: an earlier message with the same key has this id too."""
+        """Returns a substitute ticket if a node stored the deposit before it began to save tickets, otherwise None. A
+        node that already saved tickets proves nothing: an earlier message with the same key has this id too.
+        """
         expected = self._channel.list_running_nodes()
         answers = await self._channel.ask_all("sender status", InboxAnswer(to=deposits.without_variant(uid)))
         if len(answers) < len(expected):

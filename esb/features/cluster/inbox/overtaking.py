@@ -50,7 +50,7 @@ async def save_keys(bus: Bus, queue: str, route: str, source: str, messages: Seq
 
 
 async def mark_if_overtaken(bus: Bus, queue: str, frame: InboxFrame, message: Incoming) -> Incoming:
-    """Gives a new message with a saved key a problem, for which it is quarantined."""
+    """Marks a new message of an inbox for quarantine if the home has meanwhile accepted one with the same order key."""
     plan = await bus.inbound.preview(frame.route, frame.source, message)
     is_overtaken = (
         plan is not None
@@ -61,7 +61,9 @@ async def mark_if_overtaken(bus: Bus, queue: str, frame: InboxFrame, message: In
 
 
 def read_keys(db: sqlite3.Connection, queue: str) -> list[str]:
-    """The saved keys. There are none once the home has seen this inbox empty."""
+    """Reads the saved order keys of messages that may have overtaken an inbox. There are none once the home has seen
+    this inbox empty.
+    """
     return list(cursor_table.read_all(db, f"inbox {queue}"))
 
 
@@ -75,12 +77,13 @@ def _save(queue: str, keys: set[OrderKey], transaction: Transaction) -> None:
 
 
 def _has_any(db: sqlite3.Connection, queue: str, keys: set[OrderKey]) -> bool:
+    """Whether one of these order keys collides with a key that is saved for the inbox."""
     rivals = ([place] if key == ANY_KEY else [_name(place, key), _name(place, ANY_KEY)] for place, key in keys)
     return any(cursor_table.read(db, f"inbox {queue}", name) for names in rivals for name in names)
 
 
 def _name(place: str, key: str) -> str:
-    """A hash, because an erasure would not find a key here."""
+    """Returns the name under which an order key is saved. It is a hash, because an erasure would not find a key here."""
     return sha256(ascii((place, key)).encode()).hexdigest()
 
 

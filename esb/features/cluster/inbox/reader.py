@@ -55,7 +55,9 @@ _ANY_MESSAGE: Final = Incoming(body=b"")
 
 
 class Inbox:
-    """One inbox. `routes` have used it at some time, and `by_route` has the present inbox of each route with a home."""
+    """One inbox queue: reads it while this node is its home, and otherwise watches whether the home reads it. `routes`
+    have used it at some time, and `by_route` has the present inbox of each route with a home.
+    """
 
     def __init__(self, name: str, bus: Bus, channel: InboxChannel, by_route: Mapping[str, Inbox]) -> None:
         self.name = name
@@ -90,7 +92,7 @@ class Inbox:
         """The time of the last count that the broker has answered."""
 
     def follow(self, earlier: Sequence[Inbox]) -> None:
-        """Lets the inboxes that its routes had before go first."""
+        """Makes this inbox wait until the `earlier` inboxes of its routes are empty."""
         self._earlier = earlier
 
     @property
@@ -105,7 +107,7 @@ class Inbox:
 
     @property
     def is_broker_away(self) -> bool:
-        """False while the first connection is being made."""
+        """Whether the broker is reported as unavailable. False while the first connection is being made."""
         health = self._bus.services.healths.get("broker")
         return health is not None and health.state != "up"
 
@@ -134,16 +136,20 @@ class Inbox:
 
     @property
     def may_have_deposits(self) -> bool:
-        """Whether this process is behind, or cannot know it."""
+        """Whether the inbox that this process reads may have messages that are not stored yet."""
         return self.is_behind or (not self._has_lease and self._is_read_here())
 
     @property
     def _has_lease(self) -> bool:
-        """A silent network ends the lease long before it ends the connection."""
+        """Whether the broker has recently counted a consumer of this inbox. A silent network ends this lease long
+        before it ends the connection.
+        """
         return self._broker.connected and monotonic() < self._read_at + READER_LEASE_S
 
     async def overtake(self, route: str, source: str, messages: Sequence[Incoming]) -> None:
-        """Prepares for messages of the home's own callers while it `may_have_deposits`. Raises StoreError."""
+        """Saves the order keys of the home's own messages that pass the inbox while it `may_have_deposits`. Raises
+        StoreError.
+        """
         await save_keys(self._bus, self.queue, route, source, messages)
         self._fence = ""
         self._has_saved_keys = True
@@ -191,7 +197,7 @@ class Inbox:
         self._unread_since = (self._unread_since or self._counted_at) if self._consumers == 0 else None
 
     def _fall_behind(self) -> None:
-        """Lets the home's own callers wait for a new fence."""
+        """Marks the inbox as possibly not empty, so that the home's own callers wait for a new fence."""
         self._fence = ""
         self._emptied_on = None
 
@@ -206,8 +212,9 @@ class Inbox:
         return is_own and not self._bus.store.is_draining
 
     async def run(self) -> None:
-        """Runs until cancelled. Frames that cannot be stored return to the broker, which limits how long they may stay
-        unacknowledged. Other nodes then treat the home as away."""
+        """Consumes the inbox whenever this process is its reader, until cancelled. Frames that cannot be stored return
+        to the broker, which limits how long they may stay unacknowledged. Other nodes then treat the home as away.
+        """
         await self._channel.node.membership.is_loaded.wait()
         while True:
             while not self._is_read_here() or any(inbox.is_behind for inbox in self._earlier):
@@ -323,7 +330,7 @@ class Inbox:
 
 
 def _within_limit(result: Accepted | Exception, limit: int) -> Accepted | Exception:
-    """A reply that is too large for the broker is replaced by the outcome."""
+    """Returns the result, with a reply over `limit` bytes replaced by the bare outcome so that the broker takes it."""
     if isinstance(result, Exception) or result.reply is None or len(result.reply.body) <= limit:
         return result
     outcome = final_reply(result.id, "done", "")

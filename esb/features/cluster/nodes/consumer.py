@@ -43,8 +43,11 @@ STOP_POLL_S = 0.02
 
 
 class DeliveryConsumer:
-    """The `DeliveryQueue` of one lane, and its `Outcomes`: deliveries from the broker, and local deliveries that are
-    too large for it. `wait_until_free` returns when no other consumer of this node uses a queue."""
+    """Feeds one lane with deliveries from the broker, and reports their outcomes to their origin nodes.
+
+    It is the lane's `DeliveryQueue` and its `Outcomes`, also for local deliveries that are too large for the broker.
+    `wait_until_free` returns when no other consumer of this node uses a queue.
+    """
 
     def __init__(
         self,

@@ -123,7 +123,7 @@ class QueueDrain:
 
 
 def join_group(setup: Setup, cluster: Cluster, context: ClusterContext) -> Cluster:
-    """The cluster of a bus with a broker."""
+    """Creates this node, and returns `cluster` with the parts that work over the broker."""
     node = setup.parts.add(GroupNode(setup, context))
     sharing = TopicSharing(setup.running).is_shared
     placement = NodePlacement(cluster.placement, Leases(node.broker, node.topology, setup.running.services))
@@ -419,6 +419,7 @@ class GroupNode:
         self._forget_if_empty(target)
 
     async def _check_connection(self) -> None:
+        """Checks the store's mark and updates the homes, before a new connection to the broker is used."""
         await self.mark.check()
         self.register.has_reached_broker = True
         self._local_deliveries.on_mark_checked()
@@ -537,7 +538,7 @@ class LostFrames:
     _suspects: dict[str, Suspects] = field(init=False, default_factory=dict)
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Checks each queue for lost deliveries at regular intervals, until cancelled."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             if not self._broker.connected:

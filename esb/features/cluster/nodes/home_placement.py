@@ -17,7 +17,9 @@ from esb.plugin.sources import Share
 
 
 class HomePlacement:
-    """Lets only the home ask `in_group` for such a source. Its lease keeps two homes apart during a move."""
+    """Runs a reading source only at the home of its route. There it still asks `in_group`, whose lease keeps two homes
+    apart during a move.
+    """
 
     def __init__(self, in_group: Placement, homes: Homes) -> None:
         self._in_group = in_group
@@ -39,7 +41,7 @@ class HomePlacement:
         return self._in_group.exclusive(name, on_release)
 
     def _is_at_home(self, state: SourceState) -> bool | None:
-        """None for a source that may run anywhere."""
+        """Whether this node is the home at which a source must run. None for a source that may run anywhere."""
         route = state.route.name
         return self._homes.is_here(route) if route in self._homes.groups and is_read_at_home(state.spec) else None
 

@@ -1,4 +1,4 @@
-"""Knows the home of each route that remembers: the one node whose store has its order, its keys and its newest values.
+"""Finds the home of each route with state: the one node whose store has its order, its keys and its newest values.
 
 Each resource of such a route has a chain of permanent locks at the broker, and the holder of the last lock is its home.
 A move adds a lock. Every node saves the chains, so it works without the broker, and restores them at an empty broker.

@@ -1,7 +1,8 @@
-"""Selects the node that runs a source which only one node may run.
+"""Leader election for sources: selects the node that runs a source which only one node may run.
 
-Without the broker a node cannot know whether another node is alive. The source then runs at every node, unless it is
-declared to wait. A plugin's source need not declare that: it is opened, and closed again if it asks for its checkpoint.
+The lease is an exclusive lock at the broker. Without the broker a node cannot know whether another node is alive. The
+source then runs at every node (a split brain), unless it is declared to wait. A plugin's source need not declare that:
+it is opened, and closed again if it asks for its checkpoint.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ class LeasedShare(Share):
 
 @dataclass(eq=False, repr=False)
 class Leases:
-    """The leases of one node."""
+    """Acquires and holds this node's leases: locks at the broker that let a source run on one node at a time."""
 
     _broker: Broker
     _topology: Topology
@@ -65,7 +66,9 @@ class Leases:
     _borrowed: set[str] = field(default_factory=set)
 
     def lease_source(self, state: SourceState) -> AbstractAsyncContextManager[Share]:
-        """The lease of a source that runs on one node."""
+        """Returns the lease for a source that runs on one node. The source's traits decide whether it waits while the
+        broker is away.
+        """
         source = state.name
         spec = state.spec
         if spec.node is not None:
@@ -119,7 +122,9 @@ class Leases:
             await self._broker.exclusive_locks.release(name)
 
     async def _acquire(self, name: str, source: str, *, can_wait: bool, is_strict: bool, has_siblings: bool) -> bool:
-        """Returns whether the source may run. It may not if the broker is away, and another node had the lease."""
+        """Waits for the lease, and returns whether the source may run. It may not if the broker is away and another
+        node had the lease.
+        """
         locks = self._broker.exclusive_locks
         away = 0.0
         refused = 0.0
@@ -147,7 +152,9 @@ class Leases:
         return True
 
     async def _leave_to_holder(self, name: str, source: str, *, may_borrow: bool) -> bool:
-        """Withdraws the request until the broker is back. Returns whether it is: `may_borrow` limits the wait."""
+        """Withdraws the request for a lease, and waits for the broker. Returns whether the broker is back, because
+        `may_borrow` limits the wait.
+        """
         extra = {"component": source}
         log.info("%s stays with another node while the broker is not available", source, extra=extra)
         await self._broker.exclusive_locks.release(name)
@@ -162,7 +169,9 @@ class Leases:
         return not limit.expired()
 
     async def _needs_group(self, source: str, has_siblings: bool) -> bool:
-        """One of several sources does not begin without the group, where its name may belong to another of them."""
+        """Whether a source must wait for the broker: another node had its lease, or it has siblings and no position
+        yet. In the group, its name may belong to one of these siblings.
+        """
         if has_siblings and not await self._services.has_position(source):
             return True
         return await self._was_elsewhere(source)
@@ -177,11 +186,13 @@ class Leases:
                 await self._services.save_checkpoint(f"elsewhere.{source}", b"%d" % is_elsewhere)
 
     async def _watch_lock(self, name: str, end: asyncio.Timeout) -> None:
+        """Expires `end` as soon as this node no longer holds the lock."""
         while self._broker.exclusive_locks.holds(name):  # noqa: ASYNC110 (locks have no event)
             await asyncio.sleep(CHECK_INTERVAL_S)
         end.reschedule(asyncio.get_running_loop().time())
 
     async def _watch(self, share: Share, end: asyncio.Timeout) -> None:
+        """Expires `end` when this node has been connected without the lease for LOST_TIMEOUT_S."""
         lost = 0.0
         while lost <= LOST_TIMEOUT_S:
             await asyncio.sleep(CHECK_INTERVAL_S)

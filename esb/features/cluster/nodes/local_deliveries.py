@@ -20,8 +20,10 @@ log = logging.getLogger("esb.cluster")
 
 
 class LocalDeliveries:
-    """The rule for all targets of a node. A limit needs the one node that the broker selects. Without homes an order
-    needs the broker too: after its return it may repeat an older delivery at another node."""
+    """Decides which deliveries a node sends itself, without the broker. A target with a limit needs the one node that
+    the broker selects. Without homes an order needs the broker too: after its return it may repeat an older delivery at
+    another node.
+    """
 
     def __init__(self, config: Config, clock: Clock) -> None:
         self._clock = clock
@@ -37,9 +39,12 @@ class LocalDeliveries:
         self._home_resources = {resource for group in find_home_groups(config).values() for resource in group.resources}
 
     def stays_home(self, row: StoredDelivery) -> bool:
-        """Whether the store of a home keeps its order. The broker may hand out an old frame again after a newer one, to
-        a node that does not know its outcome. A limit that other nodes share still needs the broker. A request
-        that belongs to its caller stays too, because nobody could take it back from there."""
+        """Whether a delivery always bypasses the broker, because the store of a home keeps its order.
+
+        The broker may hand out an old frame again after a newer one, to a node that does not know its outcome. A limit
+        that other nodes share still needs the broker. A request that belongs to its caller stays too, because nobody
+        could take it back from there.
+        """
         if CALLER_HEADER in row.headers and row.target in self._free_targets:
             return True
         is_ordered = row.order_key is not None or row.route in self._ordered_routes
@@ -51,13 +56,18 @@ class LocalDeliveries:
         self._outage_at = self._clock.now()
 
     def on_mark_checked(self) -> None:
-        """Until then this store may be an old snapshot, whose deliveries have all been sent."""
+        """Allows older deliveries to be sent locally. Until the mark is checked, this store may be an old snapshot
+        whose deliveries have all been sent.
+        """
         self._unchecked_before = 0.0
 
     def includes(self, row: StoredDelivery, *, may_repeat: bool) -> bool:
-        """Requests never leave their node. A delivery from before the outage may have been sent from another copy of
+        """Whether this node may send a delivery itself while the broker is away.
+
+        Requests never leave their node. A delivery from before the outage may have been sent from another copy of
         this store, such as a standby. Only the mark at the broker shows that. A retry that overwrites waits too: a
-        home that reaches neither the broker nor its target may have been moved."""
+        home that reaches neither the broker nor its target may have been moved.
+        """
         if row.accepted_at < self._unchecked_before:
             return False
         is_free = row.target in self._free_targets and row.route not in self._ordered_routes
@@ -68,9 +78,12 @@ class LocalDeliveries:
 async def take_local(
     window: PrefetchWindow, is_local: Callable[[StoredDelivery], bool], unconfirmed: Collection[int]
 ) -> Sequence[StoredDelivery]:
-    """Takes these rows out of the window. It skips the others, so that they block no lookup; `unconfirmed` rows keep
-    their places, because the store does not know that they may have been sent. A batch that was sent before goes as a
-    whole or not at all, so that it keeps its id."""
+    """Takes the deliveries for which `is_local` is true out of the prefetch window.
+
+    It skips the others, so that they block no lookup. `unconfirmed` rows keep their places, because the store does not
+    know that they may have been sent. A batch that was sent before goes as a whole or not at all, so that it keeps its
+    id.
+    """
     rows = list(filter(window.contains, window.take_ready(window.in_memory)))
     waiting = {row.batch or row.row for row in rows if row.row in unconfirmed or not is_local(row)}
     firsts = {key: row for row in rows if (key := row.batch or row.row) not in waiting}

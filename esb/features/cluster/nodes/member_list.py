@@ -137,8 +137,9 @@ class MemberList:
         return "silent" if now - since >= SILENT_AFTER_S else "unknown"
 
     def with_latest_time(self, notice: Notice) -> Notice:
-        """The notice with a time after all known notices on the same object, even if the clocks of other nodes are
-        ahead."""
+        """Returns the notice with a time after all known notices on the same object, even if the clocks of other nodes
+        are ahead.
+        """
         notices = (self._notices.get((notice.scope, notice.name, automatic)) for automatic in (False, True))
         return replace(notice, at=max([notice.at, *(item.at + 0.001 for item in notices if item is not None)]))
 

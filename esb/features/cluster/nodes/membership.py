@@ -135,7 +135,7 @@ class Membership:
         self.is_loaded.set()
 
     async def _adopt_pauses(self) -> None:
-        """Lets the pauses hold for the group that were set while this store ran alone."""
+        """Extends to the whole group the operator's pauses that were set while this store ran alone."""
         pauses = await self._store.query(read_operator_pauses)
         for notice in pauses.values():
             known = self.active_notice(notice.scope, notice.name)
@@ -304,7 +304,9 @@ class Membership:
             await self._reply_with_notices(message)
 
     def _take_notice(self, notice: Notice) -> bool:
-        """Returns whether to act on it. Only a new member cannot see for itself that a route would read again."""
+        """Records a notice of another node, and returns whether to act on it. Only a new member acts on the pause of a
+        route that would read everything again, because the others see that for themselves.
+        """
         if notice.stated_cause == LEFT_BEHIND:
             return self._is_new and not self.is_resumed(notice.scope, notice.name)
         return self.member_list.apply_notice(notice)

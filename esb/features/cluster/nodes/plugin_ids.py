@@ -55,7 +55,9 @@ class RecentBodies(OrderedDict[bytes, bytes]):
 
 
 class SeedingAccept(Struct, frozen=True, kw_only=True):
-    """Sets the `id_seed` of each message. `rereads` is None if the plugin does not declare it."""
+    """Wraps the acceptor of a plugin's source, and sets the `id_seed` from which each message's id is made. `rereads`
+    is None if the plugin does not declare it.
+    """
 
     accept: ClosableAccept
     route: str
@@ -101,7 +103,9 @@ class SeedingAccept(Struct, frozen=True, kw_only=True):
         return [replace(message, id_seed=seed) for message, seed in zip(messages, seeds, strict=True)]
 
     def _uids_of(self, seed: str) -> list[str]:
-        """The engine may add the name of the source to a seed."""
+        """Returns the message ids that a seed can lead to: with and without the name of the source, which the engine
+        may add.
+        """
         return [uid_of_source_id(self.route, text) for text in (seed, seed_at_source(self.source, seed))]
 
     def _with_node(self, message: Incoming) -> Incoming:

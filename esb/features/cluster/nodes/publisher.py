@@ -258,7 +258,7 @@ class Publisher:
         return [load for load in frames.values() if load.rows]
 
     async def _without_left_behind(self, rows: Sequence[StoredDelivery]) -> Sequence[StoredDelivery]:
-        """The rows that cannot overwrite a value of their route's new home."""
+        """Holds the deliveries that may overwrite a value of their route's new home, and returns the others."""
         try:
             held = await self._homes.hold_left_behind(rows)
         except (ConnectionError, StoreError) as error:
@@ -272,6 +272,7 @@ class Publisher:
         return [row for row in rows if row.row not in held]
 
     def _parks_unsure(self, row: StoredDelivery) -> bool:
+        """Whether a delivery is parked, and not sent again, when a node may already have sent it."""
         return self._lane.needs_begin_record(row) and not self._sent_deliveries.asks_first(row.target)
 
     async def _read_followers(self, rows: Sequence[StoredDelivery]) -> dict[int, Sequence[StoredDelivery]]:
@@ -375,6 +376,9 @@ class Publisher:
         await write_until_done(partial(self._sent_deliveries.settle, receipt), f"the outcome of {row.id}")
 
     async def _restore(self, frame: OutgoingFrame, *, unsure: bool) -> None:
+        """Takes back the deliveries of a frame that the broker has not confirmed: requeues or parks them. With `unsure`
+        the broker may have the frame.
+        """
         heads = {row.row for row in frame.heads}
         if unsure:
             self._unconfirmed = heads | self._unconfirmed.intersection(self._window.rows)

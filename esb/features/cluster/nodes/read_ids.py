@@ -40,9 +40,12 @@ Results = Sequence[Accepted | Exception]
 
 
 class ReadIds:
-    """`foreign` has the digests that came from another node, and `digests` those to pass on, the oldest first. A new
+    """The digests of the source message ids that a source has read, here or at another node.
+
+    `foreign` has the digests that came from another node, and `digests` those to pass on, the oldest first. A new
     `reset` changes all digests, so that it also brings back the messages of a lost disk. A source whose ids `expire`
-    may use them again, so only as many count as a store keeps regardless of their age."""
+    may use them again, so only as many count as a store keeps regardless of their age.
+    """
 
     def __init__(self, foreign: bytes = b"", digests: bytes = b"", reset: str = "", *, expire: bool = False) -> None:
         self.digests = bytearray(digests)
@@ -53,13 +56,14 @@ class ReadIds:
         self._counts = deque([0], RECENT_POSITIONS)
 
     def digest_of(self, message: Incoming) -> bytes:
-        """Empty for a message that cannot be recognised."""
+        """Returns the digest by which a message is recognised at another node. It is empty if there is none."""
         if message.source_id is None or message.position is not None or not isinstance(message.body, bytes):
             return b""
         name = ascii((self._reset, message.source_id)).encode()
         return hashlib.sha256(name if message.may_differ else name + message.body).digest()[:DIGEST_BYTES]
 
     def is_foreign(self, digest: bytes) -> bool:
+        """Whether another node has already stored the message with this digest."""
         at = bisect_left(self._foreign, int.from_bytes(digest, sys.byteorder))
         is_known = bool(digest) and self._foreign[at : at + 1].tobytes() == digest
         return is_known and (not self._expire or digest in self.digests)

@@ -80,7 +80,9 @@ class SentDeliveries:
         return target in self.targets and self.targets[target].ask_first is not None
 
     def doubt_if_restored(self, row: StoredDelivery) -> None:
-        """Marks a delivery for its question. Other nodes do not know that this store has lost attempts."""
+        """Marks a delivery from before a restore, so that a target with `ask_first` is asked before it is sent. Other
+        nodes do not know that this store has lost attempts.
+        """
         if self.asks_first(row.target):
             wait_s = self.targets[row.target].question_wait
             row.doubt_if_before(self._store.start.unsure_until, wait_s, self._clock.now())

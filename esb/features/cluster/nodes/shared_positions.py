@@ -71,8 +71,10 @@ class Version(Struct, frozen=True):
 
 
 class Position(Struct, frozen=True):
-    """The record at the broker. `kind` is the name of the source's component, `ids` has the digests of `ReadIds`.
-    The `problems` move too, because only the process that runs a source can end them."""
+    """The reading position of a source, as it is kept at the broker. `kind` is the name of the source's component, and
+    `ids` has the digests of `ReadIds`. The `problems` move too, because only the process that runs a source can end
+    them.
+    """
 
     kind: str = ""
     version: Version = Version()
@@ -85,12 +87,14 @@ class Position(Struct, frozen=True):
 
     @property
     def digest(self) -> bytes:
-        """Empty for a source that has saved nothing."""
+        """A hash of the checkpoint, offsets and problems. It is empty for a source that has saved nothing."""
         saved = msgspec.msgpack.encode([self.checkpoint, sorted(self.offsets.items()), *self.problems])
         return hashlib.sha256(saved).digest() if self.checkpoint is not None or self.offsets or self.problems else b""
 
 
 class Reset(Struct, frozen=True):
+    """The last reset of a source: its id, and the time at which a node saved it."""
+
     id: str = ""
     at: int = 0
 
@@ -100,14 +104,16 @@ def _decode_reset(saved: bytes | None) -> Reset:
 
 
 def _replaces_reset(found: bytes, own: bytes | None) -> bool:
-    """A node misses a reset while it is down. Each other node saves it with the same id, and with its own time."""
+    """Whether the reset found at the broker replaces this node's own. A node misses a reset while it is down. Each
+    other node saves it with the same id, and with its own time.
+    """
     theirs = _decode_reset(found)
     ours = _decode_reset(own)
     return found != own and (theirs.id == ours.id or theirs.at > ours.at)
 
 
 class PositionPlacement(Struct, frozen=True):
-    """Carries the position of a source while `placement` lets this process run it."""
+    """Shares the position of a source through the broker, while `placement` lets this process run it."""
 
     placement: Placement
     broker: Broker
@@ -151,7 +157,9 @@ class PositionPlacement(Struct, frozen=True):
         )
 
     def _with_skipping(self, accept: ClosableAccept, state: SourceState) -> ClosableAccept:
-        """A sender that waits for a reply is not skipped: only the other node has that reply."""
+        """Wraps `accept` so that it skips the messages which another node has stored. A sender that waits for a reply
+        is not skipped: only the other node has that reply.
+        """
         position = self.running.get(state.name)
         spec = state.spec
         is_polled = spec.component.position is not None and spec.component.lag is None
@@ -166,8 +174,9 @@ class PositionPlacement(Struct, frozen=True):
 
 
 class SharedPosition:
-    """The position of one source. `problem` is the reason why the broker lacks it. The version is saved
-    as a checkpoint, so that the workers of a machine share it, and a backup has it."""
+    """Synchronises the position of one source between this store and the broker. `problem` is the reason why the broker
+    lacks it. The version is saved as a checkpoint, so that the workers of a machine share it, and a backup has it.
+    """
 
     def __init__(
         self, store: Store, services: BusServices, broker: MarkBroker, register: SharedRegister, state: SourceState
@@ -245,6 +254,7 @@ class SharedPosition:
         return found.ids if continues else b""
 
     async def _adopt(self, found: Position, own: Position) -> None:
+        """Saves the position found at the broker as this store's own."""
         version = found.version
         if (
             own.checkpoint is not None
@@ -328,7 +338,9 @@ class SharedPosition:
         )
 
     async def _read_broker(self) -> Position:
-        """Has the number 0 if the broker has no position. Raises MarkUnavailable or Misnamed."""
+        """Reads the source's position from the broker. It has the number 0 if there is none. Raises MarkUnavailable or
+        Misnamed.
+        """
         await self._register.confirm(self._state.route.name)
         data = await self._broker.read_mark(self._source)
         try:

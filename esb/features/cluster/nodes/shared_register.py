@@ -36,7 +36,9 @@ class Misnamed(EsbError):
 
 
 async def read_before_start(config: Config) -> Register:
-    """The record at the broker, by a connection of its own; an empty one if no host responds."""
+    """Reads the group's register of stored names over a connection of its own. It is empty if no host of the broker
+    responds.
+    """
     server = parse_server(config.bus, Secrets(config.secrets, config.folder), config.folder)
     queue = Topology(config.bus.name).mark_queue(REGISTER_OWNER)
     for host in range(len(server.hosts)):
@@ -55,7 +57,9 @@ def _decode(mark: bytes | None) -> Register:
 
 
 class SharedRegister(GroupRegister):
-    """The record has only names and digests. It is not sealed, so that it outlasts a change of keys."""
+    """The group's register of stored names, kept at the broker. It has only names and digests, and is not encrypted, so
+    that it outlasts a change of keys.
+    """
 
     def __init__(self, broker: RabbitMQBroker, health: Callable[[str, str, str], None]) -> None:
         self.has_reached_broker = False

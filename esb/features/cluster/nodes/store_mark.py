@@ -1,5 +1,8 @@
-"""Keeps the mark of this node's store at the broker. It shows a start from an old snapshot, and a standby that has
-taken over, and it says what is lost with the store (R29)."""
+"""Keeps the mark of this node's store, a rising version number, at the broker.
+
+The mark reveals a start from an old snapshot. It also reveals a split brain, in which a standby has taken over while
+this process still runs. And it says what is lost with the store (R29).
+"""
 
 from __future__ import annotations
 
@@ -68,7 +71,7 @@ class StoreMark:
             return None
 
     async def run(self) -> None:
-        """Runs until cancelled. Raises StoreSuperseded as `check` does."""
+        """Checks and writes the mark at regular intervals, until cancelled. Raises StoreSuperseded as `check` does."""
         while True:
             await asyncio.sleep(INTERVAL_S)
             await self._broker.wait_until_ready()

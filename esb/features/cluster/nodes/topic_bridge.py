@@ -45,7 +45,9 @@ RETRY_DELAY_S = 3.0
 
 
 class TopicSharing:
-    """Says which topics go to the broker. It logs W640 too: `esb check` does not know a broker of `--broker`."""
+    """Decides which topics go to the broker. It also logs W640, because `esb check` does not know a broker of
+    `--broker`.
+    """
 
     def __init__(self, running: RunningConfig) -> None:
         self._running = running

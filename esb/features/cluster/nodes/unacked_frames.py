@@ -24,8 +24,11 @@ class UnackedFrame(Struct, eq=False):
 
 
 class UnackedFrames:
-    """Gives each delivery a negative number, so that it is not confused with a row of this store. A frame is
-    acknowledged when the outcome of its last delivery is at its origin node."""
+    """Tracks the deliveries of received frames, and acknowledges each frame when it is finished.
+
+    Gives each delivery a negative number, so that it is not confused with a row of this store. A frame is
+    acknowledged when the outcome of its last delivery is at its origin node.
+    """
 
     def __init__(self, acknowledge: Callable[[ReceivedFrame], Awaitable[None]]) -> None:
         self._acknowledge = acknowledge

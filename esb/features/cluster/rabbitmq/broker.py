@@ -151,7 +151,9 @@ class ExclusiveLocks:
 
 
 class PermanentLocks:
-    """The first node that acquires such a lock holds it permanently, even while that node is away.
+    """Locks at the broker that outlast their holder's connection.
+
+    The first node that acquires such a lock holds it permanently, even while that node is away.
 
     A lock is an exchange that nobody publishes to. The first declaration creates it with the name of the holder among
     its arguments. The broker refuses every declaration with another holder and names the first one in the error. The
@@ -191,7 +193,9 @@ class PermanentLocks:
         return holder
 
     async def _read_short_refusal(self, name: str) -> str:
-        """The broker cuts an error at 255 bytes. A declaration without a holder leaves room for the present one."""
+        """Returns the broker's error for a declaration without a holder. The broker cuts an error at 255 bytes, and
+        this shorter one has room for the present holder.
+        """
         try:
             await self._declare(name, durable=True)
         except aiormq.exceptions.ChannelPreconditionFailed as error:
@@ -199,6 +203,7 @@ class PermanentLocks:
         return ""
 
     async def _declare(self, name: str, **options: Any) -> None:
+        """Declares the exchange that is a lock, one request at a time."""
         async with self._turn:
             channel = await self._channel.get()
             await channel.declare_exchange(name, aio_pika.ExchangeType.DIRECT, timeout=CONNECT_TIMEOUT_S, **options)
@@ -482,7 +487,9 @@ class RabbitMQBroker:
         log.info("connected to the broker %r", self._server)
 
     async def _has_other_nodes(self, connection: AbstractConnection) -> bool:
-        """Each node consumes the queue of dead frames, and this one has not begun to."""
+        """Whether other nodes are connected. Each node consumes the queue of dead frames, and this one has not begun
+        to.
+        """
         channel = await connection.channel()
         try:
             queue = await channel.declare_queue(

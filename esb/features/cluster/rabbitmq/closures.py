@@ -16,11 +16,15 @@ from aiormq.abc import ExceptionType, TimeoutType
 
 
 class _Connection(aiormq.Connection):
+    """An aiormq connection that always closes with a reason."""
+
     async def close(self, exc: ExceptionType | None = asyncio.CancelledError, timeout: TimeoutType = None) -> None:
         await super().close(exc or ConnectionError("the connection was closed"), timeout)
 
 
 class _Transport(UnderlayConnection):
+    """An aio-pika transport that opens a `_Connection`."""
+
     @classmethod
     async def make_connection(cls, url: Any, timeout: TimeoutType = None, **kwargs: Any) -> aiormq.Connection:
         connection = _Connection(url, **kwargs)
@@ -29,6 +33,8 @@ class _Transport(UnderlayConnection):
 
 
 class _Channel(aio_pika.Channel):
+    """An aio-pika channel that always closes with a reason."""
+
     async def close(self, exc: ExceptionType | None = None) -> None:
         if self.is_initialized:  # aio-pika does not pass the reason on
             channel = await self.get_underlay_channel()

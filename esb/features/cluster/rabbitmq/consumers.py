@@ -146,8 +146,9 @@ class Consumers:
             consumer.generation += 1
 
     async def check(self, queue: str, consumer_count: int | None) -> bool:
-        """Whether the consumer of a queue was lost; it is then started again. A queue that should be consumed and
-        reports no consumer has lost this one without notice."""
+        """Returns whether the consumer of a queue was lost, and then closes it so that it is started again. A queue
+        that should be consumed and reports no consumer has lost this one without notice.
+        """
         consumer = self.by_queue.get(queue)
         if consumer is None:
             return False

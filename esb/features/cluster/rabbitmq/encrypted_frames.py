@@ -32,6 +32,8 @@ UNREADABLE_REASON: Final = "another node has encrypted the reason with a key tha
 
 
 class Envelope(Struct, frozen=True, array_like=True):
+    """An encrypted frame (`sealed`), with a plain `outline` that has nothing of a message's content."""
+
     outline: bytes
     sealed: bytes
 
@@ -75,7 +77,9 @@ class FrameCipher:
         return frame, opened.is_whole
 
     def encode_receipts(self, node: str, origin: str, receipts: Sequence[DeliveryReceipt]) -> bytes:
-        """Uses the key of the deliveries that came from `origin`, which may not have this node's first key yet."""
+        """Encodes a frame of receipts for `origin`. It is encrypted with the key of the deliveries that came from
+        there, because that node may not have this node's first key yet.
+        """
         frame = wire_format.encode_receipts(node, receipts)
         cipher = self._cipher_for(origin)
         if not cipher.is_on:
@@ -89,7 +93,7 @@ class FrameCipher:
         return self._cipher if key is None else _cipher_with(key)
 
     def decode_receipts(self, data: bytes) -> ReceiptFrame:
-        """Without the key the receipts have only the outcomes. Raises DecodeError."""
+        """Decrypts and decodes a frame of receipts. Without the key they have only the outcomes. Raises DecodeError."""
         return wire_format.decode_receipts(self.open(data).data)
 
     def seal(self, data: bytes, kind: str = "") -> bytes:

@@ -38,7 +38,7 @@ class BrokerEvent(Struct, frozen=True, kw_only=True):
 
 
 def to_message(event: BrokerEvent) -> aio_pika.Message:
-    """The message that is published."""
+    """Converts an event into the AMQP message that is published."""
     long_names = {name: value for name, value in event.headers.items() if len(name.encode()) > MAX_NAME_BYTES}
     headers = {name: value for name, value in event.headers.items() if name not in long_names}
     if long_names:
@@ -65,7 +65,7 @@ def header_bytes(message: aio_pika.Message) -> int:
 
 
 def to_event(message: AbstractIncomingMessage) -> BrokerEvent:
-    """The event that was received."""
+    """Converts a received AMQP message into an event."""
     headers = {name: str(value) for name, value in message.headers.items()}
     with suppress(msgspec.DecodeError):  # another program may publish to the exchange
         headers |= msgspec.json.decode(headers.pop(LONG_NAMES_HEADER, "{}"), type=dict[str, str])

@@ -120,7 +120,7 @@ class Broker(Protocol):
 
 
 class MarkBroker(Protocol):
-    """The place of one record for each node, the mark of its store, and of one for each source, its position."""
+    """Keeps single records at the broker: the mark of each node's store, and the position of each source."""
 
     @property
     def has_node_lock(self) -> bool:

@@ -119,6 +119,8 @@ class ReceiptFrame(Struct, frozen=True, array_like=True):
 
 
 class Versioned(Protocol):
+    """A decoded frame or control message that states the version of its format."""
+
     @property
     def version(self) -> int: ...
 
@@ -214,7 +216,9 @@ def decode_receipts(data: bytes) -> ReceiptFrame:
 
 
 def decode_versioned(decode: Callable[[bytes], F], data: bytes, name: str, version: int = VERSION) -> F:
-    """Raises DecodeError for other bytes, and for a version newer than this one."""
+    """Decodes `data`, and checks its version. Raises DecodeError for other bytes, and for a version newer than
+    `version`.
+    """
     try:
         found = decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

@@ -1,4 +1,5 @@
-"""The records of a RabbitMQ group: forwarded deliveries, shared idempotency keys, refused events.
+"""The stored records of a RabbitMQ group.
 
-Begin with `broker_sent.py`.
+Begin with `broker_sent.py`, which has the forwarded deliveries and their receipts. The other modules have the shared
+idempotency keys, the deposits in inboxes, the mark of the store, the losses of forgotten nodes, and refused events.
 """

@@ -44,6 +44,8 @@ class Ticket(Struct, frozen=True, kw_only=True):
 
 
 class Deposit(Struct, frozen=True, kw_only=True):
+    """The record of an acknowledged message that waits in an inbox for its home. `ticket` is the id of its frame."""
+
     ticket: str
     inbox: str
     route: str
@@ -98,7 +100,9 @@ def read_status(db: sqlite3.Connection, uid: str) -> SenderStatus | None:
 
 
 def describe_unstored(db: sqlite3.Connection, uid: str) -> str:
-    """The whereabouts of a deposit; empty for another id. The reader may have no right to know its route."""
+    """Says whether a deposit still waits for its home or is lost. Returns "" for another id. The route is not named,
+    because the reader may have no right to know it.
+    """
     status = read_status(db, uid)
     if status is None:
         return ""

@@ -43,8 +43,11 @@ class Count(Struct, frozen=True, array_like=True):
 
 
 class Mark(Struct, frozen=True, array_like=True):
-    """`run` is random for each process, and `generation` rises with each restore. `counts` is None where they are not
-    known. A later version adds fields at the end."""
+    """The version of a store, as it is kept at the broker. `number` rises while the store works.
+
+    `run` is random for each process, and `generation` rises with each restore. `counts` is None where they are not
+    known. A later version adds fields at the end.
+    """
 
     version: int
     number: int
