@@ -46,7 +46,7 @@ class ChangeNodesRequest(ChangeRequest, total=False):
 
 
 async def plan_nodes(control: ControlBus, request: PlanRequest) -> NodeChanges:
-    """The plan for the files of this node."""
+    """Plans the configuration files of this node, and returns the plan as this node's entry."""
     return await _respond(control.require_bus(), partial(_plan, control, request))
 
 
@@ -102,7 +102,7 @@ async def _plan_rollback(bus: Bus, request: EarlierOfNodesRequest) -> NodeChange
 
 
 async def _change(control: ControlBus, request: ChangeNodesRequest, planned: str) -> NodeChange:
-    """Applies or rolls back the change with the hash `planned` on this node, through the supervisor if it has workers."""
+    """Applies or rolls back the change with the hash `planned` on this node. With workers, the supervisor does it."""
     bus = control.require_bus()
     endpoint = find_endpoint("POST", f"/{request['command']}")
     fields = endpoint.parse({"body": {**request, "plan": planned, "table": planned}})

@@ -1,4 +1,4 @@
-"""The commands `esb nodes` (list the nodes, or remove one) and `esb reclaim` (resend deliveries the broker has lost)."""
+"""The commands `esb nodes` (list or remove nodes) and `esb reclaim` (resend deliveries the broker has lost)."""
 
 from __future__ import annotations
 

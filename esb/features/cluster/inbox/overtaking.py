@@ -83,7 +83,7 @@ def _has_any(db: sqlite3.Connection, queue: str, keys: set[OrderKey]) -> bool:
 
 
 def _name(place: str, key: str) -> str:
-    """Returns the name under which an order key is saved. It is a hash, because an erasure would not find a key here."""
+    """Returns the name under which an order key is saved: a hash, because an erasure would not find a key here."""
     return sha256(ascii((place, key)).encode()).hexdigest()
 
 

@@ -206,7 +206,7 @@ class DeliveryConsumer:
             await asyncio.sleep(STOP_POLL_S)
 
     def release_rows(self) -> None:
-        """Releases this node's own deliveries that the ended lane did not attempt, for the next lane."""
+        """Releases this node's own deliveries that the ended lane did not attempt, so that the next lane gets them."""
         self.release_all(self._ready.take(len(self._ready.rows)))
         self._window.refresh()
 

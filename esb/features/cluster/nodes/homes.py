@@ -49,8 +49,11 @@ FROZEN_AFTER_S = 4.0
 
 
 class Homes:
-    """The homes as this node knows them. `groups` has the group of each route that needs one. With workers a home is a
-    machine, which has the id of its first worker."""
+    """Finds, takes and moves the homes of routes, and knows which node is each route's home.
+
+    `groups` has the group of each route that needs a home. With workers a home is a machine, which has the id of its
+    first worker.
+    """
 
     def __init__(self, setup: Setup, broker: RabbitMQBroker, topology: Topology, membership: Membership) -> None:
         self.groups = find_home_groups(setup.running.config)

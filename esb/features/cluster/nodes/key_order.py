@@ -11,8 +11,9 @@ from esb.engine.store.records import StoredDelivery
 
 
 class KeyOrder:
-    """Calls `on_turn` for the first delivery of each key, and for the next one when it has ended. The others wait
-    here."""
+    """Starts the deliveries of each order key one after the other. It calls `on_turn` for the first delivery of a key,
+    and for the next one when that has ended. The others wait here.
+    """
 
     def __init__(self, on_turn: Callable[[StoredDelivery], None]) -> None:
         self._on_turn = on_turn

@@ -47,8 +47,11 @@ class PartitionConsumer(Protocol):
 
 
 class KeyPartitions:
-    """The partitions as this node knows them: `owners` has the node of each. `on_ended` is called when aggregation
-    groups have ended because another node owns their keys now."""
+    """Acquires, releases and tracks the key partitions, which say which node keeps which aggregation groups.
+
+    `owners` has the node of each partition. `on_ended` is called when aggregation groups have ended because another
+    node owns their keys now.
+    """
 
     def __init__(
         self,
@@ -80,7 +83,10 @@ class KeyPartitions:
         self._unowned_since: dict[int, float] = {}
 
     def apply_homes(self, has_homes: bool) -> None:
-        """With homes the partitions only carry messages from the time before, and own no aggregation group."""
+        """Notes whether the configuration uses homes.
+
+        With homes the partitions only carry messages from the time before, and own no aggregation group.
+        """
         if has_homes != self._has_homes:
             self._has_homes = has_homes
             self._connection_count = 0

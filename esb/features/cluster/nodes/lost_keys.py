@@ -18,7 +18,7 @@ SCOPE: Final = "restore"
 
 
 class Gap(Struct, frozen=True):
-    """The time whose messages a restored node lacks."""
+    """The period whose messages a restored node lacks."""
 
     node: str
     since: float
@@ -26,7 +26,7 @@ class Gap(Struct, frozen=True):
 
 
 class LostKeys:
-    """Knows from the notices of the group which keys are free again."""
+    """Decides from the group's notices which idempotency keys are free again, because their messages are lost."""
 
     def __init__(self, store: Store, membership: Membership, config: Config) -> None:
         self._store = store

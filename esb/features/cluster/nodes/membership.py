@@ -58,8 +58,9 @@ _ALL_NOTICES = "notices"
 
 
 class PendingRequest(Struct, eq=False):
-    """A request that was sent. With `changes_state` it changes state, and each node asks for confirmation before
-    executing it."""
+    """An admin request that was sent to the other nodes, with their replies so far. With `changes_state`, each node
+    asks for confirmation before executing it.
+    """
 
     changes_state: bool
     working: set[str] = set()
@@ -84,8 +85,11 @@ class PendingRequest(Struct, eq=False):
 
 
 class Membership:
-    """The group as this node sees it: the `Peers` of a bus. `apply_notice` applies a pause of another node.
-    `retired_ids` are former workers of this machine that have left nothing behind, so that nobody misses them."""
+    """Exchanges heartbeats, notices and admin requests with the other nodes, and keeps the member list.
+
+    It is the `Peers` of a bus. `apply_notice` applies a pause of another node. `retired_ids` are former workers of this
+    machine that have left nothing behind, so that nobody misses them.
+    """
 
     is_clustered = True
 

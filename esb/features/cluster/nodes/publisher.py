@@ -205,8 +205,9 @@ class Publisher:
         return rows
 
     def _take_similar(self, first: StoredDelivery) -> Sequence[StoredDelivery]:
-        """Further deliveries to publish with the first one: a few if they must not be sent twice, otherwise as many as
-        a frame holds."""
+        """Takes further due deliveries to publish with the first one: a few if they must not be sent twice, otherwise
+        as many as a frame holds.
+        """
         rows = [first]
         needs_begin_record = self._lane.needs_begin_record(first)
         while len(rows) < (MAX_SINGLE_FRAMES if needs_begin_record else MAX_FRAME_DELIVERIES):

@@ -57,8 +57,11 @@ _FAILURES: Final = (MarkUnavailable, Rejected, Unconfirmed, Disconnected, EsbErr
 
 
 class Version(Struct, frozen=True):
-    """The number of a position, which rises with each change. `readers` has, for each store that has moved the
-    position, the last number that it gave. `id_suffix` ends each source message id."""
+    """The version of a source's position. `number` rises with each change.
+
+    `readers` has, for each store that has moved the position, the last number that it gave. `id_suffix` ends each
+    source message id.
+    """
 
     number: int = 0
     digest: bytes = b""

@@ -1,7 +1,7 @@
 """Keeps the mark of this node's store, a rising version number, at the broker.
 
 The mark reveals a start from an old snapshot. It also reveals a split brain, in which a standby has taken over while
-this process still runs. And it says what is lost with the store (R29).
+this process still runs. And it says what is lost with the store.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ CONFIRM_WAIT_S: Final = 2.0
 
 
 class StoreSuperseded(StoreError):
-    """The broker knows a later state of this store, so that this process must not go on."""
+    """The broker knows a later state of this store, so this process must stop."""
 
 
 class StoreMark:

@@ -210,7 +210,7 @@ class PermanentLocks:
 
 
 class DuplicateNode(ConnectionError):
-    """Another process holds the lock on this node's name."""
+    """Another process holds the lock on this node's name, so it runs a copy of this node's store."""
 
 
 class RabbitMQBroker:

@@ -56,7 +56,7 @@ def read_forwarded(db: sqlite3.Connection, target: str, holder: str) -> list[Sto
 
 
 def read_sending_states(db: sqlite3.Connection, rows: Sequence[SentRow]) -> dict[int, SendingState]:
-    """The states of these sendings, by row."""
+    """Reads for each sending of a delivery whether it is still open, over, or back in the outbox, by row."""
     return {row: _sending_state(db.execute(_READ_STATE, (row,)).fetchone(), *sent) for row, *sent in rows}
 
 

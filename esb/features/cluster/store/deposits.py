@@ -35,7 +35,9 @@ _NOTICE_PREFIX: Final = "inbox-"
 
 
 class Ticket(Struct, frozen=True, kw_only=True):
-    """The identity of one frame, with the node that has sent it and the ids that its senders have got."""
+    """The proof that a home has stored a frame of deposits. It names the frame, the node that sent it, and the message
+    ids that the senders have got.
+    """
 
     id: str
     node: str

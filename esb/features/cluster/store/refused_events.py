@@ -12,7 +12,7 @@ _SOURCE = "refused events"
 
 
 def save(transaction: Transaction, reasons: Mapping[int, str]) -> None:
-    """Records events by their numbers."""
+    """Records events that the broker has refused, with their reasons, by their numbers."""
     for seq, reason in reasons.items():
         cursor_table.save(transaction.db, _SOURCE, str(seq), reason.encode())
 
@@ -23,6 +23,6 @@ def remove(transaction: Transaction, seq: int) -> None:
 
 
 def read(db: sqlite3.Connection) -> dict[int, str]:
-    """The reasons by the numbers of the events, the oldest first."""
+    """Reads the reason for each event that the broker has refused, by the event's number, the oldest first."""
     rows = cursor_table.read_all(db, _SOURCE).items()
     return dict(sorted((int(seq), reason.decode()) for seq, reason in rows))
