@@ -123,9 +123,9 @@ def print_review(review: Review) -> None:
         if draft[label]:
             print_line(f"{label}: {draft[label]}")
     _print_changes(review["columns"], review["changes"], _count_changes(draft["counts"]))
-    for item in review.get("readings", ()):
-        if item["meaning"] and item["cell"].strip():
-            print_line(f'  {item["column"]} "{item["cell"]}" means: {item["meaning"]}')
+    for reading in review.get("readings", ()):
+        if reading["meaning"] and reading["cell"].strip():
+            print_line(f'  {reading["column"]} "{reading["cell"]}" means: {reading["meaning"]}')
     for conflict in review["conflicts"]:
         print_line(f"! {conflict['text']}")
         _print_changes(review["columns"], conflict["changes"])

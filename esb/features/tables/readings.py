@@ -29,7 +29,9 @@ def _readers_of(table: Table) -> dict[str, CellReader]:
 
 def _searches_of(table: Table) -> dict[str, Callable[[str], MisreadCell | None]]:
     """The search for a misread cell in each column that a route or a decision compares."""
-    searches = {name: reader.find_misread for name, reader in _readers_of(table).items()}
+    searches: dict[str, Callable[[str], MisreadCell | None]] = {
+        name: reader.find_misread for name, reader in _readers_of(table).items()
+    }
     if table.kind == "routing" and "on" in table.use.options:
         searches.setdefault("key", open_reader(table, table.use).find_misread_key)
     return searches
