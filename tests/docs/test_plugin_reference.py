@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import re
 
-from generators.plugin_pages import read_words, render_page, render_short_page
+from generators.plugin_pages import read_tiers, read_words, render_page, render_short_page
 from support.paths import ROOT
 
 import esb
@@ -31,6 +31,13 @@ def test_the_first_page_leads_with_common_names_which_include_those_of_the_adapt
     examples = [ROOT / "docs/tasks/write-a-broker-adapter.md", *(ROOT / "esb/cli/plugin_templates").glob("broker*.txt")]
     used = {name for path in examples for name in re.findall(r"\besb\.(\w+)", path.read_text())} & set(esb.__all__)
     assert len(names) == 30 and used <= names <= set(esb.__all__)
+
+
+def test_the_scaffolds_use_only_essential_names() -> None:
+    scaffolds = (ROOT / "esb/cli/plugin_templates").glob("*.txt")
+    used = {name for path in scaffolds for name in re.findall(r"\besb\.(\w+)", path.read_text())} & set(esb.__all__)
+    essential = read_tiers(esb)[0]
+    assert "hook" in used and used <= set(essential.names)
 
 
 def test_every_error_of_the_face_is_on_the_page() -> None:

@@ -7,6 +7,7 @@ import sys
 import tomllib
 
 import pytest
+from generators.plugin_pages import read_tiers
 from support.paths import ROOT
 
 import esb
@@ -16,8 +17,11 @@ from esb.plugin.registry import load_plugins
 from esb.plugin.validation import HOOK_KINDS
 
 
-def test_the_public_names_are_sorted_and_complete() -> None:
-    assert list(esb.__all__) == sorted(esb.__all__)
+def test_the_public_names_are_complete_and_sorted_within_each_tier() -> None:
+    tiers = read_tiers(esb)
+    assert [tier.title for tier in tiers] == ["Essential", "Kits", "Advanced"]
+    assert esb.__all__ == [name for tier in tiers for name in sorted(tier.names)]
+    assert len(set(esb.__all__)) == len(esb.__all__)
     assert all(hasattr(esb, name) for name in esb.__all__)
 
 
@@ -35,9 +39,9 @@ def test_every_error_class_is_one_tree_with_a_code_of_its_own() -> None:
 
 def test_every_package_is_shipped() -> None:
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
-    plugins = {str(path.parent.relative_to(ROOT)).replace("/", ".") for path in (ROOT / "plugins").rglob("__init__.py")}
-    assert {"esb", *(f"esb_{name}" for name in plugins)} <= set(settings["packages"])
-    assert "**/*.py" in settings["package-data"]["esb"]
+    for package in ("esb", "esb_plugins"):
+        assert package in settings["packages"]
+        assert "**/*.py" in settings["package-data"][package]
 
 
 def test_shipped_plugins_are_never_refused() -> None:

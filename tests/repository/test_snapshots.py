@@ -53,7 +53,7 @@ def json_schema():
 
 
 def public_names():
-    return esb.__all__
+    return sorted(esb.__all__)
 
 
 def store_schema():
