@@ -1,4 +1,4 @@
-"""The binary mode: the body is the data, and the attributes are headers, whose names depend on the protocol."""
+"""The binary mode of CloudEvents: the body is the data, and the attributes are headers named by the protocol."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def to_binary(delivery: Delivery, body: bytes, binding: Binding) -> tuple[Delive
 
 
 def data_builder(options: object, context: Context) -> Callable[[Delivery], BuiltRequest]:
-    """For `builds_request` of a target in the binary mode, which sends only the data of an event as its body."""
+    """Returns the `builds_request` function of a target in the binary mode, whose body is only the event's data."""
 
     def build(delivery: Delivery) -> BuiltRequest:
         if delivery.content is None:
@@ -100,7 +100,9 @@ def _prefix_of(headers: Mapping[str, str]) -> str | None:
 
 
 def _attributes(headers: Mapping[str, str], binding: Binding) -> Iterator[tuple[str, str]]:
-    """Without a prefix only the name tells an attribute from another header."""
+    """Yields the name and value of each attribute in the headers. Without a prefix, only its name tells an attribute
+    from another header.
+    """
     for header, value in headers.items():
         name = header.removeprefix(binding.prefix)
         if header.startswith(binding.prefix) and (binding.prefix or is_attribute_name(name)):
@@ -109,7 +111,10 @@ def _attributes(headers: Mapping[str, str], binding: Binding) -> Iterator[tuple[
 
 
 def _amqp_time(value: str) -> str:
-    """AMQP may carry `time` as a number: milliseconds in version 1.0, and seconds in 0-9-1."""
+    """Converts a numeric `time` attribute to RFC 3339.
+
+    AMQP may carry `time` as a number: milliseconds in version 1.0, and seconds in 0-9-1.
+    """
     if not _TIMESTAMP.fullmatch(value):
         return value
     milliseconds = int(value) if len(value) > 11 else int(value) * 1000
@@ -117,7 +122,10 @@ def _amqp_time(value: str) -> str:
 
 
 def _unescape(name: str, value: str) -> str:
-    """A percent sign without two digits stays: the SDKs for Go and Java do not encode."""
+    """Decodes a quoted or percent-encoded header value.
+
+    A percent sign without two digits stays: the SDKs for Go and Java do not encode.
+    """
     if found := _QUOTED_STRING.fullmatch(value):
         value = _QUOTED_PAIR.sub(r"\1", found[1])
     try:

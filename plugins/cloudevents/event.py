@@ -1,4 +1,4 @@
-"""An event, and the rules for its attributes."""
+"""A CloudEvent, and the rules for its attributes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ _TIME: Final = re.compile(r"(\d{4}-\d\d-\d\d)T(\d\d:\d\d):([0-5]\d|60)(\.\d+)?(Z
 
 
 class Event(Struct, frozen=True):
-    """All attributes are texts, as in the binary mode. `data` is empty for an event without data."""
+    """A CloudEvent with its attributes and data.
+
+    All attributes are texts, as in the binary mode. `data` is empty for an event without data.
+    """
 
     attributes: Mapping[str, str]
     data: bytes
@@ -41,7 +44,7 @@ def is_attribute_name(name: str) -> bool:
 
 
 def checked_attributes(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """The attributes by their names in lower case. Raises MessageError."""
+    """Validates the attributes of an event, and returns them by their names in lower case. Raises MessageError."""
     attributes: dict[str, str] = {}
     for name, value in pairs:
         if attributes.setdefault(name.lower(), value) != value:
@@ -67,7 +70,9 @@ def time_text(time: datetime) -> str:
 
 
 def _is_time(text: str) -> bool:
-    """RFC 3339. The seconds are not parsed: they may have nine decimals, or be a leap second."""
+    """Whether the text is a time of RFC 3339. The seconds are not parsed: they may have nine decimals, or be a leap
+    second.
+    """
     if found := _TIME.fullmatch(text):
         with suppress(ValueError):
             datetime.fromisoformat(f"{found[1]}T{found[2]}{found[5].upper()}")

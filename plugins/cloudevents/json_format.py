@@ -23,7 +23,7 @@ _decode_text = msgspec.json.Decoder(str).decode
 
 
 def decode_event(body: bytes) -> Event:
-    """Raises MessageError."""
+    """Parses a CloudEvent in the structured mode. Raises MessageError."""
     members = _members(body.removeprefix(_BOM))
     data = members.pop("data", b"")
     encoded = members.pop("data_base64", _NULL)
@@ -42,11 +42,15 @@ def decode_event(body: bytes) -> Event:
 
 
 def encode_event(event: Event) -> bytes:
-    """JSON data is in the object as JSON, a text in UTF-8 as a string, and any other data in base64."""
+    """Writes a CloudEvent in the structured mode.
+
+    JSON data is in the object as JSON, a text in UTF-8 as a string, and any other data in base64.
+    """
     return msgspec.json.encode({**event.attributes, **_data_member(event)})
 
 
 def _members(body: bytes) -> dict[str, bytes]:
+    """Returns the raw JSON of each member of the event's object. Raises MessageError for a batch or a repeated name."""
     if body.lstrip().startswith(b"["):
         raise invalid_event('it is a batch; make its events messages with { read = "json" }, { split = "body" }')
     try:
@@ -61,7 +65,7 @@ def _members(body: bytes) -> dict[str, bytes]:
 
 
 def _text(name: str, raw: bytes) -> str:
-    """A string, or the spelling of a number or a boolean."""
+    """Returns a JSON string as its text, and a number or a boolean as it is spelled. Raises MessageError for others."""
     if raw.startswith((b"{", b"[")):
         raise invalid_event(f"the attribute {quoted(name)} is an object or a list")
     try:
@@ -94,6 +98,7 @@ def _as_utf_8(media: ContentType) -> str:
 
 
 def _data_member(event: Event) -> dict[str, Any]:
+    """Returns the member `data` or `data_base64` of the event's JSON object, or nothing for an event without data."""
     data = event.data
     media = ContentType.parse(event.media_type)
     if not data:

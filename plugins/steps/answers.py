@@ -13,8 +13,11 @@ from esb import Component, Context, HeaderTemplate, ReplyHeaders, StepEffect, Te
 
 
 class AnswersOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`key` is the id of the earlier message, the id of its delivery, or a business key of its route. `value` is the
-    reply to its sender."""
+    """The options of the step `answers`.
+
+    `key` is the id of the earlier message, the id of its delivery, or a business key of its route. `value` is the reply
+    to its sender.
+    """
 
     key: Template
     value: Template = field(name="with", default=Template("{body}"))

@@ -32,10 +32,13 @@ from esb import (
 
 
 class AskOptions(CallPromises, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The targets are called with the message, or with the value of `key`. The step continues when `need` of them have
+    """The options of the step `ask`.
+
+    The targets are called with the message, or with the value of `key`. The step continues when `need` of them have
     responded, or when no further response can come: after `timeout`, or when their retry policies give up. `into` is
-    the field of the body for the responses, by target name. `missing` says what happens when too few respond.
-    With one name in place of a list, `into` gets the response itself, and may be left out."""
+    the field of the body for the responses, by target name. `missing` says what happens when too few respond. With one
+    name in place of a list, `into` gets the response itself, and may be left out.
+    """
 
     targets: str | tuple[str, ...]
     into: str | None = None
@@ -51,7 +54,9 @@ class AskOptions(CallPromises, frozen=True, forbid_unknown_fields=True, kw_only=
 
 
 class Ask:
-    """Adds the answers to the body. A target without an answer has no field, or null when `missing` is "null"."""
+    """Calls several targets at once, and adds their responses to the body. A target without a response has no field, or
+    null when `missing` is "null".
+    """
 
     def __init__(self, options: AskOptions, key: Text | None, context: Context) -> None:
         self.targets = options.names
@@ -72,9 +77,11 @@ class Ask:
         return [Question.about(name, message, value, self._json) for name in self.targets]
 
     def enough(self, answers: Mapping[str, Answer], left: int) -> bool:
+        """Whether the step can continue: `need` targets have responded, or no request is left."""
         return left == 0 or sum(answer.found for answer in answers.values()) >= self._min_answers
 
     def answered(self, message: Message, answers: Mapping[str, Answer]) -> Sequence[Message]:
+        """Returns the message with the responses by target name. Applies `missing` if too few targets responded."""
         answered = [name for name in self.targets if name in answers and answers[name].found]
         for name in answered:
             check_whole(name, answers[name], self._format)
@@ -89,8 +96,9 @@ class Ask:
         return self.with_result(message, found)
 
     def apply_missing(self, text: str, *answers: Answer) -> None:
-        """Raises the error that ends the message, unless `missing` is "null". An outcome is meant for targets that do
-        not respond, too."""
+        """Raises the error that ends a message with too few responses, unless `missing` is "null". An outcome in
+        `missing` also applies to targets that do not respond at all.
+        """
         error = missing_response(text, "ask", *answers)
         if self._missing in ("error", "park", "null"):
             value_for_missing(self._missing, error)
@@ -103,12 +111,14 @@ class Ask:
         return (message if self._into is None else message.with_fields([(self._into, result)], "ask"),)
 
     def reuse_seconds(self, answer: Answer) -> float:
-        """Answers are not cached: each message sends its own requests."""
+        """Returns 0, because responses are not cached: each message sends its own requests."""
         return 0.0
 
 
 class AskOne(Ask):
-    """One request, which usually changes something. So a success without content is a success, and gives null."""
+    """Calls a single target, and adds its response to the body. Such a request usually changes something, so a success
+    without content is a success, and gives null.
+    """
 
     def answered(self, message: Message, answers: Mapping[str, Answer]) -> Sequence[Message]:
         (name,) = self.targets

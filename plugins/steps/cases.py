@@ -24,7 +24,10 @@ from esb import (
 
 
 class Shape(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The steps of `do` run for messages for which `when` is true, or for all remaining messages."""
+    """One case of the step `cases`.
+
+    The steps of `do` run for messages for which `when` is true, or for all remaining messages.
+    """
 
     name: str = ""
     when: Expression | None = None
@@ -33,13 +36,13 @@ class Shape(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class CasesOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """Only the first matching item applies to a message."""
+    """The options of the step `cases`. Only the first matching item applies to a message."""
 
     shapes: tuple[Shape, ...]
 
 
 class Cases:
-    """Runs the steps of the first shape that fits. Raises MessageError when none fits."""
+    """Runs the steps of the first case whose condition is true. Raises MessageError when no case fits."""
 
     def __init__(self, shapes: Sequence[Shape], programs: Sequence[Program | None]) -> None:
         self._names = [shape.name or f"case-{number}" for number, shape in enumerate(shapes, 1)]

@@ -46,18 +46,22 @@ class Contract(Protocol):
 
 
 class CheckOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`contract` is `NAME@VERSION`: the file `contracts/NAME@VERSION` with `.json .xsd .sch .xslt .avsc .proto` or
+    """The options of the step `check`.
+
+    `contract` is `NAME@VERSION`: the file `contracts/NAME@VERSION` with `.json .xsd .sch .xslt .avsc .proto` or
     `.toml`. Or it is `NAME`: the versions that `contracts/NAME.toml` accepts. With `formats` the `format` of JSON
-    Schema is checked too (date, email, ...)."""
+    Schema is checked too (date, email, ...).
+    """
 
     contract: str
     formats: bool = False
 
 
 class Check:
-    """Raises Invalid with all findings, each with its field path.
+    """Validates a message against a contract. Raises Invalid with all findings, each with its field path.
 
-    `target` is the target or topic that receives the message. Then the encoded bytes are checked, decoded by `codecs`.
+    `target` is the target or topic that receives the message. If it is given, the encoded bytes are checked, decoded by
+    `codecs`.
     """
 
     def __init__(
@@ -89,9 +93,11 @@ class Check:
         return self.contract.check(self._body_to_check(message), self._formats)
 
     def _is_misplaced(self, message: Message) -> bool:
-        """Whether the XML certainly fails as it is, which spares it a whole check. For valid XML this look would be a
-        second check, so it is taken only if the last message had to be ordered, or if the document is large: a list
-        of faults in all its rows takes quadratic time."""
+        """Whether outgoing XML has an element out of order, so that it needs no full check before it is reordered.
+
+        For valid XML this test would be a second check. So it runs only if the last message had to be reordered, or if
+        the document is large: listing faults in all its rows takes quadratic time.
+        """
         if self.contract.order is None or not (self._target and message.changed):
             return False
         body = message.body
@@ -102,7 +108,9 @@ class Check:
         return (self._has_ordered_last or len(body) > _LARGE_BYTES) and self.contract.has_misplaced_element(body)
 
     def _in_order(self, message: Message) -> Message:
-        """The XML that the route has made or changed, with the contract's order and namespaces. A sender's stays."""
+        """Gives XML that the route has made or changed the contract's order of elements and its namespaces. A sender's
+        unchanged XML stays as it is.
+        """
         if self.contract.order is not None and message.changed:
             with suppress(DecodeError, EncodeError):  # the findings of the check say more
                 written = message.written()
@@ -148,6 +156,7 @@ class CheckVersions(Check):
         return self.apply_with_version(message, lambda version: None)
 
     def apply_with_version(self, message: Message, report: Callable[[Version], None]) -> Sequence[Message]:
+        """Checks and converts the message like `apply`, and passes the version that it has to `report`."""
         version, problems = self._versions.find_version(message, self._formats)
         if not problems or problems[0].severity in ("warn", "note") or problems[0].code == "M372":
             report(version.dated)

@@ -47,13 +47,15 @@ SOURCE_KEY: Final = "event"
 
 
 class ReadOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """Each message shows its own mode, so there is nothing to choose."""
+    """The options of the step `cloudevent_read`. There is no mode to choose, because each message shows its own."""
 
     read: bool
 
 
 class WriteOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """With `type` and `source` among the attributes the event is new; without both it is the one that was read."""
+    """The options of the step `cloudevent_write`. With `type` and `source` among the attributes, it makes a new event.
+    Without both, it passes on the event that was read.
+    """
 
     attributes: dict[str, Template]
 
@@ -71,7 +73,7 @@ class ReadEvent:
         return (data.with_(media_type="application/octet-stream") if is_claimed else data,)
 
     def unwrap(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
-        """The data of a stored body, in which the bus looks for hidden values."""
+        """Yields the data of the event in a stored body, so that the bus can look for hidden values in it."""
         body = b"".join(chunks)
         try:
             yield decode_event(body).data or body
@@ -131,13 +133,20 @@ def _attribute_text(name: str, value: Any) -> str:
 
 
 def _new_attributes(message: Message, given: Mapping[str, str], data: bytes) -> dict[str, str]:
-    """The id depends on the content too: a receiver would drop the second of two events that one message makes."""
+    """Returns `specversion`, `id` and `time` for a new event.
+
+    The id is derived from the message and also from the content. Otherwise a receiver would drop the second of two
+    events that one message makes.
+    """
     digest = hashlib.sha256(msgspec.json.encode([message.uid, given], order="sorted") + data).digest()
     time = time_text(datetime.fromtimestamp(message.accepted_at, UTC))
     return {"specversion": VERSION, "id": str(UUID(bytes=digest[:16], version=5)), "time": time}
 
 
 def _received_attributes(message: Message, given: Mapping[str, str]) -> Mapping[str, str]:
+    """Returns the attributes that `cloudevent_read` has read. Raises MessageError if there are none, or if the parts of
+    a split would share an id.
+    """
     attributes = message.source.get(SOURCE_KEY)
     if not isinstance(attributes, dict):
         raise invalid_event("it lacks source, type; name them in cloudevent_write, or put cloudevent_read before it")

@@ -1,4 +1,4 @@
-"""Gives the numbers among copied texts the spelling of a CSV file with `decimal`, or of a workbook."""
+"""Finds numbers that were copied as strings, and writes them as numbers into a workbook or a CSV with `decimal`."""
 
 from __future__ import annotations
 
@@ -37,16 +37,22 @@ _REMEDY: Final = "give it a type with types or shape at the read, or with decima
 
 
 def _was_text(text: str, source: str) -> bool:
-    """Whether a text is a cell of that type, or has a last zero in a format with numbers. Many senders of JSON write
-    amounts as texts, so the others are taken for what they spell."""
+    """Whether the sender of a numeric string probably meant it as a string.
+
+    That holds for a text cell of a workbook, and for a string that ends with a zero in a format that has numbers. Many
+    senders of JSON write amounts as strings, so other strings are taken for the number that they spell.
+    """
     return source == "xlsx" or (source not in ("", *_WITHOUT_NUMBERS) and text.endswith("0"))
 
 
 class CopiedNumbers:
-    """XML has no numbers, so `100.50` reaches a writer as a text, while from JSON it is a number.
+    """Converts the strings in rows that look like numbers, before the rows are written as CSV or a workbook.
+
+    XML has no numbers, so `100.50` reaches a writer as a text, while from JSON it is a number.
 
     `mark` is the decimal mark of a text format. None stands for a workbook, whose cells have types. `texts` are the
-    columns that stay as they are. Without `is_applied` the result is only compared, and makes no guess."""
+    columns that stay as they are. Without `is_applied` the result is only compared, and makes no guess.
+    """
 
     def __init__(self, mark: str | None, texts: Collection[str], *, is_applied: bool) -> None:
         self._note: Callable[..., None] = note_guess if is_applied else lambda *_, **__: None
@@ -54,7 +60,7 @@ class CopiedNumbers:
         self._texts = texts
 
     def convert(self, tree: Any, message: Message) -> Any:
-        """The rows with numbers in place of such texts; the same object when they have none."""
+        """Returns the rows with numbers in place of numeric strings, or the same tree if it has no such string."""
         rows = tree.get("rows", tree) if isinstance(tree, Mapping) and len(tree) == 1 else tree
         listed = rows if isinstance(rows, (list, tuple)) else [tree]
         source = message.format or message.mapped_from
@@ -66,6 +72,7 @@ class CopiedNumbers:
         return {"rows": [{**row, **change} if change else row for row, change in zip(listed, changes, strict=True)]}
 
     def _changes(self, row: Mapping[str, Any], source: str) -> dict[str, Any]:
+        """Returns the new value of each column of a row whose string is converted, and notes the guesses."""
         changes = {}
         for name, value in row.items():
             text = value if type(value) is str else element_text(value)

@@ -29,7 +29,10 @@ _DROPPED: Final = (
 
 
 class Options(Struct, frozen=True, forbid_unknown_fields=True):
-    """`types` are for records whose format does not name the types of its columns."""
+    """The options of the step `debezium`.
+
+    `types` are for records whose format does not name the types of its columns.
+    """
 
     result: Literal["row", "event"]
     types: dict[str, str] | None = None
@@ -38,7 +41,10 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def read_value(name: str, value: Any, parameters: Parameters, place: str) -> Any:
-    """A value of a type of Kafka Connect. Raises MessageError."""
+    """Converts a value of the Kafka Connect type `name`, such as a date that is sent as a number.
+
+    Raises MessageError.
+    """
     try:
         return CONNECT_TYPES[name].read(value, parameters)
     except (ValueError, TypeError) as error:
@@ -46,7 +52,9 @@ def read_value(name: str, value: Any, parameters: Parameters, place: str) -> Any
 
 
 def read_by_schema(value: Any, schema: Any, place: str) -> Any:
-    """The payload of Kafka Connect's JSON converter with the values that its schema means. Raises MessageError."""
+    """Converts the values in a payload of Kafka Connect's JSON converter to the types that its schema names. Raises
+    MessageError.
+    """
     if value is None:
         return None
     if not isinstance(schema, dict):
@@ -99,7 +107,9 @@ def placeholder_forms(text: str) -> list[Any]:
 
 
 class Debezium:
-    """Gives the event with its values, or its row. Drops the records of a topic that are known to have no row."""
+    """Converts the values of a change event, and passes on the event or only its row. For a row, it drops the records
+    that are known to have none, such as heartbeats.
+    """
 
     def __init__(self, options: Options) -> None:
         self._options = options
@@ -124,6 +134,7 @@ class Debezium:
         return (message.with_(body=body, source=source, changed=True, **untied),)
 
     def _read_values(self, message: Message) -> Any:
+        """Returns the body with its values converted by the record's schema, or by the option `types`."""
         body = message.body
         if isinstance(body, dict) and set(body) == {"schema", "payload"}:
             if body["schema"] is not None:
@@ -157,7 +168,7 @@ class Debezium:
         return read_value(name, value, parameters, place)
 
     def _take_row(self, event: Any) -> tuple[dict[str, Any], dict[str, Any]]:
-        """The row, and the fields of `source.change`. Raises Dropped and MessageError."""
+        """Returns the changed row of an event, and the fields of `source.change`. Raises Dropped and MessageError."""
         if not _is_envelope(event):
             if reason := isinstance(event, dict) and _reason_to_drop(event):
                 raise Dropped(reason)

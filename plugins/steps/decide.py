@@ -34,8 +34,11 @@ class Decision(Protocol):
 
 
 class DecideOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`into` is the field of the body for the row, or for the list of rows with `match = "all"`. `miss` says what
-    happens when no row matches, or `default` is the result then."""
+    """The options of the step `decide`.
+
+    `into` is the field of the body for the row, or for the list of rows with `match = "all"`. `miss` says what happens
+    when no row matches, or `default` is the result then.
+    """
 
     table: str
     into: str
@@ -45,7 +48,9 @@ class DecideOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 
 @dataclass(eq=False, repr=False)
 class Decide:
-    """Adds the result of the fitting rows. Pure: the rows are part of the configuration."""
+    """Adds the outputs of the matching rows of a decision table to the body. It is pure, because the rows are part of
+    the configuration.
+    """
 
     _decision: Decision
     _into: TreePath

@@ -12,13 +12,13 @@ from esb import Component, Context, Duration, Message, StepEffect, hook
 
 
 class DelayOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """The delay is counted from the acceptance of the message."""
+    """The options of the step `delay`. The delay is counted from the acceptance of the message."""
 
     after: Duration
 
 
 class Delay:
-    """Sets the due time. The message is planned at once; its deliveries wait in the store."""
+    """Sets the time before which a message is not sent. It is planned at once, and its deliveries wait in the store."""
 
     def __init__(self, after: float) -> None:
         self._after = after

@@ -48,11 +48,13 @@ class Lookup(Protocol):
 
 
 class EnrichOptions(CallPromises, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`source` is a lookup, or a target that responds. `key` is the key of the row, or the content of the request:
+    """The options of the step `enrich`.
+
+    `source` is a lookup, or a target that responds. `key` is the key of the row, or the content of the request:
     `{body}` in the target's options. `into` is the field of the body for the result. `miss` says what happens when
-    nothing is found, or `default` is the result then.
-    A response is used again for `cache`, a "not found" response for `negative`. With `items`
-    the result is the list of all pages; the other options are those of the source `poll`."""
+    nothing is found, or `default` is the result then. A response is used again for `cache`, a "not found" response for
+    `negative`. With `items` the result is the list of all pages; the other options are those of the source `poll`.
+    """
 
     source: str
     key: RequestTemplate = field(name="with")
@@ -76,7 +78,7 @@ class EnrichOptions(CallPromises, frozen=True, forbid_unknown_fields=True, kw_on
 
 
 class LookupEnrich:
-    """Adds a row of a lookup. Pure: the rows are part of the configuration."""
+    """Adds a row of a lookup to the body. It is pure, because the rows are part of the configuration."""
 
     def __init__(self, lookup: Lookup, key: Text, into: TreePath, options: EnrichOptions) -> None:
         self.config_warnings = [
@@ -116,7 +118,7 @@ class LookupEnrich:
 
 
 class RequestEnrich:
-    """Adds the response of a target."""
+    """Sends a request to a target, and adds its response to the body."""
 
     timeout = None
 

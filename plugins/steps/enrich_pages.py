@@ -46,7 +46,7 @@ _MAX_COURSES: Final = 1000
 
 
 class ListOptions(PagingOptions, MissOptions, Protocol):
-    """The options of the step."""
+    """The options of the step `enrich` that `PagedEnrich` uses."""
 
     @property
     def pages(self) -> int: ...
@@ -55,9 +55,12 @@ class ListOptions(PagingOptions, MissOptions, Protocol):
 
 
 class _Course(Struct):
-    """The way through the first `count` responses of a list, of which `pages` have new items. `following` is the
-    address, cursor or number of the next page. `digests` are those of the items of the last response, and `further` is
-    its sign of a further page. `longest` is the largest number of items in a page."""
+    """The progress through a paged list after its first `count` responses.
+
+    `pages` of them have new items. `following` is the address, cursor or number of the next page. `digests` belong to
+    the items of the last response, and `further` is its sign of a further page. `longest` is the largest number of
+    items in a page.
+    """
 
     following: Any
     count: int = 0
@@ -71,11 +74,14 @@ class _Course(Struct):
 
 
 class _NoList(Exception):
-    """The first request has found nothing."""
+    """Raised when the request for the first page has found nothing, so that `miss` applies."""
 
 
 class PagedEnrich:
-    """Each request and each response is on disk, so after a crash the step goes on with the next page."""
+    """Requests all pages of a list from a target, and adds their items to the body.
+
+    Each request and each response is on disk, so after a crash the step goes on with the next page.
+    """
 
     timeout = None
 
@@ -99,6 +105,7 @@ class PagedEnrich:
         self._courses: dict[tuple[Any, ...], _Course] = {}  # each request would decode all pages before it again
 
     def following(self, message: Message, answers: Mapping[str, Answer]) -> Question | None:
+        """Returns the request for the next page, or None when the list has ended or cannot be completed."""
         position = self._next_position(message, answers) if answers else self._paging.first
         if answers and position is None:
             return None
@@ -121,6 +128,7 @@ class PagedEnrich:
         return PageRequest(parameter=paging.page, value=None if position is None else str(position), end=end)
 
     def answered(self, message: Message, answers: Mapping[str, Answer]) -> Sequence[Message]:
+        """Returns the message with the items of all pages. Raises MessageError if the list is incomplete."""
         course = _Course(self._paging.first)
         try:
             found = self._follow(course, message, answers)
@@ -134,7 +142,9 @@ class PagedEnrich:
         return (message.with_fields([(self._into, found)], "enrich"),)
 
     def _next_position(self, message: Message, answers: Mapping[str, Answer]) -> Any:
-        """The position of the next page, or None. Goes on from the course of the last call, if that fits."""
+        """Returns the address, cursor or number of the next page, or None. Continues from the cached progress of the
+        last call, if there is one for these responses.
+        """
         newest = self._answer(message, answers, len(answers))
         mark = _mark(message, len(answers) - 1, self._answer(message, answers, max(len(answers) - 1, 1)))
         course = self._courses.pop(mark, None) or _Course(self._paging.first)
@@ -153,8 +163,9 @@ class PagedEnrich:
         return answers[Question(self._target, message, number=number).called]
 
     def _follow(self, course: _Course, message: Message, answers: Mapping[str, Answer]) -> list[Any]:
-        """Takes the course through the remaining responses, and returns their items. Raises MessageError when the list
-        cannot become whole, and _NoList."""
+        """Advances `course` through the responses that it has not seen, and returns their items. Raises MessageError
+        when the list cannot be completed, and _NoList.
+        """
         found: list[Any] = []
         while course.count < len(answers) and not course.is_over:
             found += self._advance(course, self._answer(message, answers, course.count + 1))
@@ -166,7 +177,7 @@ class PagedEnrich:
         return found
 
     def _advance(self, course: _Course, answer: Answer) -> Sequence[Any]:
-        """Takes the course through one response, and returns its new items."""
+        """Advances `course` by one response, and returns the new items of that page."""
         is_first = not course.count
         number = course.count + 1
         if not is_first and answer.status in (204, *self._end):
@@ -227,7 +238,7 @@ class PagedEnrich:
         return join_references(position or "", found.strip()) if self._paging.next else found
 
     def _read(self, answer: Answer, *, is_first: bool) -> tuple[Mapping[str, Any], Sequence[Any]]:
-        """The variables of a page, and its items."""
+        """Parses a page, and returns its variables for expressions and its items."""
         assert self._items is not None
         body = answer.tree(self._codec) if answer.body.strip() else None
         link = next_link(answer.headers.get("link", ""))
@@ -248,7 +259,7 @@ class PagedEnrich:
         return scope, items
 
     def _check_document(self, tree: Any, *, has_items: bool) -> None:
-        """An unexpected page would end the list early."""
+        """Reports a page that is not the expected kind of document, because it would end the list early."""
         items = self._paging.items or ""
         pointer = self._paging.next or self._paging.cursor or ""
         partner = self._documents.partner(f"target.{self._target}", items)
@@ -259,9 +270,10 @@ class PagedEnrich:
         return digests_of([self._json.encode(item) for item in items])
 
     def _cut(self, reason: str) -> MessageError:
+        """Returns the error for a list that is incomplete for this reason."""
         return MessageError(f"the list of {self._target} is not whole: {reason}", code="M541", place="enrich")
 
 
 def _mark(message: Message, count: int, newest: Answer) -> tuple[Any, ...]:
-    """Identifies the first `count` responses to a message."""
+    """Returns the cache key for the progress of a message after its first `count` responses."""
     return message.uid, count, newest.about, hash(newest.body)

@@ -15,13 +15,16 @@ _SOURCE_FIELD: Final = re.compile(r"\{\s*source\.(\w+)\s*\}")
 
 
 class ExpireOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """A duration is counted from the acceptance of the message. A template may also give a time."""
+    """The options of the step `expire`.
+
+    A duration is counted from the acceptance of the message. A template may also give a time.
+    """
 
     after: DurationTemplate
 
 
 class Expire:
-    """Sets the expiry time. Deliveries that are open then end as expired."""
+    """Sets the expiry time of a message. Deliveries that are still open at that time end as expired."""
 
     def __init__(self, after: str, context: Context) -> None:
         self._fixed_s = None if "{" in after else Duration.parse(after)
@@ -34,7 +37,10 @@ class Expire:
         return (message.with_(expires=expires if message.expires is None else min(expires, message.expires)),)
 
     def _find_expiry(self, message: Message) -> float | None:
-        """A field of the source may be missing, and its number means seconds. Any other number needs a unit."""
+        """Returns the time at which the message expires, or None.
+
+        A field of the source may be missing, and its number means seconds. Any other number needs a unit.
+        """
         if self._fixed_s is not None:
             return message.accepted_at + self._fixed_s
         if self._field is not None:

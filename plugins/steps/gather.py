@@ -31,8 +31,9 @@ SPLIT_PARTS = "split"
 
 
 class Until(Struct, frozen=True, forbid_unknown_fields=True):
-    """Conditions of which the first completes a group: the number of messages, no further message for a time, its age,
-    or a message for which `when` is true."""
+    """The conditions that complete a group of `gather`, of which one is enough: the number of messages, no further
+    message for a time, the group's age, or a message for which `when` is true.
+    """
 
     count: Template | None = None
     idle: Duration | None = None
@@ -41,10 +42,13 @@ class Until(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class GatherOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """Messages with the same `key` are one group; `"split"` groups the parts of one message. `into` is the new body: a
+    """The options of the step `gather`.
+
+    Messages with the same `key` are one group; `"split"` groups the parts of one message. `into` is the new body: a
     `list` of the bodies, one object with all their fields (`merge`, the last one wins), or the `last` body. A message
-    for a completed group starts a `new` group, or is parked or dropped for at least `late_for`. A group over
-    `max_size` is quarantined. With `whole` the parts of a message wait for those that have failed."""
+    for a completed group starts a `new` group, or is parked or dropped for at least `late_for`. A group over `max_size`
+    is quarantined. With `whole` the parts of a message wait for those that have failed.
+    """
 
     key: Template
     until: Until = Until()
@@ -75,6 +79,7 @@ class Gather(Fold):
         return "" if self.of_parts else self._key.key(message)
 
     def fold(self, state: Any, message: Message, now: float) -> Folded:
+        """Adds a message to its group, and returns the group's new state and deadline, or its end."""
         if state is not None and "ended" in state:
             return self._handle_late(state)
         _check_body(message.body, self._options.into)
@@ -107,6 +112,7 @@ class Gather(Fold):
         return Folded(state=state, due=state["ended"] + self._options.late_for, fate=fate, reason=reason)
 
     def on_timeout(self, state: Any, now: float) -> Folded:
+        """Ends a group whose deadline has come, or forgets a group that had ended before."""
         if self.of_parts:
             return Folded(ends="last part")
         if "ended" in state:

@@ -12,7 +12,10 @@ from esb import OptionError
 
 
 def idle_option_warnings(format: str, given: Mapping[str, Any], *, is_read: bool) -> Iterator[OptionError]:
-    """`given` are the keys of the step as they are written."""
+    """Yields W309 for each option of a `read` or `write` that has no effect.
+
+    `given` are the keys of the step as they are written.
+    """
     idle_options = _idle_in_read(format, given) if is_read else _idle_in_write(format, given)
     for name, reason in idle_options:
         if name in given:
@@ -20,6 +23,7 @@ def idle_option_warnings(format: str, given: Mapping[str, Any], *, is_read: bool
 
 
 def _idle_in_read(format: str, given: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yields each option that would have no effect in this `read`, with the end of the warning's sentence."""
     if format == "csv":
         yield from () if given.get("escape") else [("lone_escape", "without escape")]
         for name, kind in (("dates", "date"), ("true", "bool"), ("false", "bool")):
@@ -40,6 +44,7 @@ def _idle_in_read(format: str, given: Mapping[str, Any]) -> Iterator[tuple[str, 
 
 
 def _idle_in_write(format: str, given: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yields each option that would have no effect in this `write`, with the end of the warning's sentence."""
     if format == "fixed" and given.get("lines") is False:
         yield "newline", "with lines = false"
     if format == "copybook" and "0".encode(given.get("encoding", "cp037")) != b"0":

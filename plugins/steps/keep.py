@@ -23,7 +23,7 @@ from esb import (
 
 
 class KeepOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`reason` is required, because it is shown with every dropped message."""
+    """The options of the step `keep`. `reason` is required, because it is shown with every dropped message."""
 
     condition: Expression
     reason: str

@@ -22,12 +22,17 @@ _PLACEHOLDER: Final = re.compile(r"\{([^{}]*)\}")
 
 
 class LogOptions(Struct, frozen=True, forbid_unknown_fields=True):
+    """The options of the step `log`."""
+
     text: Template
     level: Literal["debug", "info", "warning", "error"] = "info"
 
 
 class Log:
-    """Writes the line. Control characters are escaped, so that a message cannot forge log lines."""
+    """Writes one log line for each message.
+
+    Control characters are escaped, so that a message cannot forge log lines.
+    """
 
     def __init__(self, text: Text, level: str) -> None:
         self._text = text

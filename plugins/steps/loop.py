@@ -39,9 +39,12 @@ LimitAction = str | dict[str, str]
 
 
 class LoopOptions(CallPromises, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`rounds` are the steps to repeat, or a target to call each time: its response goes to the field `into` of the
-    body, and the next call follows after `every`. The loop continues while `again` is true, `most` times at most.
-    `left` says what happens to a message for which it is still true then. `key` is the content of each request."""
+    """The options of the step `loop`.
+
+    `rounds` are the steps to repeat, or a target to call each time: its response goes to the field `into` of the body,
+    and the next call follows after `every`. The loop continues while `again` is true, `most` times at most. `left` says
+    what happens to a message for which it is still true then. `key` is the content of each request.
+    """
 
     rounds: str | tuple[Mapping[str, Any], ...]
     again: Expression = field(name="while")
@@ -63,7 +66,9 @@ class LoopLimit(Struct, frozen=True):
         return rounds >= self.most or not _is_true(self.again, message)
 
     def finish(self, message: Message) -> Sequence[Message]:
-        """Returns the message. Raises Parked or MessageError when the condition is still true, as `left` says."""
+        """Returns the message after the last round. If the condition is still true, raises Parked or MessageError, as
+        `left` says.
+        """
         if self.left != "go on" and _is_true(self.again, message):
             text = f"{self.again.text:.60} is still true after {self.most} rounds"
             if self.left == "park":
@@ -75,7 +80,7 @@ class LoopLimit(Struct, frozen=True):
 
 
 class Loop:
-    """Repeats steps. All rounds are planned at once."""
+    """Repeats steps while a condition is true. All rounds are planned at once."""
 
     def __init__(self, limit: LoopLimit) -> None:
         self._limit = limit
@@ -103,6 +108,7 @@ class RepeatedRequest:
         self._format = context.config_format
 
     def following(self, message: Message, answers: Mapping[str, Answer]) -> Question | None:
+        """Returns the request of the next round, or None when the loop is over or a request has failed."""
         rounds = len(answers)
         if any(not answer.done for answer in answers.values()):
             return None
@@ -132,7 +138,9 @@ class RepeatedRequest:
         return finished
 
     def _expects_null(self) -> bool:
-        """Whether `while` tests that there is a result, and not only one of its fields."""
+        """Whether the condition in `while` tests the response itself, not only its fields, and so expects "not
+        found".
+        """
         into = re.escape(self._into.text)
         return re.search(rf"has\({into}\b|{into}(?![\w.\[])", self._limit.again.text) is not None
 

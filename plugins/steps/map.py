@@ -28,10 +28,13 @@ class CompiledMap(Protocol):
 
 
 class MapOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`into` is the path in the body for the result; without it the result replaces the body. `attributes`:
-    whether a field that takes an XML element gets its attributes too, or only its text (`"warn"` logs that).
-    With `each` the result is a list: the map makes its items from the items of this expression, or from their groups
-    with the keys `by`."""
+    """The options of the step `map`.
+
+    `into` is the path in the body for the result; without it the result replaces the body. `attributes`: whether a
+    field that takes an XML element gets its attributes too, or only its text (`"warn"` logs that). With `each` the
+    result is a list: the map makes its items from the items of this expression, or from their groups with the keys
+    `by`.
+    """
 
     name: str
     each: str | None = None
@@ -41,7 +44,7 @@ class MapOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Map:
-    """Applies the map. A replaced body has no format, so a `write` must follow."""
+    """Builds a new body, or one field of it, with a map. A replaced body has no format, so a `write` must follow."""
 
     def __init__(self, mapping: CompiledMap, into: TreePath | None, *, attributes: bool | str | None = True) -> None:
         self._attributes = attributes
@@ -58,12 +61,17 @@ class Map:
         return (self._mapped(message, made),)
 
     def for_rows(self, message: Message, own: Callable[[], Message]) -> tuple[Callable[[Any], Any], Message] | None:
+        """Returns a function that maps one row of a batch, and the message that stands for the mapped rows. None with
+        `into`, and for XML.
+        """
         if self._into is not None or message.format == "xml":
             return None
         return self._mapping.for_rows(message, own), self._mapped(message, None)
 
     def _needs_documents(self, message: Message, made: Any) -> bool:
-        """Whether copied XML may still be sent. A map of single values spares its message the check for losses."""
+        """Whether the mapped message must keep its XML documents, because it may still send copies of their elements. A
+        map of single values spares its message the check for losses.
+        """
         is_for_other_format = self._attributes in (False, "warn")  # the check costs nothing then
         if len(message.documents) != 1 or message.local or message.parent or is_for_other_format:
             return True

@@ -9,7 +9,9 @@ from esb import Answer, MissingField, OptionError, value_for_missing
 
 
 class MissOptions(Protocol):
-    """`miss` is an outcome or a value. `default` is a value, whatever it spells."""
+    """The options that say what happens when a step finds nothing. `miss` is an outcome or a value. `default` is always
+    a value, even if it looks like an outcome.
+    """
 
     @property
     def miss(self) -> Any: ...
@@ -34,7 +36,7 @@ def resolve_miss(options: MissOptions, error: MissingField, columns: Collection[
 
 
 def missing_response(text: str, place: str, *answers: Answer) -> MissingField:
-    """The error for these answers without a result."""
+    """Returns the error M354 for requests that gave no result. It records whether a target did not respond at all."""
     error = MissingField(text, code="M354", place=place)
     error.is_unanswered = not all(answer.status for answer in answers)
     return error

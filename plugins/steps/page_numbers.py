@@ -1,4 +1,4 @@
-"""Pages that are counted by a parameter, and their addresses. Pure functions."""
+"""Computes the numbers and addresses of an API's pages, where a query parameter counts them. Pure functions."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ _MORE_IN_XML: Final = re.compile(rb"""<(?:[\w.-]+:)?(?:link\s[^<>]*?\brel|relati
 
 
 class PagingOptions(Protocol):
-    """The options that `enrich` and `poll` have in common."""
+    """The options for paging that the step `enrich` and the source `poll` have in common."""
 
     @property
     def items(self) -> str | None: ...
@@ -119,8 +119,11 @@ def next_link(header: str) -> str | None:
 def further_page(
     status: int, headers: Mapping[str, str], body: bytes, *, is_paged: bool = False, state: str = ""
 ) -> str:
-    """Returns the sign that a response is only a part of a list, or "". With `is_paged` only later parts count.
-    `state` has the expressions with which a poll remembers its position."""
+    """Describes the sign that a response is only one page of a list, or returns "" if there is none.
+
+    With `is_paged`, only signs of later pages count. `state` has the expressions with which a poll remembers its
+    position.
+    """
     if next_link(headers.get("link", "")):
         return 'its header Link has rel="next"'
     if status == 206:
@@ -136,7 +139,9 @@ def further_page(
 
 
 def _field_beside_list(body: bytes, state: str) -> str:
-    """The name of a field that announces a page, or "". The next poll follows a field that `state` reads."""
+    """Returns the name of a JSON field beside a list that announces a further page, or "". A field that `state` reads
+    does not count, because the next poll follows it.
+    """
     try:
         page = msgspec.json.decode(body.removeprefix(BOM_UTF8)) if b'"next' in body or b'"hasMore"' in body else None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -157,7 +162,10 @@ def _has_list(value: Any) -> bool:
 
 
 def _names_page(name: str, value: Any) -> bool:
-    """A plain `next` must be an address: it may also be a day or a step of a workflow."""
+    """Whether the value of a field such as `next_cursor` points to a further page.
+
+    A plain `next` must be an address: it may also be a day or a step of a workflow.
+    """
     if isinstance(value, dict):
         return any(map(value.get, ("href", "after", "uri")))
     if name == "next":
@@ -166,7 +174,7 @@ def _names_page(name: str, value: Any) -> bool:
 
 
 def evaluate_items(items: Program, scope: Mapping[str, Any]) -> Any:
-    """Returns the value of `items`. Raises MissingField or ExpressionError."""
+    """Evaluates the expression of the option `items` on a page. Raises MissingField or ExpressionError."""
     try:
         return items.evaluate(scope)
     except MissingField:

@@ -11,7 +11,9 @@ WEAKEST_FIRST: tuple[Promise, ...] = ("", "safe_to_repeat", "only_reads")
 
 
 class CallPromises(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """With either key a request is repeated after a lost response. With `only_reads` also after a release."""
+    """The options by which a step declares that its requests may be repeated. With either key, a request is repeated
+    after a lost response. With `only_reads` it is also repeated after a release.
+    """
 
     only_reads: bool = False
     safe_to_repeat: bool = False

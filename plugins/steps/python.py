@@ -13,13 +13,16 @@ from esb import Component, Context, Message, OptionError, Reach, hook
 
 
 class PythonOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`function` is `module:function`: a function in `module.py` in the folder of `[bus] plugins`."""
+    """The options of the step `python`.
+
+    `function` is `module:function`: a function in `module.py` in the folder of `[bus] plugins`.
+    """
 
     function: str
 
 
 class Python:
-    """Calls the function with the message. It returns a message or a list of messages.
+    """Calls a user's function with the message. The function returns a message or a list of messages.
 
     The function is foreign code: it gets a copy of the tree, and runs in a thread when it is marked as blocking.
     """

@@ -45,8 +45,11 @@ _MAX_INT64: Final = 2**63 - 1
 
 
 class ReadOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`codec_options` are the step's other keys: the options of the codec. A codec that has the option `types` gets it,
-    because it can name the line of a wrong value. The same holds for the paths of `arrays`."""
+    """The options of the step `read`.
+
+    `codec_options` are the step's other keys: the options of the codec. A codec that has the option `types` gets it,
+    because it can name the line of a wrong value. The same holds for the paths of `arrays`.
+    """
 
     format: str
     shape: str | None = None
@@ -112,13 +115,15 @@ class Read:
 
 
 def _with_times(row: dict[str, Any], names: Sequence[str]) -> dict[str, Any]:
-    """A row with the type of the columns that its source knows as days or times."""
+    """Returns the row with the columns in `names` marked as days or times, as their source has declared them."""
     texts = {name: TimeText(row[name]) for name in names if type(row.get(name)) is str}
     return row | {name: text for name, text in texts.items() if isinstance(time_of(text), date)}  # not "infinity"
 
 
 def _typed_value(mark_of_codec: str, value: Any, kind: FieldType, dates: Sequence[str]) -> Any:
-    """Converts a value of a format that has no options for its spellings. Raises ValueError."""
+    """Converts a value to the declared type `kind`, for a format that has no options for its spellings. Raises
+    ValueError.
+    """
     if not isinstance(value, (str, int, float, Decimal, date)):
         raise ValueError(f"is no {kind}")
     text = value if isinstance(value, str) else spell_scalar(value)
@@ -136,7 +141,9 @@ def _advise_function(text: str, kind: FieldType) -> str:
 
 
 def _path_in_tree(path: str, rules: TreeRules, key: str = "types") -> str:
-    """A path of `types` or `arrays` with the keys of the tree. Raises OptionError for a path that no tree can have."""
+    """Translates a path of `types` or `arrays` into the keys of the tree. Raises OptionError for a path that no tree
+    can have.
+    """
     if rules.put is not None and path[:3].isupper() and not rules.numbered:
         hint = "convert the value where it is used, with ediNumber or plainDate"
         raise OptionError(key, f'"{path}": the values in segments have no names in the tree', hint)
@@ -149,6 +156,10 @@ def _path_in_tree(path: str, rules: TreeRules, key: str = "types") -> str:
 
 
 def _tree_types(options: ReadOptions, codec: Codec, context: Context) -> TreeTypes | None:
+    """Returns the types and lists that `shape`, `types` and `arrays` declare, or None without them.
+
+    Raises OptionError.
+    """
     if options.arrays == "shape" and options.shape is None:
         raise OptionError("arrays", '"shape" needs the shape of the body', 'add shape = "NAME@VERSION"')
     if "" in (options.arrays or ()) and options.arrays != "shape":

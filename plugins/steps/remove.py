@@ -13,13 +13,15 @@ from esb import Component, Context, Headers, Message, MessageError, MissLog, Opt
 
 
 class RemoveOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """Paths: `["body.note", "header.x-debug"]`. A path that reaches nothing is logged."""
+    """The options of the step `remove`. `paths` are like `["body.note", "header.x-debug"]`. A path that reaches nothing
+    is logged.
+    """
 
     paths: tuple[str, ...]
 
 
 class Remove:
-    """Removes the fields. A message that has none of them is returned as the same object."""
+    """Removes fields, headers and variables. A message that has none of them is returned as the same object."""
 
     def __init__(self, paths: Sequence[TreePath]) -> None:
         self._body = [path for path in paths if path.root == "body"]
@@ -31,7 +33,7 @@ class Remove:
         return self.apply_with_notes(message)[0]
 
     def apply_with_notes(self, message: Message) -> tuple[Sequence[Message], Sequence[str]]:
-        """The message, and a note for each path that has reached nothing."""
+        """Returns the message without the fields, and a note for each path that has reached nothing."""
         if self._headers & message.headers.keys():
             remaining = {name: value for name, value in message.headers.items() if name not in self._headers}
             message = message.with_(headers=Headers(remaining))
@@ -51,11 +53,11 @@ class Remove:
         return (message.with_(body=body, changed=True, media_type=media_type, plain=message.plain),), miss_notes(missed)
 
     def explain_result(self, message: Message) -> str:
-        """For `esb explain`: the paths that reach nothing."""
+        """Names the paths that reach nothing, for `esb explain`."""
         return describe_misses(self._edit(message)[1])
 
     def _edit(self, message: Message) -> tuple[Any, list[TreePath]]:
-        """The new body, and the paths that have reached nothing."""
+        """Returns the body without the fields, and the paths that have reached nothing."""
         rules = message.tree_rules
         body = message.body
         missed = []

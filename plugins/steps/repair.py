@@ -28,8 +28,11 @@ from esb import (
 
 
 class RepairOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`fields` has the expressions that correct fields of the body which break `contract`. Then the steps of `do` run
-    for a message that still breaks it."""
+    """The options of the step `repair`.
+
+    `fields` has the expressions that correct fields of the body which break `contract`. Then the steps of `do` run for
+    a message that still breaks it.
+    """
 
     contract: str
     fields: Mapping[str, Expression] = field(name="set", default_factory=dict)
@@ -37,7 +40,9 @@ class RepairOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 
 
 class Repair:
-    """Repairs a message. Repaired findings are recorded as notes. Raises Invalid with the remaining findings."""
+    """Corrects the fields of a message that break a contract. Raises Invalid with the remaining findings, and with a
+    note for each repaired one.
+    """
 
     def __init__(self, contract: Contract, fields: Mapping[TreePath, Program], *, steps: bool) -> None:
         self.contract = contract
@@ -83,7 +88,9 @@ class Repair:
 
 
 def _first_of(place: str) -> tuple[Any, ...]:
-    """The steps of a place without its indexes 0, which a number reaches by itself."""
+    """Returns the steps of a path without its indexes 0. A path of numbers, as in HL7, reaches the first item without
+    an index.
+    """
     try:
         steps = TreePath.parse(place, ("body",), choices=True).steps
     except ValueError:

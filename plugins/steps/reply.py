@@ -26,8 +26,11 @@ from esb import (
 
 
 class ReplyOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`value` is the reply: `{body}` is written in the format of the message if it has one, any other value as JSON.
-    A `status` of 404 means "not found"."""
+    """The options of the step `reply`.
+
+    `value` is the reply: `{body}` is written in the format of the message if it has one, any other value as JSON. A
+    `status` of 404 means "not found".
+    """
 
     value: Template
     status: Annotated[int, Meta(ge=200, le=599)] = 200

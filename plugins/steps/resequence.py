@@ -31,10 +31,13 @@ Handling = Literal["park", "drop", "pass"]
 
 
 class ResequenceOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`number` is the sequence number of a message, `key` its sequence; the first number is `first`. A missing number
-    is waited for as long as `gap`; then the next ones continue. `duplicates` handles a number that has been processed
+    """The options of the step `resequence`.
+
+    `number` is the sequence number of a message, `key` its sequence; the first number is `first`. A missing number is
+    waited for as long as `gap`; then the next ones continue. `duplicates` handles a number that has been processed
     already, `late` a number that arrives after its gap was given up. A sequence without messages for `forget` starts
-    again."""
+    again.
+    """
 
     number: Template
     key: Template = Template("")
@@ -61,6 +64,9 @@ class Resequence(Fold):
         return self._key.key(message)
 
     def fold(self, state: Any, message: Message, now: float) -> Folded:
+        """Decides by its number whether a message passes, waits, or is late or a duplicate. Returns the stream's new
+        state.
+        """
         state = {"next": self._options.first, "wait": [], "gaps": []} if state is None else state
         state = {**state, "last": now}
         number = self._parse_number(message)
@@ -94,6 +100,7 @@ class Resequence(Fold):
         return self._handle(state, now, f"late: number {number} was waited for no longer", number, is_duplicate=False)
 
     def _handle(self, state: Any, now: float, reason: str, number: int, *, is_duplicate: bool) -> Folded:
+        """Passes, parks or drops a duplicate or late message, as the options say."""
         handling = self._options.duplicates if is_duplicate else self._options.late
         fate: Literal["passes", "parked", "dropped"] = (
             "passes" if handling == "pass" else "parked" if handling == "park" else "dropped"
@@ -109,6 +116,7 @@ class Resequence(Fold):
         return now if first == state["next"] else float(since + self._options.gap)
 
     def on_timeout(self, state: Any, now: float) -> Folded:
+        """Releases the first range of waiting messages when it is due, or forgets a stream that has been idle."""
         if not state["wait"]:
             is_expired = now >= state["last"] + self._options.forget
             return Folded() if is_expired else Folded(state=state, due=self._next_deadline(state, now))

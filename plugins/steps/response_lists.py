@@ -11,8 +11,11 @@ from esb import Answer, Arrays, ContentType, Message, TreePath, note_guess
 def response_tree(
     answer: Answer, codec: Callable[[str], Any], paths: Sequence[str] | None, message: Message, into: TreePath | None
 ) -> Any:
-    """The tree of a response. Makes a notice when an element of XML that `paths` do not name repeats, and goes into a
-    body of another format. Empty `paths` say that the form does not matter."""
+    """Parses a response, and makes a list of each field that `paths` name.
+
+    Makes a notice when another element of XML repeats, and goes into a body of another format. Empty `paths` say that
+    the form does not matter.
+    """
     tree = answer.tree(codec)
     is_xml = ContentType.parse(answer.media_type).format == "xml"
     arrays = Arrays.of(paths or (), is_xml=is_xml)

@@ -33,21 +33,23 @@ _NAME = re.compile(r"[\w-]+")
 
 
 class SagaRequest(CallPromises, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The target `ask` gets the message, or the value of `key`."""
+    """One request of a saga. The target `ask` gets the message, or the value of `key`."""
 
     ask: str
     key: RequestTemplate | None = field(name="with", default=None)
 
 
 class SagaCall(SagaRequest, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """A request that does the work. `undo` reverses it; without a `key` of its own it has the same content."""
+    """One action of a saga: a request, and the request `undo` that reverses it. An `undo` without its own `key` has the
+    same content.
+    """
 
     name: str | None = None
     undo: str | SagaRequest | None = None
 
     @property
     def called(self) -> str:
-        """The name of its response."""
+        """The name under which the response to this call is kept: its `name`, or else its target."""
         return self.ask if self.name is None else self.name
 
     @property
@@ -57,8 +59,11 @@ class SagaCall(SagaRequest, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 
 
 class SagaOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`into` is the field of the body for the responses, by the name of each call; later calls and the undo
-    calls can use them. `timeout` limits how long one target is tried."""
+    """The options of the step `saga`.
+
+    `into` is the field of the body for the responses, by the name of each call; later calls and the undo calls can use
+    them. `timeout` limits how long one target is tried.
+    """
 
     calls: tuple[SagaCall, ...]
     into: str | None = None
@@ -66,7 +71,9 @@ class SagaOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 
 
 class Saga:
-    """Passes the message on when all actions succeed. Otherwise undoes the completed ones, then raises MessageError."""
+    """Calls the targets of a saga in order, and passes the message on when all calls succeed. Otherwise it undoes the
+    completed calls, and then raises MessageError.
+    """
 
     def __init__(self, options: SagaOptions, into: TreePath | None, context: Context) -> None:
         self.targets = _all_targets(options)
@@ -98,8 +105,11 @@ class Saga:
         return None
 
     def _without_parts(self, answers: Mapping[str, Answer]) -> Mapping[str, Answer]:
-        """Returns the answers with a failure for each that is a part of a list. Its action must be undone.
-        "Not found" is a failure too, where the answers are used."""
+        """Returns the answers, with each response that is only one page of a list turned into a failure.
+
+        The action of such a response must be undone. "Not found" is a failure too. Both apply only with `into`, where
+        the answers are used.
+        """
         usable = dict(answers)
         for name in (call.called for call in self._calls if self._into is not None and call.called in answers):
             if reason := missing_part(name, answers[name], self._format):

@@ -13,13 +13,13 @@ from esb import Component, Context, Dropped, Message, Percent, StepEffect, hook
 
 
 class SampleOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """The message id decides, so the same message always has the same result."""
+    """The options of the step `sample`. The message id decides, so the same message always has the same result."""
 
     share: Percent
 
 
 class Sample:
-    """Passes the share on and drops the other messages."""
+    """Passes on a share of the messages, and drops the others."""
 
     def __init__(self, share: Percent) -> None:
         self._share = share
@@ -31,7 +31,10 @@ class Sample:
 
 
 def is_sampled(message: Message, share: float, purpose: str) -> bool:
-    """Whether a message is in the share. Each purpose selects different messages."""
+    """Whether a message belongs to the sampled share, by a hash of its id.
+
+    Each `purpose` selects different messages.
+    """
     if share >= 1:
         return True
     digest = hashlib.blake2b(f"{purpose} {message.uid}".encode(), digest_size=8).digest()

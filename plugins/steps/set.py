@@ -37,7 +37,9 @@ _BYTES_EXPRESSIONS = ("bytes(", "base64.decode(", 'b"', "b'")
 
 
 class SetOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """Path to CEL: `{ "body.total" = 'CEL', "header.x-run" = 'CEL' }`."""
+    """The options of the step `set`. `fields` has an expression for each path: `{ "body.total" = 'CEL', "header.x-run"
+    = 'CEL' }`.
+    """
 
     fields: dict[str, Expression]
 
@@ -58,7 +60,7 @@ class Set:
         return self.apply_with_notes(message)[0]
 
     def apply_with_notes(self, message: Message) -> tuple[Sequence[Message], Sequence[str]]:
-        """The message, and a note for each path that has reached nothing."""
+        """Returns the message with its new values, and a note for each path that has reached nothing."""
         after, notes = self._with_fields(message) if self._body else (message, ())
         named = [
             (name, header_text(name, element_text(value)))
@@ -75,7 +77,7 @@ class Set:
         return (after,), notes
 
     def explain_result(self, message: Message) -> str:
-        """For `esb explain`: the paths whose `[*]` finds no item."""
+        """Names the paths whose `[*]` finds no item, for `esb explain`."""
         return describe_misses(self._edit(message)[1] if self._has_choices else ())
 
     def _with_fields(self, message: Message) -> tuple[Message, Sequence[str]]:
@@ -128,7 +130,9 @@ class _NewValue:
 
 
 def _values(path: TreePath, program: Program, message: Message) -> Sequence[Any]:
-    """The value for a path without choices. One with choices gets here only with bytes, which are refused."""
+    """Returns the value to set at a path, or no value for an empty optional. A path with choices such as `[*]` gets
+    here only with a body of bytes, which is refused later.
+    """
     return (None,) if path.choices else values_to_set(program.evaluate(message))
 
 

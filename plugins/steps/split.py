@@ -30,12 +30,14 @@ AllowsBad = Callable[[int, int], bool]
 
 
 class SplitOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`path` is a path, not CEL: `"body.Order.Lines.Line"`, `"rows"` for CSV, `"body"` for a JSON array.
+    """The options of the step `split`.
+
+    `path` is a path, not CEL: `"body.Order.Lines.Line"`, `"rows"` for CSV, `"body"` for a JSON array.
 
     `carry` are values of the whole message that every part sees as `parent.NAME`. With `whole` the entire input is read
-    before the first part is made. `once`, `keys` and `order_by` are evaluated for each part. With
-    `keep = "undelivered"` a part that is delivered at once is only counted, not stored. With more invalid parts than
-    `max_bad` no part is made. Up to `size` rows are stored as one part.
+    before the first part is made. `once`, `keys` and `order_by` are evaluated for each part. With `keep =
+    "undelivered"` a part that is delivered at once is only counted, not stored. With more invalid parts than `max_bad`
+    no part is made. Up to `size` rows are stored as one part.
     """
 
     path: str
@@ -86,7 +88,10 @@ class Split:
 
 
 def _items_at(tree: Any, keys: tuple[str, ...], rules: TreeRules) -> list[Any]:
-    """The path may lead through lists. One of their items is enough to have its next name."""
+    """Returns the items of the lists at a path of the tree. Raises MessageError.
+
+    The path may lead through lists. One of their items is enough to have its next name.
+    """
     may_be_single = rules.xml or rules.numbered
     values = [tree]
     place = "body"
@@ -129,6 +134,9 @@ def _parse_path(text: str) -> str:
 
 
 def _parse_max_bad(limit: int | str | None) -> AllowsBad | None:
+    """Returns a test of whether `max_bad` allows so many invalid parts of a total, or None without a limit. Raises
+    OptionError.
+    """
     if limit is None:
         return None
     count = 0 if limit == "any" else limit

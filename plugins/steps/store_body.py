@@ -30,7 +30,7 @@ REFERENCE_FIELD = "stored_body"
 
 
 class StoreOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """A body with more bytes than `over` stays in the store."""
+    """The options of the step `store_body_over`. A body with more bytes than `over` stays in the store."""
 
     over: Size
 
@@ -75,14 +75,19 @@ def _encoded_body(message: Message) -> bytes:
 
 
 class FetchOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`wanted` is true. The reference is the body of the message, or the value of `by`."""
+    """The options of the step `fetch_body`.
+
+    `wanted` is true. The reference is the body of the message, or the value of `by`.
+    """
 
     wanted: bool
     by: Template | None = None
 
 
 class FetchBody:
-    """Loads the body after the commit, because it may have been stored only a moment ago."""
+    """Replaces a reference by the stored body. It runs after the commit, because the body may have been stored only a
+    moment ago.
+    """
 
     def __init__(self, reference: Text | None, context: Context) -> None:
         self.targets: Sequence[str] = ()
@@ -92,7 +97,7 @@ class FetchBody:
         self._json = context.codec("json")
 
     def following(self, message: Message, answers: Mapping[str, Answer]) -> Question | None:
-        """Sends no request."""
+        """Returns None, because this step sends no request."""
         return None
 
     def answered(self, message: Message, answers: Mapping[str, Answer]) -> Sequence[Message]:

@@ -1,4 +1,4 @@
-"""The step `tap`: sends a copy of the message to another target."""
+"""The step `tap`: a wire tap, which sends a copy of the message to another target."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from esb import Component, Context, Copy, Message, Percent, StepEffect, hook
 
 
 class TapOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """The copy is a separate message: its outcome does not affect the route or its sender."""
+    """The options of the step `tap`.
+
+    The copy is a separate message: its outcome does not affect the route or its sender.
+    """
 
     target: str
     sample: Percent = Percent(1.0)
@@ -21,7 +24,7 @@ class TapOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Tap:
-    """Returns the message, and a copy when it is in the sample."""
+    """Passes the message on. If it is in the sample, also makes a copy for the tap's target."""
 
     def __init__(self, options: TapOptions, context: Context) -> None:
         self._seed = f"tap {context.stored_names.get(options.target, options.target)}"

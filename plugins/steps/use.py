@@ -12,7 +12,7 @@ from esb import Component, Context, OptionError, Step, hook
 
 
 class UseOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`name` is the NAME of a `[steps.NAME] do = [...]`."""
+    """The options of the step `use`. `name` is the NAME of a `[steps.NAME] do = [...]`."""
 
     name: str
 

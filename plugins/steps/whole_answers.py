@@ -12,7 +12,9 @@ def note_further_page(target: str) -> None:
 
 
 def missing_part(target: str, answer: Answer, format: ConfigFormat) -> str:
-    """Returns why a response cannot be used, or "". Format 1 uses a part of a list, and warns."""
+    """Returns the reason why a response that is only one page of a list cannot be used, or "". Format 1 of the
+    configuration uses such a response, and warns.
+    """
     if not answer.further:
         return ""
     if format.applies("further pages"):

@@ -42,8 +42,11 @@ _DAY_REMEDY: Final = 'write types = { COLUMN = "date" } at the read, or string(x
 
 
 class WriteOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`codec_options` are the step's other keys: the options of the codec. `omit_empty` leaves out all that has no
-    value. The texts of `text_columns` are never written as numbers."""
+    """The options of the step `write`.
+
+    `codec_options` are the step's other keys: the options of the codec. `omit_empty` leaves out fields and items
+    without a value. The texts of `text_columns` are never written as numbers.
+    """
 
     format: str
     omit_empty: bool = False
@@ -74,7 +77,7 @@ class Write:
         self._has_point = members.decimal_mark in ("", ".")
 
     def apply_with_notes(self, message: Message) -> tuple[Sequence[Message], Sequence[str]]:
-        """Like `apply`. Also names elements whose order the format loses, and logs that once."""
+        """Encodes the body like `apply`, with a note if the format loses the order of XML elements. Logs that once."""
         name = getattr(message.memory, "interleaved", "")
         if not name or message.format == self.format:
             return self.apply(message), ()
@@ -155,7 +158,9 @@ class Write:
         )
 
     def for_rows(self, message: Message, own: Callable[[], Message]) -> tuple[Callable[[Any], Any], Message] | None:
-        """Only where `apply` needs nothing but the tree."""
+        """Returns a function that encodes one row of a batch, and the message that stands for the written rows. None if
+        `apply` needs more than the tree.
+        """
         has_rules = self._options.omit_empty or self._numbers or self._spells_days or not self._has_point
         if has_rules or self._header_codec or self._memory_of or message.format == self.format:
             return None
@@ -169,7 +174,11 @@ class Write:
         return encode, message.with_(body=b"")
 
     def write_rows(self, trees: list[Any]) -> list[bytes] | None:
-        """Writes one list, and cuts it between the rows. That gives too many pieces if a string has these signs."""
+        """Encodes many rows as JSON in one call, and returns the bytes of each, or None if that is not possible.
+
+        It writes one list, and cuts it at each `},{`. That gives too many pieces, and so None, if a row contains these
+        signs.
+        """
         if self.format != "json" or not self._has_default_options or self._encode_plain is None:
             return None
         bodies = self._encode_plain(trees)[1:-1].replace(b"},{", b"}\n{").split(b"\n")
@@ -199,7 +208,10 @@ class Write:
 
 
 def _note_absent_list(arrays: Arrays | None, tree: Any) -> None:
-    """XML has no empty list, so only the user knows whether the receiver needs one."""
+    """Makes a notice if a list that `arrays` names is absent from the tree.
+
+    XML has no empty list, so only the user knows whether the receiver needs one.
+    """
     if not arrays:
         return
     path = arrays.absent_in(tree)
@@ -246,7 +258,10 @@ def _without_empty(tree: Any) -> Any:
 
 
 def _copied_numbers(options: WriteOptions, is_applied: bool) -> CopiedNumbers | None:
-    """None for a format that writes a number as it writes its text."""
+    """Returns the converter of numeric strings for a workbook, or for a CSV with `decimal`.
+
+    None for a format that writes a number as it writes its text.
+    """
     if options.format == "xlsx":
         return CopiedNumbers(
             None, {*options.text_columns, *options.codec_options.get("types", ())}, is_applied=is_applied

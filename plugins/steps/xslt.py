@@ -12,7 +12,10 @@ from esb import Component, Context, Expression, Reach, Step, hook
 
 
 class XsltOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`stylesheet` is a file beside the configuration. `params` are expressions over the message."""
+    """The options of the step `xslt`.
+
+    `stylesheet` is a file beside the configuration. `params` are expressions over the message.
+    """
 
     stylesheet: str
     params: Mapping[str, Expression] = {}

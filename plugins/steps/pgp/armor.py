@@ -1,4 +1,4 @@
-"""Finds the parts of an armored body that gpg leaves out without a word (RFC 4880, 6.2 and 7)."""
+"""Finds the parts of an armored body that gpg silently leaves out (RFC 4880, 6.2 and 7)."""
 
 from __future__ import annotations
 
@@ -21,8 +21,11 @@ FILLER: Final = b" \t\r\n\0\x1a"
 
 
 class Armor(Struct):
-    """`blocks` counts the messages. `text_around` and `lost_blanks` are the number of the first line outside of a
-    block, and of the first one of a clear text that ends with a blank; 0 for none."""
+    """The findings of a scan of an armored OpenPGP body.
+
+    `blocks` counts the messages. `text_around` is the number of the first line outside of a block. `lost_blanks` is the
+    number of the first line of a clear text that ends with a blank. Both are 0 if there is no such line.
+    """
 
     blocks: int = 0
     is_clear: bool = False
@@ -37,6 +40,7 @@ def ends_with_blank(line: bytes) -> bool:
 
 
 def read_armor(body: IO[bytes]) -> Armor:
+    """Scans an armored body for its blocks, for text outside of them, and for blanks that are not signed."""
     armor = Armor()
     place: Literal["outside", "headers", "text", "block"] = "outside"
     for number, line in enumerate(iter(partial(body.readline, 1 << 16), b""), 1):

@@ -44,11 +44,11 @@ _CLEAN_UP: Final = (
 
 
 class GpgFault(Exception):
-    """gpg or a key cannot be used, whatever the message is."""
+    """Raised when gpg or a key cannot be used. The message is not at fault."""
 
 
 class Report(Struct, frozen=True):
-    """The result of a call: its exit code, the words of each status line, and its error output."""
+    """The result of a run of gpg: its exit code, the words of each status line, and its error output."""
 
     code: int
     status: Sequence[Sequence[str]]
@@ -60,7 +60,7 @@ class Report(Struct, frozen=True):
 
     @property
     def exceeds_limit(self) -> bool:
-        """gpg has no status line for this, nor for `lacks_space`."""
+        """Whether gpg stopped at `--max-output`. gpg has no status line for this, nor for `lacks_space`."""
         return self.code != 0 and any("exceeded --max-output limit" in line for line in self.errors)
 
     @property
@@ -79,7 +79,9 @@ def is_installed() -> bool:
 
 
 class Home:
-    """A home of gpg. Its folder and its agent end with `close`, with the last reference to it, or with the process."""
+    """A temporary home folder of gpg, in which the program is run. The folder and its agent end with `close`, with the
+    last reference to this object, or with the process.
+    """
 
     def __init__(self) -> None:
         if not is_installed():
@@ -101,7 +103,9 @@ class Home:
 
     @cached_property
     def verify_options(self) -> list[str]:
-        """Newer gpg stops at the first signature by an unknown key, unless it has this option. Raises as `run` does."""
+        """Returns `--proc-all-sigs` if this gpg knows it. Without that option, newer gpg stops at the first signature
+        by an unknown key. Raises as `run` does.
+        """
         return [name for name in self.run_on_text(["--dump-options"])[1].split() if name == "--proc-all-sigs"]
 
     def run(
@@ -153,7 +157,9 @@ def _memory_file() -> IO[bytes]:
 
 
 def _wait_for_end(process: subprocess.Popen[bytes], seconds: float) -> int:
-    """The exit code. Raises GpgFault after the time limit, which leaves out the waiting for a processor."""
+    """Waits for gpg to end, and returns its exit code. Raises GpgFault after the time limit, which does not count the
+    time spent waiting for a processor.
+    """
     clock = ProcessClock(process.pid)
     try:
         while clock.seconds() < seconds:

@@ -27,7 +27,9 @@ _NO_SPACE: Final = "the folder for temporary files is full; make room, or set TM
 
 
 class Unwrap:
-    """Replaces a body by its content. That goes to a file without a name first: the signature stands at its end."""
+    """Decrypts or verifies an OpenPGP body, and replaces it by its content. The content goes to a nameless file first,
+    because the signature is at its end.
+    """
 
     def __init__(self, options: DecryptOptions | VerifyOptions, keyring: Keyring, context: Context) -> None:
         self._max_size = options.max_size
@@ -38,7 +40,7 @@ class Unwrap:
         self.key_ends = keyring.ends
 
     def apply(self, message: Message) -> Sequence[Message]:
-        """Raises MessageError or Parked."""
+        """Returns the message with the checked content as its body. Raises MessageError or Parked."""
         with self._content([message.written()], self._max_size or MAX_WHOLE_BYTES) as file:
             content = file.read()
         return (
@@ -46,8 +48,9 @@ class Unwrap:
         )
 
     def unwrap(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
-        """Like `apply`, in pieces. The first one comes when all of the body has been checked. A split cannot park, and
-        quarantines the message for any error."""
+        """Yields the content of an OpenPGP body in pieces, after all of the body has been checked. Raises only
+        MessageError, because a split cannot park and quarantines the message for any error.
+        """
         try:
             with self._content(chunks, self._max_size or MAX_STREAMED_BYTES) as file:
                 while chunk := file.read(CHUNK_BYTES):
@@ -57,6 +60,7 @@ class Unwrap:
 
     @contextmanager
     def _content(self, chunks: Iterable[bytes], max_size: Size) -> Iterator[IO[bytes]]:
+        """Gives a temporary file with the decrypted and checked content of the body."""
         with self._keyring.working():
             content = TemporaryFile(dir=temporary_folder())  # noqa: SIM115
         with content:
@@ -66,6 +70,7 @@ class Unwrap:
             yield content
 
     def _run(self, source: IO[bytes], content: IO[bytes], max_size: Size) -> None:
+        """Runs gpg from `source` into `content`, and raises MessageError or GpgFault if the result must not be used."""
         with self._keyring.working(source.tell()) as seconds:
             keys = self._keyring.load()
             checks = keys.home.verify_options if "verify" in self._secrets else ["--skip-verify"]
@@ -122,7 +127,7 @@ class Unwrap:
 
 
 def _check_output(command: Sequence[str], source: IO[bytes], is_text: bool, keys: Imported, seconds: float) -> None:
-    """Checks the packets that this command of gpg writes."""
+    """Runs a command of gpg that writes packets, and checks that gpg leaves none of their bytes out."""
     with TemporaryFile(dir=temporary_folder()) as output:
         if keys.home.run(command, source, output, keys.passphrase, seconds).lacks_space:
             raise GpgFault(_NO_SPACE)
@@ -148,7 +153,7 @@ class VerifyDetached:
         self.key_ends = keyring.ends
 
     def apply(self, message: Message) -> Sequence[Message]:
-        """Raises MessageError or Parked."""
+        """Returns the message unchanged if its separate signature is valid. Raises MessageError or Parked."""
         content = message.written()
         signature = _signature_bytes(self._signature.evaluate(message))
         with self._keyring.working(len(content)) as seconds:
@@ -169,7 +174,7 @@ class VerifyDetached:
 
 
 def _signature_bytes(value: object) -> bytes:
-    """Takes bytes, an armored text, or Base64. Raises MessageError."""
+    """Returns the bytes of a signature that is given as bytes, armored text or Base64. Raises MessageError."""
     if isinstance(value, str):
         with suppress(ValueError):
             value = value.encode() if "-----BEGIN" in value else base64.b64decode("".join(value.split()), validate=True)

@@ -24,8 +24,11 @@ Role = Literal["decrypt", "verify", "encrypt", "sign"]
 
 
 class Key(Struct, frozen=True):
-    """A primary key with its subkeys. `ends` has the time until which it encrypts ("e") and signs ("s"): infinite when
-    it never ends, and missing when it has no such key that is not revoked."""
+    """An OpenPGP primary key with its subkeys.
+
+    `ends` has the time until which it encrypts ("e") and signs ("s"). A time is infinite if the key never expires, and
+    missing if all keys for that purpose are revoked or there is none.
+    """
 
     fingerprint: str
     is_private: bool
@@ -74,14 +77,14 @@ class KeyUse(Struct, frozen=True):
     passphrase: str | None = None
 
     def end(self, keys: Sequence[Key]) -> float:
-        """The time from which the keys cannot serve; infinite when there is none."""
+        """Returns the time from which the keys can no longer be used in this role, or infinity if they never expire."""
         purpose = "e" if self.role in ("encrypt", "decrypt") else "s"
         ends = [key.ends[purpose] for key in keys if purpose in key.ends]
         return (min if self.role in ("encrypt", "sign") else max)(ends, default=math.inf)
 
 
 class Imported(Struct, frozen=True):
-    """A home with keys. `texts` are the values of the secrets that it was made of."""
+    """The keys of a step, imported into a home of gpg. `texts` are the values of the secrets that held them."""
 
     home: Home
     texts: Sequence[str]
@@ -94,7 +97,10 @@ class Imported(Struct, frozen=True):
 
 
 class Keyring:
-    """Its methods block, and may run in several threads at once."""
+    """Imports and caches the OpenPGP keys of one step.
+
+    Its methods block, and may run in several threads at once.
+    """
 
     def __init__(self, uses: Sequence[KeyUse], context: Context) -> None:
         self.uses = uses
@@ -105,7 +111,9 @@ class Keyring:
         self._users = 0
 
     def load(self) -> Imported:
-        """The keys; they stay usable until the end of `working`. Raises GpgFault or OSError."""
+        """Returns the imported keys, and imports them anew if a secret has changed or the home is stale. They stay
+        usable until the end of `working`. Raises GpgFault or OSError.
+        """
         texts = [self._read(use.secret) for use in self.uses]
         passphrase = "".join(self._read(use.passphrase) for use in self.uses if use.passphrase)
         with self._lock:
@@ -133,8 +141,11 @@ class Keyring:
 
     @contextmanager
     def working(self, size: int = 0) -> Iterator[float]:
-        """Yields the seconds that gpg may take for this many bytes. A fault that is not the message's parks it: as bad
-        data it could be refused to its sender."""
+        """Surrounds a use of gpg, and yields the seconds that it may take for `size` bytes.
+
+        A fault of gpg, a key or the disk parks the message. If it counted as bad data, the message could be refused to
+        its sender.
+        """
         seconds = SHORT_TIMEOUT_S + size / MIN_BYTES_PER_S
         try:
             with self._context.waiting(seconds + SHORT_TIMEOUT_S), self._using():
@@ -156,7 +167,7 @@ class Keyring:
                     self._replaced.pop().close()
 
     def ends(self) -> dict[str, float]:
-        """The time at which the keys of each secret end."""
+        """Returns the expiry time of the keys in each secret, for those that expire."""
         with suppress(GpgFault, OSError), self._using():  # the next message is parked with the reason
             keys = self.load().keys
             return {str(use.secret): end for use in self.uses if (end := use.end(keys[use.role])) < math.inf}
@@ -172,7 +183,10 @@ def _is_stale(imported: Imported) -> bool:
 
 
 def _import_keys(home: Home, use: KeyUse, text: str) -> list[Key]:
-    """Raises GpgFault for a text without the kind of key that the role needs."""
+    """Imports the keys of one secret into the home, and returns them.
+
+    Raises GpgFault for a text without the kind of key that the role needs.
+    """
     is_private = use.role in ("decrypt", "sign")
     kind, export = ("private", "--export-secret-keys") if is_private else ("public", "--export")
     if "\n" not in text:

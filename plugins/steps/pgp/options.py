@@ -9,7 +9,10 @@ from esb import Expression, OptionError, Secret, Size
 
 
 class DecryptOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`key` is our private key, `signed_by` the public key of the sender. `unsigned`: no signature is checked."""
+    """The options of the step `pgp_decrypt`.
+
+    `key` is our private key, `signed_by` the public key of the sender. `unsigned`: no signature is checked.
+    """
 
     key: Secret
     passphrase: Secret | None = None
@@ -20,8 +23,11 @@ class DecryptOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class VerifyOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`key` is the public key of the sender. `signature` gives a separate signature of the body. `drop_unsigned`: text
-    around the armor, and blanks at the line ends of a clear text, are no fault."""
+    """The options of the step `pgp_verify`.
+
+    `key` is the public key of the sender. `signature` gives a separate signature of the body. `drop_unsigned`: text
+    around the armor, and blanks at the line ends of a clear text, are no fault.
+    """
 
     key: Secret
     max_size: Size | None = None
@@ -30,7 +36,10 @@ class VerifyOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class EncryptOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`key` is the public key of the receiver, `sign` our private key. `armor`: the result is text."""
+    """The options of the step `pgp_encrypt`.
+
+    `key` is the public key of the receiver, `sign` our private key. `armor`: the result is text.
+    """
 
     key: Secret
     sign: Secret | None = None
@@ -39,8 +48,11 @@ class EncryptOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class SignOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`key` is our private key. `armor`: the result is text. `detached`: the result is only the signature. `clear`: it
-    is the readable text with its signature."""
+    """The options of the step `pgp_sign`.
+
+    `key` is our private key. `armor`: the result is text. `detached`: the result is only the signature. `clear`: it is
+    the readable text with its signature.
+    """
 
     key: Secret
     passphrase: Secret | None = None
@@ -53,6 +65,7 @@ StepOptions = DecryptOptions | VerifyOptions | EncryptOptions | SignOptions
 
 
 def key_uses(options: StepOptions) -> list[KeyUse]:
+    """Returns the secrets that the options name, each with the role of its keys."""
     match options:
         case DecryptOptions(key, passphrase, signed_by):
             return [KeyUse(key, "decrypt", passphrase), *([KeyUse(signed_by, "verify")] if signed_by else [])]
@@ -65,7 +78,7 @@ def key_uses(options: StepOptions) -> list[KeyUse]:
 
 
 def check_options(options: StepOptions) -> None:
-    """Raises OptionError."""
+    """Raises OptionError for options of an OpenPGP step that are missing or do not fit together."""
     if isinstance(options, DecryptOptions) and options.signed_by is None and not options.unsigned:
         hint = 'write signed_by = "secret:NAME" with the public key of the sender, or unsigned = '
         raise OptionError("key", "signed_by is missing: anybody can encrypt a file for your key", hint)

@@ -34,7 +34,10 @@ class Wrap:
         self.key_ends = keyring.ends
 
     def apply(self, message: Message) -> Sequence[Message]:
-        """Raises Parked, and MessageError for a body that has no format or cannot be a clear text."""
+        """Returns the message with its body encrypted or signed.
+
+        Raises Parked, and MessageError for a body that has no format or cannot be a clear text.
+        """
         content = message.written()
         if self._is_clear:
             _check_clear_text(content)
@@ -66,7 +69,9 @@ class Wrap:
         return ", ".join([*done, *(form for form, applies in forms.items() if applies)])
 
     def _try_keys(self, seconds: float) -> None:
-        """Raises GpgFault for keys that do not work. A test may run without the secrets."""
+        """Tests the keys on an empty body, once for each import. Raises GpgFault for keys that do not work. Missing
+        secrets are no fault, because a test may run without them.
+        """
         with suppress(NoSecret):
             keys = self._keyring.load()
             if keys.since != self._tried_since:

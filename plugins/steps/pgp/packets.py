@@ -35,7 +35,7 @@ BYTES_BEHIND: Final = "it has bytes behind the end of the OpenPGP message"
 
 
 class LeftOut(Exception):
-    """gpg has given only a part of the body. The text is the reason."""
+    """Raised when gpg has silently left out a part of the body. The text is the reason."""
 
 
 def is_binary(start: bytes) -> bool:
@@ -44,10 +44,11 @@ def is_binary(start: bytes) -> bool:
 
 
 def check_packets(packets: IO[bytes], *, is_text: bool) -> None:
-    """Takes packets without armor. Raises LeftOut, and ValueError for bad compressed data.
+    """Raises LeftOut if gpg drops bytes of these packets, which have no armor, and ValueError for bad compressed data.
 
     gpg ignores the bytes behind a compressed stream. It also removes each CR from a body in text mode, even one without
-    LF, as between the segments of HL7. It reports neither."""
+    LF, as between the segments of HL7. It reports neither.
+    """
     has_content = False
     while first := packets.read(1):
         kind = _kind(first[0]) if first >= b"\x80" else 0
@@ -72,6 +73,7 @@ def _kind(tag: int) -> int:
 
 
 def _check_end(rest: bytes, more: IO[bytes]) -> None:
+    """Raises LeftOut if anything but filler bytes follows the end of a message."""
     while chunk := rest + more.read(_CHUNK_BYTES):
         if found := chunk.lstrip(FILLER):
             is_message = found.startswith(b"-----BEGIN PGP") or (is_binary(found[:1]) and _kind(found[0]) in _FIRST)
@@ -113,6 +115,7 @@ def _decompressed(body: IO[bytes], method: int) -> Iterator[bytes]:
 
 
 def _body(packets: IO[bytes], tag: int) -> Iterator[bytes]:
+    """Yields the body of the packet that begins with the byte `tag`, in pieces."""
     if not tag & 0x40:  # the old format
         yield from _chunks(packets, _TO_THE_END if tag & 3 == 3 else _number(packets, 1 << (tag & 3)))
         return

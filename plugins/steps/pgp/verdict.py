@@ -97,8 +97,10 @@ def check_signed(report: Report, fingerprints: Collection[str], secret: str) -> 
 
 
 def unreadable(reason: str) -> MessageError:
+    """Returns the error M860, for a body that cannot be read as OpenPGP."""
     return MessageError(f"the body cannot be read as OpenPGP: {reason}", code="M860", place="body")
 
 
 def untrusted(reason: str) -> MessageError:
+    """Returns the error M861, for a body whose signature is missing or not accepted."""
     return MessageError(f"the body is refused: {reason}", code="M861", place="body")

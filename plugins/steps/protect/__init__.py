@@ -70,6 +70,8 @@ def replace_values(
 
 
 class _Walk:
+    """Follows one path through a tree, converts the values that it reaches, and counts them."""
+
     def __init__(self, rules: TreeRules, convert: Callable[[Any], Any]) -> None:
         self._rules = rules
         self._convert = convert
@@ -78,6 +80,7 @@ class _Walk:
         """The names that would have matched a missing name of the path, but for their letter case."""
 
     def follow(self, tree: Any, steps: Steps) -> Any:
+        """Returns a copy of the tree in which all values at the path `steps` are converted."""
         if not steps or tree is None or tree == "":
             return self._replace_all(tree)
         step = steps[0]
@@ -110,7 +113,9 @@ class _Walk:
         return self._convert(value)
 
     def _is_structure(self, key: Any) -> bool:
-        """Whether a key describes its element. Raises MessageError for one that mixes structure and content."""
+        """Whether a key is an XML attribute such as `@xmlns`, whose value must stay. Raises MessageError for a key that
+        mixes structure and content.
+        """
         name = str(key)
         is_mixed = name.startswith("#") and name != "#text" if self._rules.xml else False
         if is_mixed or (self._rules.numbered and not name.isdigit()):
@@ -126,20 +131,25 @@ def _count(tree: Any) -> int:
 
 
 class DecryptOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`key` is a secret with one key, or several."""
+    """The options of the step `decrypt`. `key` is a secret with one key, or several."""
 
     paths: tuple[str, ...]
     key: Secret = Secret("secret:field-key")
 
 
 class ProtectOptions(DecryptOptions, frozen=True):
-    """`key_id` chooses one key of the secret; without it the first one is used."""
+    """The options of the steps `tokenize`, `encrypt` and `hash`.
+
+    `key_id` chooses one key of the secret; without it the first one is used.
+    """
 
     key_id: str | None = None
 
 
 class ReplaceFields:
-    """Replaces the values at the paths. Without its key it raises NotReady, so that the message waits."""
+    """Tokenizes, encrypts, decrypts or hashes the values at the paths of a step. If the key is missing it raises
+    NotReady, so that the message waits.
+    """
 
     def __init__(self, name: str, options: DecryptOptions, convert: Conversion, context: Context) -> None:
         self._name = name
@@ -156,7 +166,7 @@ class ReplaceFields:
         return self.apply_with_notes(message)[0]
 
     def apply_with_notes(self, message: Message) -> tuple[Sequence[Message], Sequence[str]]:
-        """The message, and a note for each path that has reached nothing."""
+        """Returns the message with its values replaced, and a note for each path that has reached nothing."""
         body, missed = self._edit(message)
         self._misses.count(message, missed)
         if len(missed) < len(self._paths):
@@ -164,7 +174,7 @@ class ReplaceFields:
         return (message,), miss_notes(missed)
 
     def explain_result(self, message: Message) -> str:
-        """For `esb explain`: the paths that reach nothing."""
+        """Names the paths that reach nothing, for `esb explain`."""
         return describe_misses(self._edit(message)[1])
 
     def _edit(self, message: Message) -> tuple[Any, list[TreePath]]:
@@ -210,7 +220,10 @@ def _tokenize(keys: Keys, message: Message, path: TreePath) -> Callable[[Any], A
 
 
 def _encrypt(keys: Keys, message: Message, path: TreePath) -> Callable[[Any], Any]:
-    """The nonce follows from the message and the place, so that planning a message again gives the same result."""
+    """Returns the function that encrypts the values at one path of a message.
+
+    The nonce follows from the message and the place, so that planning a message again gives the same result.
+    """
     numbers = count()
     return lambda value: values.encrypt(keys.current, f"{message.uid} {'.'.join(path.keys)} {next(numbers)}", value)
 
@@ -224,7 +237,7 @@ def _hash(keys: Keys, message: Message, path: TreePath) -> Callable[[Any], Any]:
 
 
 def _parse_paths(options: DecryptOptions) -> list[TreePath]:
-    """Raises OptionError."""
+    """Parses the option `paths`, whose paths must name fields and must not overlap. Raises OptionError."""
     try:
         paths = [TreePath.parse(text, ("body",), choices=True) for text in options.paths]
     except ValueError as error:

@@ -42,11 +42,12 @@ _READERS: Final[Mapping[bytes, Callable[[str], Any]]] = {
 
 
 def tokenize(key: Key, value: Any) -> str:
+    """Encrypts a value without a nonce, so that equal values give equal tokens."""
     return f"tok.{key.id}.{_base64(_cipher(key, 'tok').encrypt(_typed(value), None))}"
 
 
 def encrypt(key: Key, place: str, value: Any) -> str:
-    """`place` makes the nonce, and is not needed to decrypt."""
+    """Encrypts a value as `enc.KEY_ID.DATA`. `place` makes the nonce, and is not needed to decrypt."""
     nonce = hmac.digest(key.derive("field nonce"), place.encode(), "sha256")[:NONCE_BYTES]
     return f"enc.{key.id}.{_base64(nonce + _cipher(key, 'enc').encrypt(_typed(value), [nonce]))}"
 
@@ -81,7 +82,9 @@ def _cipher(key: Key, kind: str) -> AESSIV:
 
 
 def _typed(value: Any) -> bytes:
-    """A day is taken as its text, so that it has the token and the hash of that text. Raises MessageError."""
+    """Encodes a value as one byte for its type, followed by its text or bytes. A day is taken as its text, so that it
+    has the token and the hash of that text. Raises MessageError.
+    """
     if type(value) is date:
         value = value.isoformat()
     mark = next((_TYPES[kind] for kind in type(value).__mro__ if kind in _TYPES), None)

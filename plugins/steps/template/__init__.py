@@ -1,4 +1,4 @@
-"""The step `template`: makes a text or a whole message from a template."""
+"""The step `template`: makes a text or a whole message from a template. `formats.py` escapes the values."""
 
 from __future__ import annotations
 
@@ -32,8 +32,11 @@ _DECLARED_ENCODING: Final = re.compile(r"""<\?xml[^>]*\bencoding\s*=\s*["']([\w.
 
 
 class TemplateOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`format` decides how values are escaped. The template is `text`, or the content of `file`. The result is the new
-    body in `encoding`, or a text at the path `into`."""
+    """The options of the step `template`.
+
+    `format` decides how values are escaped. The template is `text`, or the content of `file`. The result is the new
+    body in `encoding`, or a text at the path `into`.
+    """
 
     format: Literal["text", "html", "xml", "json", "hl7"]
     text: str | None = None
@@ -77,6 +80,7 @@ class FillTemplate:
 
 
 def _reading(options: TemplateOptions) -> dict[str, str]:
+    """Returns the options of the codec that reads the filled template to check it."""
     return {"encoding": str(options.encoding)} if options.format == "hl7" and options.encoding != "utf-8" else {}
 
 

@@ -25,7 +25,7 @@ _LINE_END: Final = re.compile(r"\r\n|\n")
 
 
 class PlainText:
-    """Escapes nothing."""
+    """The template format `text`, which inserts values without escaping them."""
 
     place = separator = ""
 
@@ -37,7 +37,9 @@ class PlainText:
 
 
 class Markup:
-    """XML or HTML. `place` is "" between tags, ">" within a tag, else the text that ends the present construct."""
+    """Escapes the values of a template in XML or HTML. `place` is "" between tags, ">" within a tag, and else the text
+    that ends the present construct.
+    """
 
     separator = ""
     escapes = r"^toXml\(\)|<!\[CDATA\[|&(?:amp|lt|gt|quot|apos|nbsp|#\w+);"
@@ -48,6 +50,7 @@ class Markup:
         self._attribute = ""
 
     def literal(self, text: str) -> str:
+        """Scans a literal text of the template to update `place`, and returns the text unchanged."""
         at = 0
         while found := self._next_mark().search(text, at):
             at = found.end()
@@ -61,6 +64,7 @@ class Markup:
         return text
 
     def writer(self) -> ValueWriter:
+        """Returns the function that escapes a value at the present place. Raises ValueError where no value is safe."""
         is_attribute = self.place in ('"', "'")
         if self.place and not is_attribute:
             raise ValueError("put it between tags, or into the quotes of an attribute")
@@ -91,7 +95,9 @@ def _address(text: str) -> str:
 
 
 class Json:
-    """Within quotes a value is a part of that text; elsewhere it is a value of its own, of any type."""
+    """Escapes the values of a template in JSON. Within quotes a value is a part of that string. Elsewhere it is a JSON
+    value of any type.
+    """
 
     def __init__(self, codec: Codec) -> None:
         self.place = ""
@@ -103,7 +109,10 @@ class Json:
 
     @property
     def escapes(self) -> str:
-        """Within quotes `toJson` is meant to give a text."""
+        """The pattern that finds an expression which escapes its value by hand.
+
+        Within quotes `toJson` is meant to give a text.
+        """
         return r'^\\["n]$' if self.place else r'^toJson\(\)|^\\?"$'
 
     def literal(self, text: str) -> str:
@@ -121,7 +130,7 @@ class Json:
 
 
 class Hl7:
-    """Takes the separators from the template's first segment. A line is a segment."""
+    """Escapes the values of a template in HL7, with the separators of its first segment. Each line is a segment."""
 
     place = separator = ""
     escapes = r"\\[FSTRE]\\"
@@ -144,8 +153,11 @@ class Hl7:
         return _LINE_END.sub("\r", text)
 
     def writer(self) -> ValueWriter:
-        """A field of a message keeps its components and repetitions where it begins a field, unless the template
-        adds components: those would move to other positions."""
+        """Returns the function that escapes a value at the present place.
+
+        A field of a message keeps its components and repetitions where it begins a field, unless the template adds
+        components: those would move to other positions.
+        """
         begins_field, self._is_whole_field = self._is_whole_field, False
         after = self._after_value = []  # gets the next literal text
 
