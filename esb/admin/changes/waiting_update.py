@@ -22,7 +22,7 @@ from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.messages.message_names import name_messages
 from esb.admin.repair.commands import UPDATE
 from esb.admin.repair.inputs import includes_changed
-from esb.admin.repair.kinds import Cause
+from esb.admin.repair.kinds import UNPAIRED, Cause
 from esb.admin.request_parsing import check_name, format_cursor, parse_action, parse_cursor
 from esb.admin.request_types import OutdatedRequest, UpdateWaitingRequest
 from esb.admin.serializers import format_time
@@ -58,7 +58,8 @@ class Finding(NamedTuple):
     stale_routes: tuple[str, ...] = ()
     is_partial: bool = False
     missing: tuple[str, ...] = ()
-    """These three as in `DeliveryTrial`."""
+    doubt: Cause | None = None
+    """These four as in `DeliveryTrial`."""
 
 
 Findings = dict[Candidate, Finding]
@@ -207,16 +208,18 @@ async def _compare(
             continue
         name = _judge(item, conflicts.get(item.id) or _name_verdict(item, trial), trial.is_edited, is_restored)
         stale_routes = await _find_stale_routes(control, item, trial)
-        findings[item] = Finding(name, stale_routes, is_partial=trial.is_partial, missing=trial.missing)
+        findings[item] = Finding(
+            name, stale_routes, is_partial=trial.is_partial, missing=trial.missing, doubt=trial.doubt
+        )
     return findings, trials
 
 
 def _name_verdict(item: Candidate, trial: DeliveryTrial) -> str:
     if trial.cause is Cause.EDITED:
         return "edited"
-    if trial.verdict == "elsewhere" and not trial.outputs:
+    if trial.cause is Cause.DROPPED_ROW or (trial.verdict == "elsewhere" and not trial.outputs):
         return "unwanted"
-    if trial.is_unclear:
+    if trial.is_unclear or trial.cause in UNPAIRED:
         return "unclear"
     is_rekeyed = trial.verdict == "changes" and trial.outputs[0].order_key not in (None, item.order_key)
     return "rekeyed" if is_rekeyed else trial.verdict
@@ -256,6 +259,8 @@ def _reported(bus: Bus, item: Candidate, result: Finding, routes: Routes) -> Ite
         yield finding
     if not is_older or finding not in ("same", *REPLACED):
         return
+    if result.doubt:
+        yield "more_rows" if result.doubt is Cause.MORE_ROWS else "by_place"
     if result.is_partial:
         yield "derived"
     elif includes_changed(result.stale_routes, routes):

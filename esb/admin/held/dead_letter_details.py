@@ -313,6 +313,7 @@ def describe_next_step(details: HeldDetails) -> str:
         advised=details.get("advised", ""),
         has_asked=bool(details["responses"] or details["failed_calls"]),
         has_written=details["release"] is not None,
+        is_edited=details["edit"] is not None,
     )
     return held_next_step(facts)
 

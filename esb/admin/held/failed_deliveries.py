@@ -21,12 +21,14 @@ from esb.admin.held.release_preview import StoredRequests, preview_release, read
 from esb.admin.messages.message_words import describe_release
 from esb.admin.messages.past_configs import ConfigUnavailable
 from esb.admin.repair.commands import DEAD_REPLAY, REPLAY, UPDATE, Command
-from esb.admin.repair.comparison import Compared, DeliveryDifference, Rules, compare, list_other_marks
-from esb.admin.repair.families import Family, FamilyReader, Member, Sent, divide_head, has_body
+from esb.admin.repair.comparison import Compared, DeliveryDifference, Rules
+from esb.admin.repair.families import Family, FamilyReader, Sent, has_body
 from esb.admin.repair.inputs import Inputs, Origins
-from esb.admin.repair.kinds import Cause
-from esb.admin.repair.pairing import Pairing, Wanted
+from esb.admin.repair.kinds import UNPAIRED, Cause
+from esb.admin.repair.matching import list_other_marks
+from esb.admin.repair.pairing import Wanted
 from esb.admin.repair.repairs import make_output, output_of
+from esb.admin.repair.selected import compare_delivery, find_owner, find_stale_input, list_own
 from esb.admin.store.dead_letter_queries import DeadLetter, read_by_row
 from esb.admin.store.replay import Selected
 from esb.config.model import Config
@@ -39,7 +41,7 @@ from esb.engine.staged.repeated_requests import has_succeeded
 from esb.engine.staged.resume import read_body
 from esb.engine.store.outbox.engine_queries import body_sha256
 from esb.engine.store.outbox.reentry import Output
-from esb.engine.store.records import NewDelivery, StoredDelivery
+from esb.engine.store.records import NewDelivery
 from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.staged.open_messages import messages_with_answers
 from esb.engine.store.staged.stages import OpenMessage
@@ -88,6 +90,8 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
     """The id of the first message of its origins, whose hidden values the outputs may have."""
     cause: Cause | None = None
     """The obstacle of an untried delivery."""
+    doubt: Cause | None = None
+    """A fact against its outputs that does not stop them."""
     missing: tuple[str, ...] = ()
     """The targets of the deliveries that its message still lacks with these outputs."""
     is_as_stored: bool = False
@@ -106,6 +110,12 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
         if self.command is UPDATE and self.is_unclear:
             return False
         return self.verdict == "passes" or (self.verdict in self.command.verdicts and bool(self.outputs))
+
+    @property
+    def replaces_edit(self) -> bool:
+        """Whether sending it drops the body that a person has written."""
+        is_planned = bool(self.target) and not self.is_as_stored and self.command is not UPDATE
+        return is_planned and self.is_edited and self.verdict != "same" and self.is_sent
 
     def untried(self, why: str, cause: Cause | None = None) -> DeliveryTrial:
         return replace(self, verdict="untried", details=(*self.details, why), outputs=(), cause=cause)
@@ -127,7 +137,7 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
 
 
 class StoredItem(Struct, frozen=True):
-    """The stored data that a trial needs. A message that ended in planning has no `sent` and no `family`."""
+    """The stored data that a trial needs. A message that ended in planning has no `sent`."""
 
     letter: DeadLetter
     message: OpenMessage
@@ -148,12 +158,13 @@ def read_stored(db: sqlite3.Connection, items: Sequence[Selected], config: Confi
             (message,) = messages_with_answers(db, [item.row], partial(file_of, db))
             requests = read_requests(db, partial(file_of, db), item.row)
             message = message if requests is None else _without_refusals(message)
-            found.append(StoredItem(letter, message, requests=requests))
+            family = read_family(item.row) if message.made == "part" else None
+            found.append(StoredItem(letter, message, family=family, requests=requests))
         elif letter is not None:
             for sent in reader.read_round(item.row):
                 family = read_family(reader.find_head(sent.delivery.message))
                 if family is not None:
-                    owner = _find_owner(family, sent.delivery)
+                    owner = find_owner(family, sent.delivery)
                     sha256 = body_sha256(db, sent.delivery.body_file) if sent.delivery.body_file else None
                     found.append(StoredItem(letter, owner.message, sent, family, sent_sha256=sha256))
     return found
@@ -193,7 +204,18 @@ def _try_item(item: StoredItem, rules: Rules | None, mask: Mask, as_sent: bool) 
         raise KeyError(item.message.route)
     if sent and item.family:
         return _try_delivery(item, sent, item.family, rules)
-    return _try_message(item, rules.inputs.replanner, mask)
+    trial = _try_message(item, rules.inputs.replanner, mask)
+    is_repair = rules.command is not REPLAY and not as_sent
+    return _check_row(trial, item.family, rules) if is_repair and item.family and trial.verdict == "passes" else trial
+
+
+def _check_row(trial: DeliveryTrial, family: Family, rules: Rules) -> DeliveryTrial:
+    """Marks the trial of a held row that earlier steps would now make differently. Its release skips these steps."""
+    cause = find_stale_input(family, rules)
+    is_strict = rules.inputs.replanner.config.is_strict(trial.route)
+    if cause and (is_strict or rules.command.pair_by):
+        return replace(trial, details=()).untried(cause.value, cause)
+    return replace(trial, doubt=cause)
 
 
 def _stored_trial(item: StoredItem, sent: Sent, rules: Rules | None, mask: Mask) -> DeliveryTrial:
@@ -208,7 +230,7 @@ def _stored_trial(item: StoredItem, sent: Sent, rules: Rules | None, mask: Mask)
         details = (f"the stored body, in another text or envelope: {target} has changed since",)
     trial = _new_trial(item.letter, mask, "changes" if details else "same", details)
     if item.family and sent.state == "delivered":
-        owner = _find_owner(item.family, old)
+        owner = find_owner(item.family, old)
         same = DeliveryDifference(
             kind="same", member=owner, routes=tuple(_list_routes(item)), target=old.target, sent=sent
         )
@@ -264,12 +286,12 @@ def _try_message(item: StoredItem, replanner: Replanner, mask: Mask) -> Delivery
 
 
 def _try_delivery(item: StoredItem, sent: Sent, family: Family, rules: Rules) -> DeliveryTrial:
-    found = _compare_delivery(family, sent.delivery, rules)
-    own = _list_own(found, sent.delivery)
+    found = compare_delivery(family, sent, rules)
+    own = list_own(found, sent.delivery)
     gaps = [one for one in found if one.kind == "left_out" and not one.target]
     doubts = [one for one in gaps if one.cause in (Cause.PARTLY, Cause.OLD_REPLY)]
     gaps = [one for one in gaps if one.cause not in (Cause.PARTLY, Cause.OLD_REPLY)]
-    obstacles = [one for one in gaps if one.member.message.row == item.message.row]
+    obstacles = [one for one in gaps if one.member.message.row == item.message.row or one.cause in UNPAIRED]
     obstacles += [one for one in own if one.kind == "left_out"]
     sides = next((one.sides for one in (*obstacles, *own) if one.sides), None)
     mask = sides.find_hidden() if sides and (obstacles or item.letter.reason) else rules.inputs.mask
@@ -286,6 +308,7 @@ def _try_delivery(item: StoredItem, sent: Sent, family: Family, rules: Rules) ->
         trial = trial.untried(mask.text(first.failure) or first.note, first.cause)
         return replace(trial, verdict="fails") if first.cause is Cause.FAILS else trial
     trial = replace(trial, missing=tuple(sorted({one.target for one in _list_missing(found, sent)})))
+    trial = replace(trial, doubt=next((one.doubt for one in own if one.doubt), None))
     if not own and rules.before is not None:  # that change has no effect on it
         return replace(trial, verdict="same")
     if not own:
@@ -361,49 +384,6 @@ def _moved_trial(
         missing=lacking,
         is_unclear=bool(added) and is_unclear,
     )
-
-
-def _compare_delivery(family: Family, sent: StoredDelivery, rules: Rules) -> list[DeliveryDifference]:
-    """The differences of the message or the rows of a delivery. Raises BodyDamaged and OSError.
-
-    Where earlier steps cannot run again, only the later ones do, with the stored input.
-    """
-    found = _compare_rows(family, sent, rules)
-    owner = _find_owner(family, sent)
-    is_derived = (family.origins or owner is not family.head) and owner.message.made != "tap"
-    is_unplanned = any(item.sides and not _has_stored(item.sides, sent) for item in found)
-    fails_itself = any(item.failure and item.member.message.row == owner.message.row for item in found)
-    if not is_derived or not is_unplanned or fails_itself:
-        return found
-    return _compare_rows(replace(family, head=owner, origins=(), is_cut=True), sent, rules)
-
-
-def _has_stored(sides: Pairing, sent: StoredDelivery) -> bool:
-    return any(stored.last.is_round_of(sent) for stored in sides.stored)
-
-
-def _compare_rows(family: Family, sent: StoredDelivery, rules: Rules) -> list[DeliveryDifference]:
-    heads = divide_head(family)
-    rows = DeliveryRows.of(sent.values)
-    if rows and len(heads) > 1:
-        if rows.layout is None:
-            heads = [head for head in heads if head.message.part == rows.index_steps[0]]
-        else:
-            heads = [head for at, head in enumerate(heads) if at not in rows.left]
-    return compare(family, rules, heads)
-
-
-def _find_owner(family: Family, sent: StoredDelivery) -> Member:
-    """The message of a delivery; for a row that has left its part, that part."""
-    return next((one for one in family.head.with_children() if one.message.row == sent.message), family.head)
-
-
-def _list_own(found: Sequence[DeliveryDifference], sent: StoredDelivery) -> list[DeliveryDifference]:
-    """The finding of a delivery, or one for each of its rows. A round that has not arrived has only its own rows."""
-    rounds = [(item, item.sent) for item in found if item.sent and item.sent.is_round_of(sent)]
-    rounds = [(item, last) for item, last in rounds if item.cause is not Cause.WRONG_ADDRESS]
-    unsent = [item for item, last in rounds if last.delivery.row == sent.row and last.state != "delivered"]
-    return unsent or [item for item, _ in rounds]
 
 
 def _list_missing(found: Sequence[DeliveryDifference], sent: Sent) -> list[Wanted]:

@@ -82,6 +82,7 @@ class HeldFacts(Struct, frozen=True, kw_only=True):
     """Whether a request or its response may be the cause."""
     has_written: bool = False
     """Whether it has made a write, which a release does not repeat."""
+    is_edited: bool = False
 
 
 def error_class_of(record: DeadLetterRecord) -> str:
@@ -119,7 +120,8 @@ def delivery_next_step(row: DeliveryRow) -> str:
     """The next step for a held delivery."""
     error_class = row.attempt_rows[-1].kind if row.attempt_rows else ""
     hold = name_hold(row.cause, row.state, error_class)
-    return held_next_step(HeldFacts(id=row.id, hold=hold, route=row.route, target=row.target, error_class=error_class))
+    facts = HeldFacts(id=row.id, hold=hold, route=row.route, target=row.target, error_class=error_class)
+    return held_next_step(replace(facts, is_edited=row.edited))
 
 
 def held_next_step(item: HeldFacts) -> str:
@@ -145,6 +147,8 @@ def _describe_action(action: HeldAction, item: HeldFacts) -> str:
         case "try-again":
             words = f"{_find_remedy(item)}, then"
             command = _try_again_command(item)
+            if item.is_edited and _needs_replay(item):
+                words += " (this replaces a correction by hand)"
         case "send-anyway":
             words = "send it anyway:"
             command = _send_anyway_command(item)
@@ -163,9 +167,13 @@ def _find_remedy(item: HeldFacts) -> str:
     return _REMEDIES.get(item.hold, "fix the configuration")
 
 
+def _needs_replay(item: HeldFacts) -> bool:
+    return bool(item.target) and item.hold in _REPLANNED_HOLDS
+
+
 def _try_again_command(item: HeldFacts) -> str:
     """A corrected configuration concerns the whole group. The preview sends nothing."""
-    if item.target and item.hold in _REPLANNED_HOLDS:
+    if _needs_replay(item):
         selection = f"--group {shlex.quote(item.group)}" if item.group else item.id
         return f"replay {selection} --through now --diff"
     return f"release {item.id}"

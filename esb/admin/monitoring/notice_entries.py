@@ -163,7 +163,8 @@ def _describe_repair(item: _Stored, config: Config) -> tuple[str, list[str]]:
     which = f"--target {config.names.shown('target', item.made.target)}" if is_of_delivery else "--process-again"
     bound = f"only the first {MAX_NAMED_MESSAGES} messages are known; " if row.named >= MAX_NAMED_MESSAGES else ""
     replay = f"esb messages replay --group {row.name} {which}"
-    return f"{bound}to send again: {replay}; {acknowledge}", [replay, resume]
+    loss = " (this replaces corrections by hand)" if is_of_delivery else ""
+    return f"{bound}to send again{loss}: {replay}; {acknowledge}", [replay, resume]
 
 
 def _is_only_asked(made: MadeGuess, config: Config) -> bool:

@@ -6,14 +6,18 @@ This module loads no engine.
 from __future__ import annotations
 
 from collections.abc import Mapping, Set
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.admin.repair.kinds import Cause
 
 KEEPING_EDITS: Final = "now-or-edited"
 """The `through` of TRY_AGAIN."""
+
+PairBy = Literal["nothing", "fields", "place"]
+"""The choice of an operator for the held rows whose partners are unclear. With "nothing" they stay held."""
 
 
 class Command(Struct, frozen=True, kw_only=True):
@@ -27,6 +31,17 @@ class Command(Struct, frozen=True, kw_only=True):
     """It repeats a value that a newer one has replaced, unless the route is `strict`."""
     is_whole: bool = False
     """It selects messages: it also sends what is missing, and releases what has gone nowhere."""
+    pair_by: PairBy | None = None
+    """Without a choice only `strict` holds the rows that were paired by their place."""
+
+    @property
+    def is_answered(self) -> bool:
+        """Whether an operator has chosen how unclear rows are paired."""
+        return self.pair_by in ("fields", "place")
+
+    def holds_unsure(self, *, is_strict: bool) -> bool:
+        """Whether a row stays held if its partner is only a guess."""
+        return not self.is_answered and (is_strict or self.pair_by == "nothing")
 
 
 # The state of a selected delivery is checked by its selection, and again by `reenter`.
@@ -47,4 +62,5 @@ def command_of(request: Mapping[str, Any]) -> Command:
     if request.get("changed"):
         return CHANGED
     held = TRY_AGAIN if request.get("through") == KEEPING_EDITS else DEAD_REPLAY
+    held = replace(held, pair_by=request.get("pair_by") or None)
     return {"waiting": UPDATE, "delivered": REPLAY}.get(request["kind"], held)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import chain
 from typing import Any
@@ -13,16 +13,14 @@ from msgspec.structs import replace
 from esb.admin.repair.commands import PROCESS_AGAIN, Command
 from esb.admin.repair.families import Family, Member, Sent, divide_head
 from esb.admin.repair.inputs import Inputs
-from esb.admin.repair.kinds import Cause, Kind
+from esb.admin.repair.kinds import UNPAIRED, Cause, Kind
+from esb.admin.repair.matching import Matching, is_same, list_other_marks
 from esb.admin.repair.pairing import Pairing, Routes, Stored, Wanted
 from esb.admin.store.dead_letter_queries import Selection
 from esb.config.model import Config
-from esb.dry_run.replan import Replanner
 from esb.engine.routing.purpose import planning_with
-from esb.engine.store.records import NewDelivery, StoredDelivery
 from esb.message.bodies.diff import changed_values, describe_changes
 from esb.message.delivery_marks import PROCESSED_KEY, planned_values
-from esb.message.message import HOPS_HEADER
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.component import ListKey
 
@@ -46,11 +44,18 @@ class DeliveryDifference(Struct, frozen=True, kw_only=True):
     """It is sent after a later message of its key."""
     replaced: int = 0
     """The number of its values that are left out for newer ones."""
+    doubt: Cause | None = None
+    """A fact against the pair that is only named."""
     sides: Pairing | None = None
 
     @property
     def is_sent(self) -> bool:
         return self.kind in ("different", "missing")
+
+    @property
+    def parks(self) -> bool:
+        """Whether it stops a waiting delivery, which would go out with its uncorrected content."""
+        return self.kind == "left_out" and self.cause in UNPAIRED and self.sent is not None and _can_park(self.sent)
 
     @property
     def position(self) -> int:
@@ -59,7 +64,8 @@ class DeliveryDifference(Struct, frozen=True, kw_only=True):
 
     @property
     def note(self) -> str:
-        return self.cause.value.format(*self.names) if self.cause else ""
+        cause = self.cause or self.doubt
+        return cause.value.format(*self.names) if cause else ""
 
     def because(self, cause: Cause, *names: str, kind: Kind | None = None) -> DeliveryDifference:
         return replace(self, kind=kind or self.kind, cause=cause, names=names)
@@ -92,7 +98,7 @@ class Compared(Struct, frozen=True):
     @property
     def is_ready(self) -> bool:
         """Whether a run changes something."""
-        return any(item.is_sent or item.kind == "withdrawn" for item in self.differences)
+        return any(item.is_sent or item.parks or item.kind == "withdrawn" for item in self.differences)
 
 
 class Rules(Struct, frozen=True, kw_only=True):
@@ -125,15 +131,17 @@ class _Comparison:
         self._head = head
         self._sides = Pairing(rules.inputs, family, head, rules.command)
         stored = [item for item in self._sides.stored if not item.last.is_withdrawn]
-        self._pairs, self._unwanted, self._missing = _match(stored, self._sides.wanted, rules.inputs.replanner)
+        self._matching = Matching(stored, self._sides.wanted, rules.inputs.replanner, rules.command)
+        self._unwanted = self._matching.unwanted
+        self._missing = self._matching.missing
 
     def list_differences(self) -> list[DeliveryDifference]:
         missing = [self._judge_missing(wanted) for wanted in self._missing]
-        found = [*chain.from_iterable(self._judge_pair(*pair) for pair in self._pairs), *missing]
+        found = [*chain.from_iterable(self._judge_pair(*pair) for pair in self._matching.pairs), *missing]
         found += self._list_wrong()
         for member, routes, reason in self._sides.left_out:
             gap = DeliveryDifference(kind="left_out", member=member, routes=routes, failure=reason.failure)
-            found.append(gap.because(reason.cause, *reason.names))
+            found += self._name_waiting(gap.because(reason.cause, *reason.names))
         if found and self._rules.before is not None:
             found = self._keep_effects(
                 found, Pairing(self._rules.before, self._family, self._head, self._rules.command)
@@ -146,6 +154,13 @@ class _Comparison:
             found = [item.left_out(self._find_obstacle(_list_row_facts(item))) for item in found]
         return [replace(item, sides=self._sides) for item in found]
 
+    def _name_waiting(self, gap: DeliveryDifference) -> list[DeliveryDifference]:
+        """The gap of a row without a partner, once for each delivery that a run must park."""
+        if not self._rules.command.is_whole or gap.cause not in UNPAIRED:
+            return [gap]
+        waiting = [sent for member in gap.member.with_children() for sent in member.sent if _can_park(sent)]
+        return [replace(gap, sent=sent, target=sent.delivery.target) for sent in waiting] or [gap]
+
     def _find_obstacle(self, facts: Iterable[Cause]) -> Cause | None:
         return next((fact for fact in facts if fact not in self._rules.command.ignores), None)
 
@@ -154,6 +169,7 @@ class _Comparison:
         found = DeliveryDifference(
             kind="different", member=stored.member, routes=wanted.routes, target=stored.target, sent=last, wanted=wanted
         )
+        found = replace(found, doubt=Cause.UNSURE_ROW if self._matching.is_unsure(stored) else self._sides.doubt)
         if self._differs(last, wanted):
             found = found.left_out(self._find_obstacle(self._list_facts(stored, wanted)))
             yield found
@@ -172,8 +188,8 @@ class _Comparison:
     def _differs(self, sent: Sent, wanted: Wanted) -> bool:
         if self._rules.command.is_whole and sent.delivery.values.get(PROCESSED_KEY) == self._config.hash:
             return False
-        is_same = _is_same(sent, wanted) and not any(self._sides.list_other_settings(sent, wanted))
-        return not is_same or self._sides.compare_requests(sent, wanted) is not None
+        is_equal = is_same(sent, wanted) and not any(self._sides.list_other_settings(sent, wanted))
+        return not is_equal or self._sides.compare_requests(sent, wanted) is not None
 
     def _list_facts(self, stored: Stored, wanted: Wanted) -> Iterator[Cause]:
         """The facts that speak against other content for a stored delivery, the weightiest first."""
@@ -181,7 +197,9 @@ class _Comparison:
         command = self._rules.command
         if any(sent.edited_at and sent.read_body() == last.read_body() for sent in stored.rounds):
             yield Cause.EDITED
-        is_declined = stored.rounds[-1].is_given_up and _is_same(stored.rounds[-1], wanted)
+        if self._matching.is_unsure(stored) and command.holds_unsure(is_strict=self._sides.is_strict):
+            yield Cause.UNSURE_ROW
+        is_declined = stored.rounds[-1].is_given_up and is_same(stored.rounds[-1], wanted)
         if last.is_given_up or last.state == "superseded" or (is_declined and "same" not in command.verdicts):
             yield Cause.ENDED
         if self._sides.lacks_origin and PROCESSED_KEY in last.delivery.values:
@@ -302,50 +320,27 @@ def is_selected(item: DeliveryDifference, selection: Selection) -> bool:
     )
 
 
+def _can_park(sent: Sent) -> bool:
+    return sent.state == "due" and sent.is_unsent and not (sent.delivery.round or sent.edited_at)
+
+
+def keep_parts_held(found: Sequence[DeliveryDifference]) -> list[DeliveryDifference]:
+    """Leaves out the rows of a held part that has a row without a partner, because a part is released as a whole."""
+    causes = {
+        sent.delivery.row: item.cause
+        for item in found
+        if item.kind == "left_out" and item.cause in UNPAIRED
+        for sent in item.member.sent
+        if sent.position is not None and sent.state in ("dead", "parked")
+    }
+    return [item.left_out(causes.get(item.sent.delivery.row)) if item.sent and item.is_sent else item for item in found]
+
+
 def _withdraw(item: DeliveryDifference) -> DeliveryDifference:
     """Ends a delivery that has not reached its wrong target. Only a message that gets another one may lose it."""
     if item.kind == "wrong" and item.sent and item.sent.is_unsent and not item.sent.delivery.round:
         return replace(item, kind="withdrawn")
     return item
-
-
-def _match(
-    stored: Sequence[Stored], wanted: Sequence[Wanted], replanner: Replanner
-) -> tuple[list[tuple[Stored, Wanted]], list[Stored], list[Wanted]]:
-    """Pairs the deliveries of each target, the most similar first. Also returns the rest of both sides."""
-
-    def is_renumbered(target: str) -> bool:
-        return sum(old.target == target for old in stored) != sum(new.target == target for new in wanted)
-
-    pairs = []
-    unwanted = list(stored)
-    missing = list(wanted)
-    tests: list[Callable[[Stored, Wanted], bool]] = [
-        lambda old, new: _is_same(old.last, new),
-        lambda old, new: is_renumbered(new.target) and _has_same_fields(old.last, new, replanner),
-        lambda old, new: old.member is new.member and old.last.delivery.nr == new.delivery.nr,
-        lambda old, new: (old.member.message.made == "tap") == new.is_copy,
-    ]
-    for is_alike in tests:
-        rest = []
-        for new in missing:
-            at = next((at for at, old in enumerate(unwanted) if old.target == new.target and is_alike(old, new)), None)
-            if at is None:
-                rest.append(new)
-            else:
-                pairs.append((unwanted.pop(at), new))
-        missing = rest
-    return pairs, unwanted, missing
-
-
-def _is_same(sent: Sent, wanted: Wanted) -> bool:
-    return not list_other_marks(sent.delivery, wanted.delivery) and sent.read_body() == wanted.body
-
-
-def _has_same_fields(sent: Sent, wanted: Wanted, replanner: Replanner) -> bool:
-    old = replanner.tree(sent.read_body() or b"", sent.delivery.media)
-    new = replanner.tree(wanted.body, wanted.delivery.media)
-    return isinstance(old, Mapping) and isinstance(new, Mapping) and old.keys() == new.keys()
 
 
 def _has_other_address(sides: Pairing, sent: Sent, wanted: Wanted) -> bool:
@@ -394,13 +389,3 @@ def _list_row_facts(item: DeliveryDifference) -> Iterator[Cause]:
     waits_in_part = sent is not None and sent.position is not None and sent.state != "delivered"
     if sent and waits_in_part and list_other_marks(sent.delivery, item.wanted.delivery):
         yield Cause.PART_WAITS
-
-
-def list_other_marks(old: StoredDelivery, new: NewDelivery) -> list[str]:
-    """The differences apart from the body. A replaced output keeps the values of older plans too."""
-    found = []
-    if not planned_values(new.values).items() <= old.values.items():
-        found.append("another address")
-    if {**old.headers, HOPS_HEADER: ""} != {**(new.headers or {}), HOPS_HEADER: ""}:
-        found.append("another set of headers")
-    return found

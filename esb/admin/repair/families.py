@@ -106,6 +106,11 @@ class Sent(Struct, frozen=True):
         return self.state in ("dropped", "expired")
 
     @property
+    def is_open(self) -> bool:
+        """Whether it waits or is held."""
+        return self.state in ("due", "forwarded", "parked", "dead")
+
+    @property
     def is_unsent(self) -> bool:
         """Whether it waits or is held here, and cannot have arrived."""
         return self.state in ("due", "parked", "dead") and not (self.delivery.maybe_sent or self.delivery.crashes)
@@ -236,6 +241,20 @@ def read_split_rows(whole: Member) -> Iterator[OpenMessage]:
             for part in filter(has_body, reader.query(stored_messages, batch, partial(body_file_of, whole.store))):
                 with suppress(BodyDamaged):
                     yield from divide_part(part, read_body(part)) or [part]
+
+
+def read_split_members(whole: Member) -> Iterator[Member]:
+    """The rows of a split message that are still stored and readable, each with its deliveries. Blocks."""
+    with open_reader(whole.store, seconds=600.0) as reader:
+        rows = reader.query(lambda db: [row for (row,) in db.execute(_PARTS, (whole.message.row,))])
+        for batch in batched(rows, 50):
+            for family in reader.query(_read_batch, batch):
+                with suppress(BodyDamaged):
+                    yield from divide_head(family)
+
+
+def _read_batch(db: sqlite3.Connection, rows: Sequence[int]) -> list[Family]:
+    return list(filter(None, map(FamilyReader(db).read_family, rows)))
 
 
 def are_all_rows_done(whole: Member) -> bool:

@@ -12,9 +12,11 @@ from msgspec import DecodeError, Struct, msgpack
 from msgspec.structs import replace
 
 from esb.admin.messages.past_configs import LoadedConfig
-from esb.admin.repair.families import Member, SentRequest, are_all_rows_done, has_body, read_split_rows
+from esb.admin.repair.commands import Command
+from esb.admin.repair.families import Member, SentRequest, has_body, read_split_rows
 from esb.admin.repair.kinds import Cause
-from esb.admin.repair.row_order import are_in_place, hash_columns
+from esb.admin.repair.row_order import Column, Columns, RowMatch, hash_columns, list_columns
+from esb.admin.repair.row_partners import RowPartners
 from esb.config.memory_size import estimate_bytes
 from esb.config.pseudonyms import build_mask
 from esb.dry_run.replan import Replanner, ReplanResult, with_successors
@@ -30,7 +32,7 @@ from esb.engine.store.records import NewDelivery, NewMessage, StoredDelivery
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import BodyDamaged, ConfigError, MessageError, NotReady
 from esb.message.caches import SizedCache
-from esb.message.delivery_marks import VARIABLES_KEY
+from esb.message.delivery_marks import VARIABLES_KEY, planned_values
 from esb.message.masking import Mask
 from esb.message.message import Message
 
@@ -88,6 +90,14 @@ def _read_input(message: OpenMessage) -> object:
     return read_body(message), dict(message.headers), message.source.get(VARIABLES_KEY), carried
 
 
+class Made(Struct, frozen=True):
+    """A message as its origins make it now, or None, with the `plans` that this has needed."""
+
+    message: OpenMessage | None
+    plans: Sequence[Origin] = ()
+    doubt: Cause | None = None
+
+
 class Origin(SeenMessages):
     """The new plan of a message, with the inputs of all its rows and the hidden values that they may have got."""
 
@@ -96,7 +106,7 @@ class Origin(SeenMessages):
         self._count = 0
         self._chunks: list[bytes] = []
         self._rest: list[Input] = []
-        self._are_in_place: bool | None = None
+        self._partners: RowPartners | None = None
         self._unpack = lru_cache(MAX_ORIGINS)(_unpack_chunk)
         self.plan = inputs.plan(message, self, self._add_row)
         self.stale_routes = inputs.find_stale_routes(message)
@@ -115,35 +125,70 @@ class Origin(SeenMessages):
             self._rest = []
         return True
 
-    def find_row(self, whole: Member, row: OpenMessage, replanner: Replanner) -> Input | None:
-        """Raises LeftOut."""
+    def make_row(self, whole: Member, row: OpenMessage, inputs: Inputs, command: Command) -> Made:
+        """The corrected row that replaces a stored one. Raises LeftOut."""
         if self.plan.state == "dropped":
-            return None
-        if self._count != whole.message.parts_done:
-            raise LeftOut(Cause.OTHER_ROWS)
-        new = self._row_at((row.part or 1) - 1)
-        if self._count == 1 or (has_body(row) and read_body(row) == new.body):
-            return new
-        if self._are_in_place is None:
-            new_rows = (self._row_at(at).give_to(replace(row, part=at + 1)) for at in range(self._count))
-            before = hash_columns(_decode_rows(read_split_rows(whole), replanner), self._count)
-            after = hash_columns(_decode_rows(new_rows, replanner), self._count)
-            # A wrong pair can lose only a row that has not arrived yet.
-            accepts_tie = not replanner.config.is_strict(row.route) and are_all_rows_done(whole)
-            self._are_in_place = are_in_place(before, after, accepts_tie=accepts_tie)
-        if not self._are_in_place:
-            raise LeftOut(Cause.MOVED_ROWS)
-        return new
+            return Made(None)
+        at = (row.part or 1) - 1
+        if self._count == whole.message.parts_done:
+            new = self._row_at(at)
+            if self._count == 1 or (has_body(row) and read_body(row) == new.body):
+                return Made(new.put_into(row))
+        elif inputs.replanner.planners[row.route].route.split_index is None:
+            raise LeftOut(Cause.NO_ROUTE)
+        elif whole.state != "split" or whole.message.stage:
+            raise LeftOut(Cause.UNFINISHED)
+        partners = self._partners = self._partners or self._match_rows(whole, row, inputs.replanner)
+        partner = partners.find(at, command)
+        if partner.position is None:
+            raise LeftOut(partner.doubt or Cause.UNSURE_ROW)
+        new = self._row_at(partner.position)
+        if not inputs.shows_new_place(new.give_to(row), row):
+            return Made(new.put_into(row), doubt=partner.doubt)
+        if partners.may_renumber(command):
+            return Made(new.give_to(row), doubt=partner.doubt)
+        if not command.is_answered:
+            raise LeftOut(Cause.UNSURE_ROW)
+        return Made(new.give_to(row), doubt=Cause.UNSURE_ROW)
+
+    def _match_rows(self, whole: Member, row: OpenMessage, replanner: Replanner) -> RowPartners:
+        count = whole.message.parts_done
+        new_rows = (self._row_at(at).give_to(replace(row, part=at + 1)) for at in range(self._count))
+        before = hash_columns(_decode_rows(read_split_rows(whole), replanner), count)
+        after = hash_columns(_decode_rows(new_rows, replanner), self._count)
+        match = RowMatch(before, after, given=_list_given(whole.message, replanner))
+        return RowPartners(whole, match, self._count, is_strict=replanner.config.is_strict(row.route))
 
     def _row_at(self, position: int) -> Input:
         chunk, at = divmod(position, CHUNK_ROWS)
         return (self._unpack(self._chunks[chunk]) if chunk < len(self._chunks) else self._rest)[at]
 
-    def find_handed(self, parent: Member, message: OpenMessage) -> Input | None:
-        stored = [child.message.uid for child in parent.children if child.message.route == message.route]
-        planned = [item.record for item in self.plan.inner if item.route == message.route]
-        new = dict(zip(stored, planned, strict=False)).get(message.uid)
-        return None if new is None else Input.of(new)
+    def make_handed(self, parent: Member, message: OpenMessage, replanner: Replanner) -> Made:
+        """The corrected message that replaces one which was handed to another route."""
+        stored = [child.message for child in parent.children if child.message.route == message.route]
+        planned = [Input.of(item.record) for item in self.plan.inner if item.record and item.route == message.route]
+        at = next((at for at, one in enumerate(stored) if one.uid == message.uid), len(planned))
+        doubt = None
+        if max(len(stored), len(planned)) > 1 and at < len(stored) and all(map(has_body, stored)):
+            before = _hash_documents([(read_body(one), one.media) for one in stored], replanner)
+            match = RowMatch(before, _hash_documents([(one.body, one.media) for one in planned], replanner))
+            pairs = match.pair_by_place() if match.are_in_place() else match.pair_by_fields()
+            if at in pairs.doubtful and len(pairs.doubtful) > 1:
+                doubt = Cause.UNSURE_ROW
+            else:
+                at = pairs.partners.get(at, len(planned))
+        return Made(planned[at].put_into(message) if at < len(planned) else None, doubt=doubt)
+
+
+def _hash_documents(documents: Sequence[tuple[bytes, str]], replanner: Replanner) -> Columns:
+    trees = (replanner.fields(body, media) or body for body, media in documents)
+    return hash_columns(enumerate(trees), len(documents))
+
+
+def _list_given(whole: OpenMessage, replanner: Replanner) -> Iterator[Column]:
+    """The columns of the rows as their sender has written them. The body is decoded when the first one is needed."""
+    if has_body(whole):
+        yield from list_columns(replanner.fields(read_body(whole), whole.media), whole.parts_done)
 
 
 def _decode_rows(rows: Iterable[OpenMessage], replanner: Replanner) -> Iterator[tuple[int, Any]]:
@@ -213,24 +258,37 @@ class Inputs:
             self._origins.pop(oldest, None)
         return origin
 
-    def make(self, message: OpenMessage, origins: Sequence[Member]) -> tuple[OpenMessage | None, list[Origin]]:
-        """The message as its origins make it now, or None, and the plans that this has needed. Raises LeftOut."""
+    def make(self, message: OpenMessage, origins: Sequence[Member], command: Command) -> Made:
+        """Makes a message again from its origins. Raises LeftOut."""
         if not origins:
-            return message, []
+            return Made(message)
         stored = origins[-1]
-        parent, plans = self.make(stored.message, origins[:-1])
+        earlier = self.make(stored.message, origins[:-1], command)
+        parent = earlier.message
         if parent is None:
-            return None, plans
+            return earlier
         is_unchanged = parent is stored.message
         if message.made == "source":
-            return message if is_unchanged else _with_event(message, stored.message, parent), plans
+            return replace(earlier, message=message if is_unchanged else _with_event(message, stored.message, parent))
         if message.made == "part" and is_unchanged and self.only_splits(parent.route) and _is_as_read(message, parent):
-            return message, plans
+            return replace(earlier, message=message)
         origin = self.plan_origin(parent)
         check_plan(origin.plan)
-        is_row = message.made == "part"
-        new = origin.find_row(stored, message, self.replanner) if is_row else origin.find_handed(stored, message)
-        return None if new is None else new.put_into(message), [*plans, origin]
+        if message.made == "part":
+            made = origin.make_row(stored, message, self, command)
+        else:
+            made = origin.make_handed(stored, message, self.replanner)
+        return Made(made.message, [*earlier.plans, origin], earlier.doubt or made.doubt)
+
+    def shows_new_place(self, row: OpenMessage, stored: OpenMessage) -> bool:
+        """Whether a row has moved, and later steps put its position or the number of rows into its deliveries."""
+        decisions = decisions_of(row)
+        old_place = decisions_of(stored).part
+        if decisions.part == old_place:
+            return False
+        unmoved = replace(row, trace=msgpack.encode(replace(decisions, part=old_place)))
+        with previewing():
+            return list(_list_content(self.plan(row))) != list(_list_content(self.plan(unmoved)))
 
     def find_stale_routes(self, message: OpenMessage) -> tuple[str, ...]:
         """The called routes, if they may give the message another reply now. Only a plan `to_compare` runs them."""
@@ -307,6 +365,14 @@ def _with_body(message: OpenMessage, body: bytes) -> OpenMessage:
 def includes_changed(routes: Collection[str], changed: Collection[str] | None) -> bool:
     """Whether one of the routes is among the `changed` ones. With None any route may have changed."""
     return any(changed is None or route in changed for route in routes)
+
+
+def _list_content(result: ReplanResult) -> Iterator[object]:
+    """All that a plan gives to targets and to subscribers."""
+    for plan in result.with_inner():
+        if plan.record and plan.record.made == "event":
+            yield plan.body
+        yield from ((new.target, plan.content(new), planned_values(new.values), new.headers) for new in plan.deliveries)
 
 
 def _list_sent(result: ReplanResult) -> Iterator[object]:

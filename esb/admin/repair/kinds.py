@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from enum import Enum
-from typing import Literal
+from typing import Final, Literal
 
 Kind = Literal["same", "different", "missing", "wrong", "withdrawn", "outdated", "left_out"]
 
@@ -29,8 +29,10 @@ class Cause(Enum):
     ORIGIN_GONE = "the message of which it was made is no longer stored"
     PART_GONE = "its part is no longer stored"
     ROW_GONE = "its row is no longer stored"
-    OTHER_ROWS = "its message has another number of rows now, so they cannot be matched"
-    MOVED_ROWS = "its message may have its rows in another order now, so they cannot be matched"
+    DROPPED_ROW = "its message no longer has this row"
+    UNSURE_ROW = "it is unclear which corrected row or document replaces it"
+    MORE_ROWS = "its message has further rows now, which a repair does not send"
+    OLD_ROW = "earlier steps give it other values now, and a release would use the stored ones"
     OLD_INPUT = "it has been repaired, and the steps that have corrected its input cannot run again"
     OLD_REPLY = "a called route may give another reply now; its old one was used"
     OLD_EVENT = "its event is not published twice: only local subscribers get it"
@@ -75,3 +77,7 @@ class Cause(Enum):
     PARTLY_OUTDATED = "the target has a newer value for some of its rows"
     MAYBE_OUTDATED = "it may overwrite a newer value: {}"
     OUTDATED_EVENT = "its subscribers may overwrite a newer value"
+
+
+UNPAIRED: Final = frozenset({Cause.DROPPED_ROW, Cause.UNSURE_ROW, Cause.MORE_ROWS, Cause.OLD_ROW})
+"""With these causes esb has seen that the stored content is not the corrected result, so a repair must not send it."""

@@ -114,9 +114,12 @@ class Pairing:
         """The messages that would not be made now, and whose effects are in other families."""
         self._seen = SeenMessages()
         self._unseen: list[OpenMessage] = []
-        self._origins: list[Origin] = []
+        self._origins: Sequence[Origin] = ()
         self.is_planned = False
         self.lacks_origin = False
+        self.doubt: Cause | None = None
+        """A fact against the input of the head that has not stopped the comparison."""
+        self.is_strict = any(map(self._config.is_strict, family.routes))
         try:
             self._pair_head(head, family.routes)
         except LeftOut as reason:
@@ -206,13 +209,24 @@ class Pairing:
             publishers = [str(first.message.source.get("route"))] if made == "source" else []
             self.left_out.append((head, (*publishers, *routes), LeftOut(Cause.PARTLY, *publishers)))
         try:
-            message, self._origins = self.inputs.make(head.message, self._family.origins)
+            made_again = self.inputs.make(head.message, self._family.origins, self._command)
         except LeftOut as reason:  # the failure of another route is not shown with this one
             raise LeftOut(reason.cause) from None
+        self._origins = made_again.plans
+        self.doubt = made_again.doubt
+        if self.doubt and self._is_held_by(self.doubt, head):
+            raise LeftOut(self.doubt)
         stale_routes = [route for origin in self._origins for route in origin.stale_routes]
         if stale_routes and not self._command.is_whole:  # else the origin has a finding of its own
             self.left_out.append((head, routes, LeftOut(Cause.OLD_REPLY, *stale_routes)))
-        return message
+        return made_again.message
+
+    def _is_held_by(self, doubt: Cause, head: Member) -> bool:
+        """Under `strict` the held rows of a message stand for its further rows, which nothing else would show."""
+        if doubt is not Cause.MORE_ROWS:
+            return self._command.holds_unsure(is_strict=self.is_strict)
+        has_unsent = any(sent.is_open for member in head.with_children() for sent in member.sent)
+        return has_unsent and self.is_strict and not self._command.is_answered
 
     def _check_stored(self, member: Member) -> None:
         message = member.message

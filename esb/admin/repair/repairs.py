@@ -6,8 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from esb.admin.repair.comparison import DeliveryDifference, list_other_marks
+from esb.admin.repair.comparison import DeliveryDifference
 from esb.admin.repair.families import RESPONSE_KEYS, Family, Member, Sent, find_last
+from esb.admin.repair.matching import list_other_marks
 from esb.admin.repair.pairing import Start, Wanted
 from esb.config.model import Config
 from esb.engine.staged.resume import decisions_of

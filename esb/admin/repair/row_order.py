@@ -1,23 +1,71 @@
-"""Checks that a message which is split again has its rows at their old positions.
+"""Pairs the stored rows or documents of a message with the corrected ones, by their fields before their place.
 
-Otherwise a row would get the content of another one: one would be lost, and one sent twice.
+A wrong pair gives a row the content of another one: one would be lost, and one sent twice.
 """
 
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import product
 from typing import Any, Final
 
-MAX_FIELDS: Final = 64
+from msgspec import Struct
+from msgspec.structs import replace
 
-Columns = Mapping[str, Sequence[int]]
+from esb.groups import group_by
+
+MAX_FIELDS: Final = 64
+WHOLE: Final = ""
+"""The field that stands for the whole row."""
+NUMBERINGS: Final = tuple(product((1, 10, 100), (0, 1), (1, 2, 3, 4, 5, 6)))
+"""The usual running numbers, each with its step, its first multiple, and its least number of digits."""
+
+Column = Sequence[int]
+Columns = Mapping[str, Column]
 """For each field, the hash of its value in each row. It is 0 where the value or the row is missing."""
 
 
+class Pairs(Struct, frozen=True):
+    """The new position of each old row that has a partner. The `doubtful` old rows may have each other's partners."""
+
+    partners: Mapping[int, int]
+    doubtful: frozenset[int] = frozenset()
+
+
+class _Field(Struct, frozen=True):
+    """A field that has `kept` some of its values. A running number says no more than the place of its row."""
+
+    name: str
+    old: Column
+    new: Column
+    kept: frozenset[int]
+    is_number: bool = False
+
+    def has_stayed(self) -> bool:
+        return all(was == now for was, now in zip(self.old, self.new, strict=True) if was in self.kept)
+
+    def narrow(self, rows: Sequence[int]) -> _Field:
+        """The field with only the rows at these positions."""
+        old = [self.old[at] for at in rows]
+        new = [self.new[at] for at in rows]
+        return replace(self, old=old, new=new, kept=self.kept.intersection(old, new))
+
+    def has_moved_at(self, at: int) -> bool:
+        return self.old[at] != self.new[at] and not self.kept.isdisjoint((self.old[at], self.new[at]))
+
+    def link(self, old_rows: Iterable[int], new_rows: Iterable[int]) -> dict[int, int]:
+        """Pairs the rows whose value occurs once on each side."""
+        before = group_by(old_rows, self.old.__getitem__)
+        after = group_by(new_rows, self.new.__getitem__)
+        shared = (value for value in self.kept if len(before.get(value, ())) == len(after.get(value, ())) == 1)
+        return {before[value][0]: after[value][0] for value in shared}
+
+
 def hash_columns(rows: Iterable[tuple[int, Any]], count: int) -> Columns:
-    """`rows` are trees with their positions. The field "" stands for the whole row."""
-    columns: dict[str, array[int]] = {}
+    """Hashes each field of some rows, which are trees with their positions."""
+    columns = {WHOLE: array("q", [0]) * count}
     for at, tree in rows:
         for path, value in _list_values(tree):
             if path not in columns and len(columns) < MAX_FIELDS:
@@ -27,33 +75,152 @@ def hash_columns(rows: Iterable[tuple[int, Any]], count: int) -> Columns:
     return columns
 
 
-def _list_values(tree: Any, path: str = "") -> Iterator[tuple[str, Any]]:
+def _list_values(tree: Any, path: str = WHOLE) -> Iterator[tuple[str, Any]]:
     yield path, tree
     if isinstance(tree, Mapping):
         for name, value in tree.items():
             yield from _list_values(value, f"{path}.{name}")
 
 
-def are_in_place(old: Columns, new: Columns, *, accepts_tie: bool = False) -> bool:
-    """The fields that keep the most distinct values identify the rows. Most of these must have stayed in place.
+def list_columns(tree: Any, count: int) -> Iterator[Column]:
+    """The columns of each list in a document that has this number of items."""
+    for _, value in _list_values(tree):
+        if isinstance(value, list) and len(value) == count:
+            yield from hash_columns(enumerate(value), count).values()
 
-    If no field tells the rows apart, only their positions are left, and these count if all old rows are known.
-    A tie means that rows have swapped a value, such as debit and credit, or that they were sorted and numbered anew.
-    """
-    votes: dict[int, list[bool]] = {}
+
+class RowMatch:
+    """The old and the new rows of one message. A column that the sender has `given` is no running number."""
+
+    def __init__(self, old: Columns, new: Columns, given: Iterable[Column] = ()) -> None:
+        self._old = old
+        self._new = new
+        self._old_rows = range(len(old[WHOLE]))
+        self._new_rows = range(len(new[WHOLE]))
+        numbers = [name for name, column in old.items() if _is_running(column)]
+        own = list(given) if numbers else []
+        made = {name for name in numbers if not any(_has_known_values(column, old[name]) for column in own)}
+        self._fields = list(_list_fields(old, new, made))
+
+    def are_in_place(self, *, accepts_tie: bool = False) -> bool:
+        """Whether most of the fields that keep the most distinct values have stayed in place.
+
+        If no field tells the rows apart, only their positions are left, and these count if all old rows are known. A
+        tie means that rows have swapped a value, such as debit and credit, or that they were sorted and numbered anew.
+        """
+        if self._old_rows != self._new_rows:
+            return False
+        if not self._fields:
+            return all(self._old[WHOLE])
+        most = max(len(field.kept) for field in self._fields)
+        votes = [field.has_stayed() for field in self._fields if len(field.kept) == most]
+        if votes.count(True) == votes.count(False):
+            return accepts_tie
+        return votes.count(True) > votes.count(False)
+
+    def pair_by_place(self) -> Pairs:
+        """Pairs each row with the one at its position. A changed row is doubtful unless its fields confirm that."""
+        if self._old_rows != self._new_rows:
+            return Pairs({}, frozenset(self._old_rows))
+        changed = [at for at in self._old_rows if self._old[WHOLE][at] != self._new[WHOLE][at]]
+        return Pairs({at: at for at in self._old_rows}, frozenset(changed) - self._confirm_places(changed))
+
+    def _confirm_places(self, changed: Sequence[int]) -> set[int]:
+        fields = [field.narrow(changed) for field in self._fields]
+        if not self._differ_only_by_number(self._new, changed):
+            fields = [field for field in fields if not field.is_number]
+        staying = [field for field in fields if field.kept and field.name != WHOLE and field.has_stayed()]
+        rows = range(len(changed))
+        links = [field.link(rows, rows) for field in (*staying, *_join_fields(staying))]
+        confirmed = {at for found in links for at, to in found.items() if at == to}
+        # A corrected amount may equal the old amount of another row by chance.
+        rivals = [field for field in fields if 2 * len(field.kept) >= len(confirmed)]
+        return {changed[at] for at in confirmed if not any(field.has_moved_at(at) for field in rivals)}
+
+    def _differ_only_by_number(self, columns: Columns, rows: Collection[int]) -> bool:
+        numbers = {WHOLE, *(field.name for field in self._fields if field.is_number)}
+        others = (column for name, column in columns.items() if name not in numbers)
+        return all(len({column[at] for at in rows}) <= 1 for column in others)
+
+    def pair_equal(self) -> Pairs:
+        """Pairs the unchanged rows. Of equal rows that have become fewer, it is doubtful which are left."""
+        old = self._old[WHOLE]
+        new = self._new[WHOLE]
+        partners = {at: at for at, (was, now) in enumerate(zip(old, new, strict=False)) if was == now}
+        free = group_by((at for at in reversed(self._new_rows) if at not in partners), new.__getitem__)
+        for at in self._old_rows:
+            if at not in partners and free.get(old[at]):
+                partners[at] = free[old[at]].pop()
+        before = Counter(old)
+        after = Counter(new)
+        unknown = before[0] if len(new) < len(old) else 0
+        doubtful = (at for at, row in enumerate(old) if row in after and before[row] + unknown > after[row])
+        return Pairs(partners, frozenset(doubtful))
+
+    def pair_by_fields(self) -> Pairs:
+        """Pairs the unchanged rows, then those that share a value, and then the rest if it has an equal size."""
+        equal = self.pair_equal()
+        linked = self._link_changed(*self._list_unpaired(equal.partners))
+        partners = {**equal.partners, **linked.partners}
+        doubtful = equal.doubtful | linked.doubtful
+        old_rest, new_rest = self._list_unpaired(partners)
+        if len(old_rest) == len(new_rest):
+            partners.update(zip(old_rest, new_rest, strict=True))
+        return Pairs(partners, doubtful.union(old_rest) if doubtful or new_rest else doubtful)
+
+    def _list_unpaired(self, partners: Mapping[int, int]) -> tuple[list[int], list[int]]:
+        taken = set(partners.values())
+        return [at for at in self._old_rows if at not in partners], [at for at in self._new_rows if at not in taken]
+
+    def _link_changed(self, old_rows: Sequence[int], new_rows: Sequence[int]) -> Pairs:
+        """Follows the field that links the most rows. A link is doubtful if another good field contradicts it."""
+        fields = [field for field in self._fields if field.name != WHOLE]
+        named = [field for field in fields if not field.is_number]
+        lasting = (field for field in named if field.kept in (set(field.old) - {0}, set(field.new)))
+        links = [field.link(old_rows, new_rows) for field in (*named, *_join_fields(lasting))]
+        numbered = [field.link(old_rows, new_rows) for field in fields if field.is_number]
+        if self._differ_only_by_number(self._old, old_rows) and self._differ_only_by_number(self._new, new_rows):
+            links += numbered
+        best = max(links, key=len, default={})
+        may_hide_twin = len(self._new_rows) < len(self._old_rows) and not all(self._old[WHOLE])
+        if may_hide_twin or 2 * len(best) <= min(len(old_rows), len(new_rows)):
+            return Pairs(best, frozenset(best))
+        rivals = [*numbered, *(found for found in links if 2 * len(found) >= len(best))]
+        owners = {to: at for at, to in best.items()}
+        disputes = [(at, to) for found in rivals for at, to in found.items() if best.get(at) != to]
+        doubtful = {at for at, _ in disputes} | {owners[to] for _, to in disputes if to in owners}
+        return Pairs(best, frozenset(doubtful))
+
+
+def _list_fields(old: Columns, new: Columns, numbers: Collection[str]) -> Iterator[_Field]:
     for path, after in new.items():
-        values = set(after)
-        if len(values) == 1:
+        values = frozenset(after)
+        if len(values) == 1 and len(after) > 1:
             continue
-        names = [path] if path in old else old.keys() - new.keys()  # a field may have been renamed
+        names = [path] if path in old else sorted(old.keys() - new.keys())  # a field may have been renamed
         for name in names:
             kept = values.intersection(old[name]) - {0}
             if kept:
-                stays = all(was == now for was, now in zip(old[name], after, strict=True) if was in kept)
-                votes.setdefault(len(kept), []).append(stays)
-    if not votes:
-        return "" in old and all(old[""])
-    best = votes[max(votes)]
-    if best.count(True) == best.count(False):
-        return accepts_tie
-    return best.count(True) > best.count(False)
+                yield _Field(path, old[name], after, kept, is_number=name in numbers and _is_running(after))
+
+
+def _join_fields(fields: Iterable[_Field]) -> Iterator[_Field]:
+    """Yields one field for several that may identify a row only together, such as an article and its plant."""
+    some = list(fields)
+    if len(some) > 1:
+        old = list(map(hash, zip(*(field.old for field in some), strict=True)))
+        new = list(map(hash, zip(*(field.new for field in some), strict=True)))
+        yield _Field("+".join(field.name for field in some), old, new, frozenset(old).intersection(new))
+
+
+def _has_known_values(column: Column, old: Column) -> bool:
+    return all(was in (0, value) for was, value in zip(old, column, strict=True))
+
+
+def _is_running(column: Column) -> bool:
+    """Whether the known values of a column count its rows."""
+    known = [(at, value) for at, value in enumerate(column) if value]
+    return any(
+        all(value == hash(str((at + first) * step).zfill(digits)) for at, value in known)
+        for step, first, digits in NUMBERINGS
+    )

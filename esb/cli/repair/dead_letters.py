@@ -48,7 +48,10 @@ if TYPE_CHECKING:
 
 _ACTIONS: Final = {
     "edit": "Correct: replace the body with a corrected file.",
-    "release": "Try again, without a preview. After a change of the configuration, use replay --through now --diff.",
+    "release": (
+        "Try again, without a preview. After a change of the configuration, use replay --through now --diff. "
+        "That replay replaces corrections by hand."
+    ),
     "waive": "Send anyway: pass one rule or doubt, with a reason.",
     "discard": "Discard: do not send it, and record the reason.",
 }

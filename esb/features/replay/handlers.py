@@ -23,6 +23,7 @@ from esb.admin.held.resent_files import read_letters, warn_of_repeats
 from esb.admin.held.running_release import keeps_newer
 from esb.admin.held.unguarded_ways import warn_of_ways
 from esb.admin.messages.step_view import OutputJson, with_request
+from esb.admin.repair.kinds import UNPAIRED, Cause
 from esb.admin.request_parsing import (
     ONLY_ROUTES,
     SELECTION_OPTIONS,
@@ -78,6 +79,9 @@ class TrialDetails(TrialJson):
 
 
 class ReplayPreview(WithNext):
+    """`unpaired` counts the items that equal no corrected row or document, and stay held for that. `unsure` counts the
+    items on which `pair_by` decides."""
+
     selected: int
     not_kept: int
     last: Latest[str | None]
@@ -85,6 +89,8 @@ class ReplayPreview(WithNext):
     ready: int
     lacking_reply: int
     replaces_edits: int
+    unpaired: int
+    unsure: int
     repeats: list[str]
     unguarded: list[str]
     warnings: list[str]
@@ -185,7 +191,9 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
         "tried": len(trials),
         "ready": len(ready),
         "lacking_reply": sum(item.lacks_reply for item in ready),
-        "replaces_edits": count_replaced_edits(ready, through),
+        "replaces_edits": count_replaced_edits(ready),
+        "unpaired": sum(item.cause in UNPAIRED for item in trials),
+        "unsure": sum((item.cause or item.doubt) in (Cause.UNSURE_ROW, Cause.MORE_ROWS) for item in trials),
         "warnings": list_warnings(outdated),
         "repeats": await _list_repeats(control, items),
         "unguarded": await warn_of_ways(control, items),

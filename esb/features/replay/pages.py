@@ -59,10 +59,12 @@ async def _render_dry_run(
 ) -> web.Response:
     """Each view gives its form a new name, under which the replay starts only once."""
     through = given.get("through") or KEEPING_EDITS
+    pair_by = given.get("pair_by") or "nothing"
     found = await visit.get(
-        ReplayPreview, "/held/{kind}/preview", **selection.parameters, through=through, limit=MAX_SHOWN
+        ReplayPreview, "/held/{kind}/preview", **selection.parameters, through=through, pair_by=pair_by, limit=MAX_SHOWN
     )
-    if not given.get("through") and found["counts"].keys() == {"untried"}:  # such as a whole list, or a tap's copy
+    has_only_stored = found["counts"].keys() == {"untried"} and not found.get("unpaired")
+    if not given.get("through") and has_only_stored:  # such as a whole list, or a tap's copy
         return await _render_dry_run(visit, selection, {**given, "through": "sent"}, refusal)
     visit.routes = selection.list_routes(item["route"] for item in found["deliveries"] if "ids" in selection.fields)
     return visit.render(
@@ -71,6 +73,7 @@ async def _render_dry_run(
         selection=selection,
         seen=selection.up_to(found["last"]),
         through=through,
+        pair_by=pair_by,
         needs_consent=await needs_consent(visit, selection, as_stored=through == "sent" or bool(found["halts"])),
         found=found,
         outdated={item["name"]: await read_outdated(visit, item["name"]) for item in found["halts"]},
@@ -86,7 +89,8 @@ async def start(visit: Visit) -> web.Response:
     form = await visit.form()
     fields = {name: form.get(name) for name in ("name", "through", "rate", "wait", "reason", "configuration", "total")}
     is_anyway = form.get("overwrite") or await needs_consent(visit, selection, as_stored=form.get("through") == "sent")
-    if is_anyway and not form.get("reason", "").strip():
+    fields["pair_by"] = form.get("pair_by") or "nothing"
+    if (is_anyway or fields["pair_by"] != "nothing") and not form.get("reason", "").strip():
         return await _render_dry_run(visit, selection, form, Refused(400, {"title": "sending anyway needs a reason"}))
     is_filter = bool(selection.fields) and "ids" not in selection.fields
     try:
@@ -155,7 +159,9 @@ async def _show_running(visit: Visit, kind: str, groups: object) -> Section:
 
 async def _has_new_result(visit: Visit, name: str) -> bool:
     try:
-        found = await visit.get(ReplayPreview, "/held/{kind}/preview", kind="held", ids=[name], through=KEEPING_EDITS)
+        found = await visit.get(
+            ReplayPreview, "/held/{kind}/preview", kind="held", ids=[name], through=KEEPING_EDITS, pair_by="nothing"
+        )
     except Refused:
         return False  # the list must stay in reach; Try again shows the refusal
     return found["ready"] > found.get("lacking_reply", 0) and "same" not in found["counts"]

@@ -22,7 +22,7 @@ from esb.admin.changes.waiting_report import REPLACED, UpdateReport, count_findi
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, read_stored
 from esb.admin.held.outdated_items import read_warnings
 from esb.admin.repair.commands import command_of
-from esb.admin.repair.kinds import Cause
+from esb.admin.repair.kinds import UNPAIRED, Cause
 from esb.admin.request_parsing import BadRequest, parse_selection
 from esb.admin.request_types import Selecting
 from esb.admin.store.replay import EncodedOutput
@@ -134,7 +134,7 @@ def run_replay(
     if options.diff:
         record_view(load_reachable_config(file)[0], f"{command} --diff", [item.id for item in trials])
         response["warnings"] += _ask_for_risks(file, request)
-        edits = 0 if request["kind"] == "waiting" else count_replaced_edits(ready, options.through)
+        edits = count_replaced_edits(ready)
         outcome = {"replaces_edits": edits, "next": _next_after_diff(command, options.through, request, trials, ready)}
         print_with_next({**response, **outcome}, as_json, lambda _: _print_trials(file, response, edits))
     elif request["kind"] == "waiting":
@@ -346,7 +346,9 @@ def _update(
     else:
         count = sum(_replan(file, batch, options) for batch in batched(ready, BATCH_SIZE))
     had: int = max(len(ready) - count, 0)
-    had += sum(item.cause is Cause.EDITED or (item.is_unclear and item.verdict != "same") for item in trials)
+    had += sum(
+        item.cause in (Cause.EDITED, *UNPAIRED) or (item.is_unclear and item.verdict != "same") for item in trials
+    )
     lines = [f"{count} reprocessed"]
     if had and options.through != "now":
         lines.append(f"{had} not changed: they are edited or sent, or could arrive twice or out of order")

@@ -4,6 +4,7 @@
 from typing import Literal, Required, TypedDict
 
 from esb.admin.api.name_fields import GroupName
+from esb.admin.repair.commands import PairBy
 from esb.admin.request_types import (
     Action,
     Continued,
@@ -21,6 +22,7 @@ from esb.admin.store.message_queries import HeldKind
 
 class PreviewRequest(Held, Limited, Selecting, Withholding, total=False):
     through: str
+    pair_by: PairBy
 
 
 class StartReplayRequest(Named, SelectingAll, Action, KeepingNewer, total=False):
@@ -32,6 +34,7 @@ class StartReplayRequest(Named, SelectingAll, Action, KeepingNewer, total=False)
     configuration: str
     total: str
     changed: bool
+    pair_by: PairBy
 
 
 class ListingChanged(Limited, Withholding, KeepingNewer, total=False):

@@ -13,7 +13,7 @@ from esb.admin.held.failed_deliveries import DeliveryTrial
 from esb.admin.held.outdated_items import MAX_NAMED, read_outdated
 from esb.admin.repair.commands import CHANGED, KEEPING_EDITS, command_of
 from esb.admin.repair.comparison import DeliveryDifference
-from esb.admin.repair.kinds import Cause
+from esb.admin.repair.kinds import UNPAIRED, Cause
 from esb.admin.repair.later_messages import LaterMessages
 from esb.admin.request_parsing import BadRequest, parse_kind, parse_selection
 from esb.admin.serializers import format_time
@@ -34,6 +34,14 @@ VERDICT_WORDS: Final = {
     "undecided": "need a choice for a write that has gone out: not released",
 }
 """The verdicts of a trial, in words."""
+_DOUBT_REMARKS: Final = {
+    Cause.UNSURE_ROW: (
+        "is paired with a corrected row or document by a guess. The target may get one twice and lack another. "
+        "Check it there, or set strict to hold such items"
+    ),
+    Cause.MORE_ROWS: "has a message with further rows now. A repair does not send them. Send these rows again",
+    Cause.OLD_ROW: "gets other values from earlier steps now. It goes on with the stored ones. Check it at the target",
+}
 
 
 class TrialJson(TypedDict):
@@ -94,11 +102,9 @@ def count_verdicts(trials: Sequence[DeliveryTrial]) -> dict[str, int]:
     return {verdict: n for verdict in VERDICT_WORDS if (n := sum(item.verdict == verdict for item in trials))}
 
 
-def count_replaced_edits(ready: Sequence[DeliveryTrial], through: str) -> int:
+def count_replaced_edits(ready: Sequence[DeliveryTrial]) -> int:
     """The number of deliveries whose edited body a replay would replace."""
-    if through in ("sent", KEEPING_EDITS):
-        return 0
-    return sum(item.is_edited and item.verdict != "same" and bool(item.target) for item in ready)
+    return sum(item.replaces_edit for item in ready)
 
 
 def trial_json(item: DeliveryTrial) -> TrialJson:
@@ -171,8 +177,13 @@ class Remarks:
     def _list_remarks(self, trial: DeliveryTrial) -> Iterator[str]:
         yield from (_describe_mark(row) for row in trial.rows if row.kind == "outdated" or row.is_overtaken)
         is_repair = trial.command is CHANGED or trial.failure
-        if is_repair and trial.cause:
+        if trial.cause and (is_repair or trial.cause in UNPAIRED):
             yield f"is left out: {trial.cause.value}"
+        if trial.doubt and trial.is_sent:
+            yield _DOUBT_REMARKS[trial.doubt]
+        if trial.replaces_edit:
+            keeping = KEEPING_EDITS if trial.failure else "sent"
+            yield f"has a correction by hand. This replay replaces it, and only --through {keeping} keeps it"
         if is_repair and trial.missing:
             targets = ", ".join(self._renamed.shown("target", name) for name in trial.missing)
             yield f"has a message that is missing at {targets}: --process-again sends it there"

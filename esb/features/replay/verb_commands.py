@@ -89,7 +89,8 @@ replay_options = combine_options(
         metavar="plan:HASH|now|sent",
         help=(
             "Process the messages again with the running configuration (now) or with a planned one "
-            "(plan:HASH), or send the stored content (sent)."
+            "(plan:HASH), or send the stored content (sent). The first two replace corrections by hand, "
+            "and now-or-edited keeps them."
         ),
     ),
     click.option("--diff", is_flag=True, help="Only compare the old with the new output; nothing is sent."),

@@ -94,23 +94,22 @@ async def test_a_route_that_only_splits_corrects_its_rows(tmp_path: Path, steps:
         assert await plant.taken() == ["A1"]
 
 
-@pytest.mark.parametrize("rows", ["[3, 1, 2]", "[0, 1, 2, 3]", "[2, 3, 4]"])
-async def test_a_row_never_gets_the_content_of_another_one(tmp_path: Path, rows: str) -> None:
+@pytest.mark.parametrize(("rows", "last"), [("[3, 1, 2]", 1), ("[0, 1, 2, 3]", 1), ("[2, 3, 4]", 4)])
+async def test_a_row_never_gets_the_content_of_another_one(tmp_path: Path, rows: str, last: int) -> None:
     async with open_plant(tmp_path, SPLITTING) as plant:
         await refuse(plant, {"id": 1})
         await plant.apply(SPLITTING.replace("[1, 2, 3]", rows).replace("WRONG", "A1"))
         await plant.replay(**REPAIRS["dead replay"])
-        assert sorted(await plant.taken(field="id")) == [1, 2, 3]
+        assert await plant.taken(field="id") == [2, 3, last]
+        assert await plant.taken() == ["WRONG", "WRONG", "A1"]
 
 
-@pytest.mark.parametrize(("order", "repaired"), [("0, 1", "A1"), ("1, 0", "WRONG")])
+@pytest.mark.parametrize("order", ["0, 1", "1, 0"])
 @pytest.mark.parametrize(
     ("codec", "path", "body"),
     [("csv", "body.rows", "id\n1\n2\n"), ("xml", "body.a.b", "<a><b><id>1</id></b><b><id>2</id></b></a>")],
 )
-async def test_rows_are_matched_in_any_format(
-    tmp_path: Path, codec: str, path: str, body: str, order: str, repaired: str
-) -> None:
+async def test_rows_are_matched_in_any_format(tmp_path: Path, codec: str, path: str, body: str, order: str) -> None:
     rows = f'[0, 1].map(n, {{"id": {path}[n].id, "plant": "WRONG"}})'
     steps = f"""{{ read = "{codec}" }}, {{ set = {{ body = '{rows}' }} }}, {{ split = "body" }}"""
     config = CONFIG.replace('{ read = "json" }, { map = "order" }', steps).replace("keys =", "#")
@@ -121,7 +120,7 @@ async def test_rows_are_matched_in_any_format(
         await plant.apply(config.replace("WRONG", "A1").replace("0, 1", order))
         await plant.replay(**REPAIRS["dead replay"])
         assert await plant.taken(field="id") == ["2", "1"]
-        assert await plant.taken() == ["WRONG", repaired]
+        assert await plant.taken() == ["WRONG", "A1"]
 
 
 @pytest.mark.parametrize("rows", ["[1, 2]", "[3, 1, 2]"], ids=["fewer rows", "moved rows"])
@@ -148,8 +147,10 @@ async def test_an_update_does_not_fall_back_to_an_input_that_it_has_corrected(tm
     async with open_plant(tmp_path, SPLITTING, 1) as plant:
         await plant.apply(SPLITTING.replace("WRONG", "A1"))
         assert await plant.update() == {"changes": 3}
-        await plant.apply(SPLITTING.replace("[1, 2, 3]", "[1]"))
-        assert await plant.update() == {"untried": 3}
+        await plant.apply(SPLITTING.replace("WRONG", "A1").replace("[1, 2, 3]", "[1]"))
+        assert await plant.update() == {"unwanted": 2}
+        await plant.resume()
+        assert await plant.taken() == ["A1"]
 
 
 @pytest.mark.parametrize(("through", "first"), [("now", "A1"), (KEEPING_EDITS, "C3")])
@@ -290,4 +291,5 @@ async def test_sorting_and_numbering_loses_no_row_that_a_later_route_holds(
         await refuse(plant, {"id": 1})
         await plant.apply(config.replace('"B" : "A"', '"A" : "B"'))
         await plant.replay(**REPAIRS["dead replay"])
-        assert sorted(await plant.taken(field="sku")) == ["A", "B"]
+        assert await plant.taken(field="sku") == ["A"]
+        assert len((await plant.get("/held/dead"))["deliveries"]) == 1

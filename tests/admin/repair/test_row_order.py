@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from esb.admin.repair.row_order import Columns, are_in_place, hash_columns
+from esb.admin.repair.row_order import Columns, Pairs, RowMatch, hash_columns
 
 
-def columns(fields: dict[str, Any]) -> Columns:
+def columns(fields: dict[str, Any], count: int = 3) -> Columns:
     rows = (dict(zip(fields, values, strict=True)) for values in zip(*fields.values(), strict=True))
-    return hash_columns(enumerate(rows), 3)
+    return hash_columns(enumerate(rows), count)
 
 
 @pytest.mark.parametrize(
@@ -28,4 +28,45 @@ def columns(fields: dict[str, Any]) -> Columns:
     ],
 )
 def test_the_best_identifier_decides(old: dict[str, Any], new: dict[str, Any], is_in_place: bool) -> None:
-    assert are_in_place(columns(old), columns(new)) is is_in_place
+    assert RowMatch(columns(old), columns(new)).are_in_place() is is_in_place
+
+
+def match(old: dict[str, str], new: dict[str, str]) -> RowMatch:
+    return RowMatch(*(columns(side, max(map(len, side.values()))) for side in (old, new)))
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "doubtful"),
+    [
+        pytest.param({"id": "abc", "n": "357"}, {"id": "abc", "n": "468"}, set(), id="named"),
+        pytest.param({"id": "abc", "n": "135"}, {"id": "abc", "n": "346"}, set(), id="equal by chance"),
+        pytest.param({"n": "123", "id": "bcz"}, {"n": "123", "id": "abc"}, {0, 1, 2}, id="sorted and numbered"),
+        pytest.param({"n": "xqk", "id": "bcz"}, {"n": "xqk", "id": "abc"}, {0, 1, 2}, id="sorted and labelled"),
+        pytest.param({"n": "123", "id": "ayz"}, {"n": "123", "id": "abc"}, {1, 2}, id="only numbered"),
+        pytest.param({"n": "123", "id": "zzz"}, {"n": "123", "id": "aaa"}, set(), id="nothing else differs"),
+        pytest.param({"a": "xxy", "b": "pqp", "n": "555"}, {"a": "xxy", "b": "pqp", "n": "678"}, set(), id="two names"),
+    ],
+)
+def test_a_place_counts_if_a_field_confirms_it(old: dict[str, str], new: dict[str, str], doubtful: set[int]) -> None:
+    assert match(old, new).pair_by_place().doubtful == doubtful
+
+
+def test_a_number_of_the_sender_names_its_row() -> None:
+    old = columns({"n": "123", "price": "456"})
+    new = columns({"n": "123", "price": "789"})
+    assert not RowMatch(old, new, given=[old[".n"]]).pair_by_place().doubtful
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "partners", "doubtful"),
+    [
+        pytest.param({"id": "abc", "n": "456"}, {"id": "ca", "n": "78"}, {0: 1, 2: 0}, set(), id="filtered and sorted"),
+        pytest.param({"id": "abc", "n": "123"}, {"id": "bc", "n": "12"}, {1: 0, 2: 1}, {0, 1, 2}, id="numbered anew"),
+        pytest.param({"id": "aab"}, {"id": "ab"}, {0: 0, 2: 1}, {0, 1}, id="one of two twins"),
+        pytest.param({"id": "abc"}, {"id": "xy"}, {}, {0, 1, 2}, id="all new"),
+    ],
+)
+def test_fields_pair_rows_that_have_moved(
+    old: dict[str, str], new: dict[str, str], partners: dict[int, int], doubtful: set[int]
+) -> None:
+    assert match(old, new).pair_by_fields() == Pairs(partners, frozenset(doubtful))

@@ -66,10 +66,9 @@ FIRST_TARGETS = [*(f"{name}_erp" for name in MISTAKES), "tap_wms"]
 
 NEW_DELIVERIES = dict.fromkeys(["missing_target", "wrong_route", "second_document"], "incomplete")
 EXCEPTIONS = {
-    # Unsent rows that cannot be matched keep their content.
-    ("waiting", "update"): NEW_DELIVERIES | {"line_filter": "sends wrong"},
-    ("waiting", "process again"): {"line_filter": "sends wrong", "second_document": "incomplete"},
-    ("dead", "replay"): NEW_DELIVERIES | {"line_filter": "sends wrong"},
+    ("waiting", "update"): NEW_DELIVERIES,
+    ("waiting", "process again"): {"second_document": "incomplete"},
+    ("dead", "replay"): NEW_DELIVERIES,
     # A dead letter whose content stays the same needs a release.
     ("dead", "process again"): dict.fromkeys(["missing_target", "line_filter", "second_document"], "incomplete"),
     ("delivered", "changed"): NEW_DELIVERIES | {"wrong_target": "incomplete"},

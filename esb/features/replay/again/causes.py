@@ -236,7 +236,7 @@ def _choose_versions(changes: Sequence[RecordedChange]) -> list[int]:
 
 
 def _can_trace(item: DeliveryDifference) -> bool:
-    return (item.sent is not None or item.wanted is not None) and item.cause is not Cause.RANDOM
+    return (item.sent is not None or item.wanted is not None) and item.cause is not Cause.RANDOM and not item.parks
 
 
 def _trace(at: int, inputs: Inputs, cases: Sequence[_Case]) -> None:

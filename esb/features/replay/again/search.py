@@ -15,7 +15,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.resent_files import find_resent, read_letters
 from esb.admin.messages.past_configs import running_replanner
 from esb.admin.repair.commands import PROCESS_AGAIN
-from esb.admin.repair.comparison import Compared, DeliveryDifference, Rules, compare, is_selected
+from esb.admin.repair.comparison import Compared, DeliveryDifference, Rules, compare, is_selected, keep_parts_held
 from esb.admin.repair.families import Family, Member, divide_head, read_families, select_heads
 from esb.admin.repair.inputs import Inputs
 from esb.admin.repair.kinds import Cause
@@ -118,7 +118,7 @@ class Search:
             found = [gap.left_out(Cause.UNREADABLE)]
         if family.lost_rows:
             found.append(replace(gap, cause=Cause.ROW_GONE, count=family.lost_rows))
-        return Compared(family, [item for item in found if is_selected(item, self.rules.selection)])
+        return Compared(family, [item for item in keep_parts_held(found) if is_selected(item, self.rules.selection)])
 
     def _select_rows(self, family: Family) -> list[Member]:
         """A key that no row has belongs to the whole file."""

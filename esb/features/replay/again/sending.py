@@ -21,9 +21,10 @@ from msgspec.structs import replace
 from esb.admin.changes.config_versions import withdraw_rows
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import write_outputs
-from esb.admin.repair.comparison import Compared
+from esb.admin.repair.comparison import Compared, DeliveryDifference
 from esb.admin.repair.families import read_version
 from esb.admin.repair.repairs import Repair, list_repairs
+from esb.admin.store.outdated_deliveries import park_unsent
 from esb.admin.store.replay import Selected, read_deliveries
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.facts import IS_ASKING, IS_NOT_IN_TURN, PLAN_AGAIN
@@ -45,6 +46,10 @@ OpenChange = Callable[[], AbstractAsyncContextManager[ChangeScope | None]]
 class _Prepared(Struct, frozen=True):
     compared: Compared
     repairs: Sequence[Repair]
+
+    @property
+    def parked(self) -> list[DeliveryDifference]:
+        return [item for item in self.compared.differences if item.parks]
 
     @property
     def released(self) -> list[int]:
@@ -97,6 +102,7 @@ class ProcessingAgain(ReplayJob):
         if self._bus.config.hash != self._search.config.hash:
             raise Ended("halted", "a table has changed since the replay began")
         sent: list[str] = []
+        parked = 0
         async for found, _ in self._search.compare([item.row for item in items]):
             batch = await self._choice.narrow(found)
             await self._check_halts(list_targets(batch))
@@ -104,8 +110,10 @@ class ProcessingAgain(ReplayJob):
             # The bus plans a released message after the commit. A later message of its key must wait for that.
             for _, group in groupby(prepared, lambda one: bool(one.released)):
                 sent += await self._send(list(group))
+            parked += sum(not one.repairs for one in prepared)
         if len(sent) < len(items):
-            await self._control.access.commit(partial(records.add_counts, name=self._name, had=len(items) - len(sent)))
+            counts = partial(records.add_counts, name=self._name, skipped=parked, had=len(items) - len(sent) - parked)
+            await self._control.access.commit(counts)
         return sent
 
     async def _prepare(self, compared: Compared) -> _Prepared:
@@ -124,6 +132,7 @@ class ProcessingAgain(ReplayJob):
         changed = [
             item for one in group for item in one.compared.differences if item.is_sent or item.kind == "withdrawn"
         ]
+        changed += [item for one in group for item in one.parked]
         names = {item.sent.delivery.id for item in changed if item.sent and item.sent.state == "due"}
         waiting = await self._control.query(read_deliveries, names)
         with withdraw_rows(self._bus, waiting) as free:
@@ -145,10 +154,20 @@ class ProcessingAgain(ReplayJob):
             results = reenter(transaction, repairs, act, self._search.later.guard)
             if sum(map(bool, results)) < len(one.repairs):
                 self._missed.add(one.compared.family.head.message.row)
+            self._park(transaction, one, busy, act)
             pairs = zip(repairs, results, strict=True)
             if any(results):
                 sent.append(" ".join(ids for item, ids in pairs if not isinstance(item, Update | Withdraw)))
         return sent
+
+    def _park(self, transaction: Transaction, prepared: _Prepared, busy: set[int], act: OperatorAction) -> None:
+        """Parks the waiting deliveries whose rows have no partner."""
+        for item in prepared.parked:
+            if item.sent and item.sent.delivery.row not in busy:
+                spec = self._search.config.targets.get(item.target)
+                skips = spec is not None and spec.when_stuck == "skip"
+                reasons = {item.sent.delivery.id: f"outdated: {item.note}"}
+                park_unsent(transaction, reasons, replace(act, what="park"), skips=skips)
 
     def _is_current(self, db: sqlite3.Connection, compared: Compared) -> bool:
         family = compared.family

@@ -1,0 +1,37 @@
+"""Warns before a release that sends rows which the running configuration no longer makes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.held.failed_deliveries import Planning, read_stored, try_items
+from esb.admin.held.outdated_items import MAX_NAMED
+from esb.admin.repair.commands import TRY_AGAIN
+from esb.admin.repair.kinds import Cause
+from esb.admin.store.dead_letter_queries import DeadLetter
+from esb.admin.store.replay import Selected
+
+MAX_TRIED: Final = 200
+"""A release compares only this number of rows, so that it stays quick."""
+_CAUSES: Final = (Cause.DROPPED_ROW, Cause.UNSURE_ROW, Cause.OLD_ROW)
+
+
+async def warn_of_unpaired(control: ControlBus, letters: Sequence[DeadLetter]) -> list[str]:
+    """Names the first held rows that equal no corrected row. Only a running bus can tell."""
+    rows = [Selected(item.row, is_message=item.kind == "message") for item in letters if item.part][:MAX_TRIED]
+    if control.bus is None or not rows:
+        return []
+    older = [
+        Selected(item.letter.row, is_message=item.sent is None)
+        for item in await control.query(read_stored, rows)
+        if item.message.config_hash != control.config.hash
+    ]
+    trials = await try_items(control, Planning(control.config, control.bus.registry, command=TRY_AGAIN), older)
+    names = [trial.id for trial in trials if (trial.cause or trial.doubt) in _CAUSES]
+    return [
+        f"{name} is a row that the running configuration no longer makes. A release uses it as it is stored. "
+        "Check it at the target"
+        for name in names[:MAX_NAMED]
+    ]

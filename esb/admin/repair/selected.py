@@ -1,0 +1,78 @@
+"""Compares one selected delivery or held row, where `compare` takes its whole family."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from esb.admin.repair.comparison import DeliveryDifference, Rules, compare
+from esb.admin.repair.families import Family, Member, Sent, divide_head
+from esb.admin.repair.inputs import LeftOut
+from esb.admin.repair.kinds import UNPAIRED, Cause
+from esb.admin.repair.pairing import Pairing
+from esb.engine.routing.purpose import planning_with
+from esb.engine.store.records import StoredDelivery
+from esb.message.csv.joined_rows import DeliveryRows
+
+
+def compare_delivery(family: Family, last: Sent, rules: Rules) -> list[DeliveryDifference]:
+    """The differences of the message or the rows of a delivery. Raises BodyDamaged and OSError.
+
+    Where earlier steps cannot run again, only the later ones do, with the stored input. Where they have run and given
+    other rows, that input serves only to correct a row that the target has already, and not under `strict`.
+    """
+    sent = last.delivery
+    found = _compare_rows(family, sent, rules)
+    owner = find_owner(family, sent)
+    is_derived = (family.origins or owner is not family.head) and owner.message.made != "tap"
+    unplanned = [item for item in found if item.sides and not _has_stored(item.sides, sent)]
+    fails_itself = any(item.failure and item.member.message.row == owner.message.row for item in found)
+    if not is_derived or not unplanned or fails_itself:
+        return found
+    is_strict = any(item.sides and item.sides.is_strict for item in unplanned)
+    is_unpaired = any(item.cause in UNPAIRED for item in unplanned)
+    fails_earlier = any(item.cause is Cause.FAILS and item.member.message.row == sent.message for item in unplanned)
+    if (is_strict and (is_unpaired or fails_earlier)) or (is_unpaired and last.state != "delivered"):
+        return found
+    later = _compare_rows(replace(family, head=owner, origins=(), is_cut=True), sent, rules)
+    return found if is_unpaired and all(item.kind == "same" for item in list_own(later, sent)) else later
+
+
+def _has_stored(sides: Pairing, sent: StoredDelivery) -> bool:
+    return any(stored.last.is_round_of(sent) for stored in sides.stored)
+
+
+def _compare_rows(family: Family, sent: StoredDelivery, rules: Rules) -> list[DeliveryDifference]:
+    heads = divide_head(family)
+    rows = DeliveryRows.of(sent.values)
+    if rows and len(heads) > 1:
+        if rows.layout is None:
+            heads = [head for head in heads if head.message.part == rows.index_steps[0]]
+        else:
+            heads = [head for at, head in enumerate(heads) if at not in rows.left]
+    return compare(family, rules, heads)
+
+
+def find_owner(family: Family, sent: StoredDelivery) -> Member:
+    """The message of a delivery; for a row that has left its part, that part."""
+    return next((one for one in family.head.with_children() if one.message.row == sent.message), family.head)
+
+
+def list_own(found: Sequence[DeliveryDifference], sent: StoredDelivery) -> list[DeliveryDifference]:
+    """The finding of a delivery, or one for each of its rows. A round that has not arrived has only its own rows."""
+    rounds = [(item, item.sent) for item in found if item.sent and item.sent.is_round_of(sent)]
+    rounds = [(item, last) for item, last in rounds if item.cause is not Cause.WRONG_ADDRESS]
+    unsent = [item for item, last in rounds if last.delivery.row == sent.row and last.state != "delivered"]
+    return unsent or [item for item, _ in rounds]
+
+
+def find_stale_input(family: Family, rules: Rules) -> Cause | None:
+    """Says why the head of a family is not what its origins make now. Raises BodyDamaged and OSError."""
+    stored = family.head.message
+    try:
+        with planning_with(counts=False, logs=False):
+            made = rules.inputs.make(stored, family.origins, rules.command)
+    except LeftOut as reason:
+        return Cause.OLD_ROW if reason.cause in UNPAIRED else None
+    return None if made.message is stored else Cause.OLD_ROW
