@@ -27,7 +27,7 @@ from esb.admin.held.release_preview import ReleasePreview, WriteJson, find_objec
 from esb.admin.held.resent_files import find_resent, warn_of_repeats
 from esb.admin.held.row_editing import read_csv_form
 from esb.admin.held.running_release import RunningRelease, Setbacks, Undecided, in_batches
-from esb.admin.held.unpaired_rows import warn_of_unpaired
+from esb.admin.held.unpaired_rows import find_unpaired, warn_of_unpaired
 from esb.admin.messages.message_words import next_list_command
 from esb.admin.request_parsing import (
     BadRequest,
@@ -253,7 +253,7 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
     # Scripts rely on this, and it is right for some: the messages of one key need not be values of one record.
     only_warns = kind in ("dead", "parked") and request.get("keep_newer") is None
     only_warns = only_warns and not any(control.config.is_strict(item.route) for item in deliveries)
-    unpaired = await warn_of_unpaired(control, [*deliveries, *messages])
+    unpaired = await find_unpaired(control, [*deliveries, *messages])
     await release.send_deliveries([item.row for item in deliveries], delivered, only_warns=only_warns)
     response: Released = {"released": 0, "warnings": [], "next": "esb status"}
     repeats = await warn_of_repeats(control, messages)
@@ -265,7 +265,7 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
     response["released"] = release.count
     response["warnings"] = release.list_warnings()
     response["released"] -= await release.report_dropped(response)
-    response["warnings"] += repeats + unpaired
+    response["warnings"] += repeats + warn_of_unpaired(unpaired)
     if kind == "held":
         response["released"] -= count
     elif count:

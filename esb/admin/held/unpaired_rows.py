@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.held.failed_deliveries import Planning, read_stored, try_items
+from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, read_stored, try_items
 from esb.admin.held.outdated_items import MAX_NAMED
 from esb.admin.repair.commands import TRY_AGAIN
 from esb.admin.repair.kinds import Cause
@@ -18,8 +18,8 @@ MAX_TRIED: Final = 200
 _CAUSES: Final = (Cause.DROPPED_ROW, Cause.UNSURE_ROW, Cause.OLD_ROW)
 
 
-async def warn_of_unpaired(control: ControlBus, letters: Sequence[DeadLetter]) -> list[str]:
-    """Names the first held rows that equal no corrected row. Only a running bus can tell."""
+async def find_unpaired(control: ControlBus, letters: Sequence[DeadLetter]) -> list[DeliveryTrial]:
+    """The trials of the first held rows that equal no corrected row. Only a running bus can tell."""
     rows = [Selected(item.row, is_message=item.kind == "message") for item in letters if item.part][:MAX_TRIED]
     if control.bus is None or not rows:
         return []
@@ -29,9 +29,17 @@ async def warn_of_unpaired(control: ControlBus, letters: Sequence[DeadLetter]) -
         if item.message.config_hash != control.config.hash
     ]
     trials = await try_items(control, Planning(control.config, control.bus.registry, command=TRY_AGAIN), older)
-    names = [trial.id for trial in trials if (trial.cause or trial.doubt) in _CAUSES]
-    return [
-        f"{name} is a row that the running configuration no longer makes. A release uses it as it is stored. "
-        "Check it at the target"
-        for name in names[:MAX_NAMED]
-    ]
+    return [trial for trial in trials if _is_unpaired(trial)]
+
+
+def _is_unpaired(trial: DeliveryTrial) -> bool:
+    has_other_body = trial.verdict == "changes" and not (trial.is_as_stored or trial.is_built_otherwise)
+    return has_other_body or (trial.cause or trial.doubt) in _CAUSES
+
+
+def warn_of_unpaired(trials: Sequence[DeliveryTrial]) -> list[str]:
+    """Names the first rows that a release uses as they are stored, and counts the others."""
+    fault = "is a row that the running configuration no longer makes"
+    warnings = [f"{trial.id} {fault}. A release uses it as it is stored. Check it at the target" for trial in trials]
+    more = len(warnings) - MAX_NAMED
+    return warnings if more <= 0 else [*warnings[:MAX_NAMED], f"the same applies to at least {more} more"]

@@ -90,7 +90,7 @@ replay_options = combine_options(
         help=(
             "Process the messages again with the running configuration (now) or with a planned one "
             "(plan:HASH), or send the stored content (sent). The first two replace corrections by hand, "
-            "and now-or-edited keeps them."
+            "and now-or-edited keeps those of held items."
         ),
     ),
     click.option("--diff", is_flag=True, help="Only compare the old with the new output; nothing is sent."),

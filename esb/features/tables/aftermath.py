@@ -10,20 +10,27 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from esb.admin.api.name_fields import translate_names
 from esb.admin.changes.waiting_report import PARKED, REPLACED, UpdateReport, describe_report
 from esb.admin.changes.waiting_update import compare_all, update_all
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import release_held
+from esb.admin.held.failed_deliveries import Planning, try_items
 from esb.admin.held.resent_files import find_resent, save_reasons
+from esb.admin.held.unpaired_rows import find_unpaired, warn_of_unpaired
 from esb.admin.messages.message_names import name_messages
 from esb.admin.messages.message_words import summarize_dropped
 from esb.admin.messages.past_configs import running_replanner
 from esb.admin.messages.waiting_reasons import halt_json
+from esb.admin.repair.commands import DEAD_REPLAY, PairBy
 from esb.admin.repair.inputs import Inputs
+from esb.admin.repair.kinds import UNPAIRED
 from esb.admin.request_parsing import parse_action
 from esb.admin.store.dead_letter_queries import DeadLetter
 from esb.admin.store.message_queries import HeldQueue
+from esb.admin.store.replay import Selected
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.tables.case_file import NAME_SEPARATOR
 from esb.config.tools.affected_routes import targets_behind
@@ -32,17 +39,19 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, counted
 from esb.features.drafts.draft import actor_of
 from esb.features.replay.handlers import list_replays, start_replay
+from esb.features.replay.job import BATCH_ITEMS
+from esb.features.replay.trials import Remarks
 from esb.features.tables.catalog import read_catalog, with_feeding_routes
 from esb.features.tables.changes import TableConflict, read_table_file
 from esb.features.tables.editing import read_contents
 from esb.features.tables.held_items import examine_held, has_its_row_now, is_altered, of_routes
 from esb.features.tables.history import TableChange
-from esb.features.tables.requests import ChangeAction, ChangeRequest
+from esb.features.tables.requests import ChangeAction, ChangeRequest, ReplayAction
 from esb.features.tables.responses import Affected, Finished, replay_prefix
 from esb.features.tables.rights import open_table, require_responsible
 from esb.features.tables.table import Table
 from esb.features.tables.trial import open_version
-from esb.groups import group_pairs
+from esb.groups import batched, group_pairs
 
 HeldItems = list[tuple[HeldQueue, DeadLetter]]
 OLD_ROWS_UNFIT: Final = "the rows before this change no longer fit the configuration; ask an operator"
@@ -109,7 +118,11 @@ async def finish_change(
                 warnings += lines
         count = 0
         mended, reasons = await _without_resent(control, await _find_mended(control, table, before), is_mended=True)
-        warnings += reasons
+        unpaired = await find_unpaired(control, [letter for _, letter in mended])
+        kept = {trial.id: trial.cause for trial in unpaired if trial.cause}
+        mended = [(kind, letter) for kind, letter in mended if letter.id not in kept]
+        reasons += warn_of_unpaired([trial for trial in unpaired if trial.id not in kept])
+        warnings += [*reasons, *(f"not released: {name}: {cause.value}" for name, cause in kept.items())]
         for kind, ids in group_pairs([(kind, letter.id) for kind, letter in mended]).items():
             done = await release_held(control, {"kind": kind, "ids": ids, "actor": actor, "reason": why})
             count += done["released"] - done.get("failed_again", 0)
@@ -158,6 +171,20 @@ async def _without_resent(
     ]
     reasons += [item.warning for item in resent.values() if not item.holds]
     return [(kind, letter) for kind, letter in items if letter.id not in kept], reasons
+
+
+async def _without_unpaired(
+    control: ControlBus, items: HeldItems, pair_by: PairBy | None
+) -> tuple[HeldItems, list[str]]:
+    """Leaves out the rows and documents without a partner, and names them and those with a guessed one."""
+    planning = Planning(control.config, control.require_bus().registry, command=replace(DEAD_REPLAY, pair_by=pair_by))
+    remarks = Remarks(control.names)
+    kept = set[str]()
+    for batch in batched(items, BATCH_ITEMS):
+        trials = await try_items(control, planning, [Selected(one.row, one.kind == "message") for _, one in batch])
+        remarks.add(trial for trial in trials if trial.cause in UNPAIRED or trial.doubt)
+        kept.update(trial.id for trial in trials if trial.cause in UNPAIRED)
+    return [(kind, letter) for kind, letter in items if letter.id not in kept], remarks.list_warnings()
 
 
 async def _find_altered(control: ControlBus, table: Table, change: str) -> HeldItems:
@@ -215,7 +242,7 @@ async def update_affected(control: ControlBus, request: ChangeAction) -> Finishe
     return _sum_up(control, reports)
 
 
-async def replay_affected(control: ControlBus, request: ChangeAction) -> Finished:
+async def replay_affected(control: ControlBus, request: ReplayAction) -> Finished:
     """Starts the replay of the held items that a change alters."""
     table = await open_for_action(control, request)
     halts = await control.backlog.read_halts()
@@ -223,7 +250,8 @@ async def replay_affected(control: ControlBus, request: ChangeAction) -> Finishe
     count = 0
     found = defaultdict[HeldQueue, list[str]](list)
     altered, reasons = await _without_resent(control, await _find_altered(control, table, request["change"]))
-    notes.update(reasons)
+    altered, remarks = await _without_unpaired(control, altered, request.get("pair_by"))
+    notes.update(reasons, remarks)
     for kind, letter in altered:
         halt = halt_json(letter.target, halts.get(letter.target)) if table.kind != "routing" else None
         if halt:
@@ -235,6 +263,7 @@ async def replay_affected(control: ControlBus, request: ChangeAction) -> Finishe
         name = replay_prefix(request["change"]) + secrets.token_hex(4)
         reason = request.get("reason") or f"{table.name} was changed"
         fields: Any = {"name": name, "kind": kind, "ids": ids, "actor": actor_of(request), "reason": reason}
+        fields["pair_by"] = request.get("pair_by")
         started = await start_replay(control, fields | {"lookup": table.name, "change": request["change"]})
         count += started["selected"]
         notes.add(f"replay {name} sends {counted(started['selected'], 'item')} again, and stops if one fails")

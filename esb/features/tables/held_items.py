@@ -19,6 +19,7 @@ from esb.admin.messages.past_configs import running_replanner
 from esb.admin.repair.commands import DEAD_REPLAY
 from esb.admin.repair.comparison import Rules
 from esb.admin.repair.inputs import Inputs
+from esb.admin.repair.kinds import UNPAIRED
 from esb.admin.request_parsing import KINDS, BadRequest
 from esb.admin.store.dead_letter_queries import DeadLetter, Selection, read_dead_letters
 from esb.admin.store.message_queries import HeldQueue
@@ -100,6 +101,8 @@ def is_altered(before: Inputs, after: Inputs, item: StoredItem) -> bool:
         return False
     with previewing():
         old, new = (try_stored(item, Rules(inputs=side, command=DEAD_REPLAY), Mask(())) for side in (before, after))
+    if new.cause in UNPAIRED:
+        return old.cause is not new.cause
     if new.verdict == "passes":
         return old.verdict == "fails"
     return new.verdict in ("changes", "elsewhere") and bool(new.outputs) and old.outputs != new.outputs

@@ -213,7 +213,14 @@ async def finish_change(visit: Visit) -> web.Response:
     path = "/tables/replay" if "replay" in form else "/tables/update"
     change = form.get("change", "")
     try:
-        done = await visit.post(Finished, path, table=table_of(visit), change=change, reason=form.get("reason"))
+        done = await visit.post(
+            Finished,
+            path,
+            table=table_of(visit),
+            change=change,
+            reason=form.get("reason"),
+            pair_by="nothing" if "replay" in form else None,
+        )
         notice = Notice("ok" if done["count"] else "attention", as_sentences(done["notes"]) or "Nothing was left.")
     except Refused as error:
         notice = refusal_notice("Nothing was done", error)

@@ -92,6 +92,12 @@ class ChangeAction(ChangeRequest, total=False):
     reason: str
 
 
+class ReplayAction(ChangeAction, total=False):
+    """With `pair_by` a row stays held if only its place pairs it with a corrected one, as under `strict`."""
+
+    pair_by: Literal["nothing"]
+
+
 class DeliveredRequest(ChangeRequest, ListingChanged):
     pass
 
