@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, REQUESTS_PER_STEP
 from esb.engine.store.outbox.rows import Draft, add_deliveries, pack, read_params
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import NewBody, NewDelivery, StoredDelivery
+from esb.engine.store.records import NewBody, NewDelivery, Settlement, StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged.open_messages import stored_messages
@@ -24,28 +24,43 @@ from esb.message.delivery_marks import DELETED_KEY, LISTED_KEY, UNDELETED_KEY
 _GROUP_BEGIN: Final = b'{"esb list":"group"'
 _LAST_NUMBER: Final = f"SELECT max(nr) FROM delivery WHERE message = ? AND target = ? AND {IS_TO_RECIPIENT}"
 _PLACE: Final = "UPDATE delivery SET due = ?, seq = ?, line = ? WHERE id = ?"
+_NO_ROOM: Final = (
+    "the list is written, except for its short groups and the rows that cannot be deleted. Its message has too many "
+    "deliveries to hold these, so send the list as a new message"
+)
 
 
 def save(
-    transaction: Transaction, whole: StoredDelivery, count: int, undeleted: Sequence[bytes]
-) -> list[StoredDelivery]:
-    """Saves how many rows a delivered whole list has deleted, and adds and returns a delivery for each entry of
-    `undeleted`.
+    transaction: Transaction, outcome: Settlement, count: int, undeleted: Sequence[bytes]
+) -> tuple[Settlement, list[StoredDelivery]]:
+    """Saves how many rows a delivered whole list has deleted, and adds a delivery for each entry of `undeleted`.
 
-    The new deliveries have the age of the list and its place in the line, so that none deletes a row of a later list.
+    Returns the outcome of the list, and the new deliveries. Replays and released groups can use up the numbers of a
+    message. Then the list is parked if a group would be lost, or if no dead letter would show its undeleted rows.
     """
     db = transaction.db
-    now = transaction.now
-    draft = Draft(None, None)
+    whole = outcome.delivery
     params = read_params(select_value(db, "SELECT params FROM delivery WHERE id = ?", (whole.row,)))
     params = replace(params, values={**params.values, DELETED_KEY: str(count)})
     db.execute("UPDATE delivery SET params = ? WHERE id = ?", (pack(params), whole.row))
     if not undeleted:
-        return []
+        return outcome, []
+    numbers = range(select_value(db, _LAST_NUMBER, (whole.message, whole.target)) + 1, REQUESTS_PER_STEP)
+    if not numbers or any(body.startswith(_GROUP_BEGIN) for body in undeleted[len(numbers) :]):
+        return replace(outcome, state="parked", reason=_NO_ROOM, cause="whole-list", when_stuck="skip"), []
     listed = DeliveryRows.of(params.values, LISTED_KEY)
     indexes = [] if listed is None else list(accumulate(listed.index_steps))
-    numbers = range(select_value(db, _LAST_NUMBER, (whole.message, whole.target)) + 1, REQUESTS_PER_STEP)
     made = [_follow_up(whole, nr, body, indexes) for nr, body in zip(numbers, undeleted, strict=False)]
+    return outcome, _add_follow_ups(transaction, whole, made)
+
+
+def _add_follow_ups(
+    transaction: Transaction, whole: StoredDelivery, made: Sequence[NewDelivery]
+) -> list[StoredDelivery]:
+    """Adds deliveries with the age of a list and its place in the line, so that none deletes a row of a later list."""
+    db = transaction.db
+    now = transaction.now
+    draft = Draft(None, None)
     (message,) = stored_messages(db, [whole.message], partial(file_of, db))
     add_deliveries(draft, message, made, whole.message, 0, NewBody(), transaction.numbers, now)
     transaction.insert([draft], {whole.message: message.accepted_at})

@@ -374,6 +374,34 @@ async def test_many_short_days_share_the_last_delivery(tmp_path, db, monkeypatch
         assert ((await shop.release("parked"))["released"], len(shop.rows().split())) == (2, 4203)
 
 
+async def test_a_repeated_list_is_parked_if_its_short_day_finds_no_free_number(tmp_path, db, monkeypatch):
+    monkeypatch.setattr("esb.engine.store.staged.deleted_rows.REQUESTS_PER_STEP", 3)
+    async with open_shop(tmp_path, db, BY_DAY) as shop:
+        await shop.send("A1 B1 C1 tue:G1")
+        uid = await shop.send("A2 tue:G2")
+        await shop.act("/held/{kind}/discard", kind="parked", all=True)
+        await shop.act("/send-again", id=f"{uid}.db", through="sent")
+        (reason,) = await shop.reasons("parked")
+        assert (shop.rows(), "as a new message" in reason) == ("A1 B1 C1 G2", True)
+        await shop.send("A3 B3 C3 tue:G3")
+        assert shop.rows() == "A3 B3 C3 G3"
+
+
+@pytest.mark.parametrize(("limit", "dead", "parked"), [(3, 1, 0), (2, 0, 1)])
+async def test_rows_that_cannot_be_deleted_show_even_without_a_free_number(
+    tmp_path, db, monkeypatch, limit, dead, parked
+):
+    monkeypatch.setattr("esb.engine.store.staged.deleted_rows.REQUESTS_PER_STEP", limit)
+    async with open_shop(tmp_path, db, EQUAL) as shop:
+        await shop.send("A1 B1 C1 D1")
+        order(db, "CD")
+        await shop.send("A2 B2")
+        assert (len(await shop.reasons("dead")), len(await shop.reasons("parked"))) == (dead, parked)
+        db.run("DROP TABLE ordered")
+        await shop.release("held")
+        assert shop.rows() == ("A2 B2" if parked else "A2 B2 D1")
+
+
 @SCOPED
 async def test_the_spellings_of_a_day_count_together_and_a_new_day_hides_no_cut(tmp_path, db, keys):
     db.run(f"DROP TABLE prices; {TABLE.replace('day varchar(9)', 'day text COLLATE NOCASE')}")
