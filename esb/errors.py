@@ -13,6 +13,14 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
 
+def with_hint(message: str, hint: str) -> str:
+    """Joins a fault and the advice for it: `no target named "epr". Hint: did you mean "erp"?`"""
+    if not hint:
+        return message
+    full_stop = "" if message.endswith((".", "?", "!")) else "."
+    return f"{message}{full_stop} Hint: {hint}"
+
+
 class Problem(Struct, frozen=True):
     """One fault with its place and a hint at the correct value.
 
@@ -31,9 +39,7 @@ class Problem(Struct, frozen=True):
 
     def __str__(self) -> str:
         where = ":".join(str(part) for part in (self.file, self.line, self.column) if part is not None) or self.place
-        text = f"{self.code} {self.message}"
-        if self.hint:
-            text = f"{text}; {self.hint}"
+        text = with_hint(f"{self.code} {self.message}", self.hint)
         return f"{where} {text}" if where else text
 
 

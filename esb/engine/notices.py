@@ -24,7 +24,7 @@ from esb.engine.routing.guesses.guess_places import (
 from esb.engine.running_config import RunningConfig
 from esb.engine.store.store import Store
 from esb.engine.wrong_results import WrongResults, name_notice
-from esb.errors import Problem
+from esb.errors import Problem, with_hint
 from esb.message.config_format import MAX_NOTES
 from esb.message.guesses import CLEAN_RUN, Guess
 
@@ -173,4 +173,4 @@ def notice_title(made: MadeGuess) -> str:
 def notice_reason(config: Config, problem: Problem) -> str:
     """The line, what esb did, and what to do. It has no value of a message."""
     hint = f'{problem.hint}, or keep the result with a [[waive]] at = "{problem.place}"'
-    return f"{format_line(config, problem)}{problem.code} {problem.message}; {hint}"
+    return f"{format_line(config, problem)}{problem.code} {with_hint(problem.message, hint)}"

@@ -323,7 +323,7 @@ def test_a_plugin_whose_hook_fails_is_named(shop: str) -> None:
     output = call("check", "-f", shop)
     assert output.exit_code == 2
     assert "E135 stamp: its esb_steps failed: TypeError: Missing required argument" in output.output
-    assert "(line 6); fix this line" in output.output
+    assert "(line 6). Hint: fix this line" in output.output
 
 
 def test_a_missing_secret_exits_with_2_and_its_code(shop: str) -> None:

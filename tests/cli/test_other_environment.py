@@ -70,7 +70,7 @@ def test_another_database_or_table_is_another_address_but_a_password_is_not(bus:
     monkeypatch.setenv("ESB_ENV", "prod")
     for change in ('sql = "postgresql://u@127.0.0.1/b"', 'table = "u"'):
         (bus.folder / "routes.prod.toml").write_text(f"target.db.{change}")
-        with pytest.raises(ConfigError, match="1 delivery for db; leave out --env"):
+        with pytest.raises(ConfigError, match="1 delivery for db. Hint: leave out --env"):
             refuse_other_addresses(*load_config(bus.folder))
     (bus.folder / "routes.prod.toml").write_text('secrets.db = "env:DB"\ntarget.db.password = "secret:db"')
     refuse_other_addresses(*load_config(bus.folder))

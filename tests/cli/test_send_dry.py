@@ -32,4 +32,4 @@ def test_a_dry_run_says_that_a_step_got_no_response(tmp_path, body, is_noted):
 def test_a_key_that_takes_a_word_or_a_number_names_both(tmp_path):
     (tmp_path / "routes.toml").write_text(CONFIG.replace('"one"', '"all"'))
     _, output = run_command("check", "-f", str(tmp_path / "routes.toml"))
-    assert 'cannot be "all"; write "one" or an integer\n' in output
+    assert 'cannot be "all". Hint: write "one" or an integer\n' in output

@@ -45,11 +45,11 @@ INTERIM_LEFT = {
 TARGETS_LEFT = {
     "order": "target wms leaves behind: 1 order key",
     "waiting": "target wms leaves behind: .*1 waiting delivery",
-    "groups": "route events leaves behind: 1 open group; .* can be parked",
+    "groups": "route events leaves behind: 1 open group. Hint: .* can be parked",
     "pauses": "target mailer leaves behind: 1 pause",
 }
 NOT_MOVED = {
-    "groups": "route events leaves behind: 1 open group; .* can overtake",
+    "groups": "route events leaves behind: 1 open group. Hint: .* can overtake",
     "pauses": "its backlog of 1 delivery will now be sent to mailer_de",
 }
 NEWEST_AGAIN = {"source IDs": r"route clients leaves behind: \d source IDs"}

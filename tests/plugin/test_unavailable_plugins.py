@@ -167,8 +167,8 @@ def test_the_check_names_the_refused_plugin_where_its_name_is_unknown(office: Of
     assert output.exit_code == 2
     assert 'E136 fax: "fax" is written for plugin API 2; this esb has 1' in output.output
     assert "E138 plugin marks cannot be loaded: ModuleNotFoundError: No module named 'no_such_package'" in output.output
-    assert f'routes.toml:12:1 E203 target "office": no target named "fax"; {WHY_FAX}' in output.output
-    assert f'E203 route "stamped": no step named "stamp"; {WHY_STAMP}' in output.output
+    assert f'routes.toml:12:1 E203 target "office": no target named "fax". Hint: {WHY_FAX}' in output.output
+    assert f'E203 route "stamped": no step named "stamp". Hint: {WHY_STAMP}' in output.output
 
 
 def test_an_error_in_the_configuration_itself_still_prevents_the_start(office: Office) -> None:
@@ -177,7 +177,7 @@ def test_an_error_in_the_configuration_itself_still_prevents_the_start(office: O
     config.write_text(CONFIG.replace('read = "json"', 'raed = "json"'))
     output = office.call("run")
     assert output.exit_code == 2
-    assert 'no step named "raed"; did you mean "read"?' in output.output
+    assert 'no step named "raed". Hint: did you mean "read"?' in output.output
 
 
 def test_deliveries_for_the_target_of_a_refused_plugin_wait_and_go_out_with_their_ids_r11(office: Office) -> None:

@@ -24,7 +24,7 @@ from esb.config.with_plugins import load_config_plugins
 from esb.engine.ingress.source_runner import sources_of
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.outbox import positions
-from esb.errors import EsbError, OptionError, StoreError, Unavailable, describe
+from esb.errors import EsbError, OptionError, StoreError, Unavailable, describe, with_hint
 from esb.plugin.sources import Seek
 from esb.redaction import printable
 
@@ -131,7 +131,7 @@ async def _seek_at_broker(control: ControlBus, source: str, spec: SourceSpec, se
                 return dict(await spec.component.seek(spec.options, services.context(spec, source), seek))
         except OptionError as error:
             problem = error.problems[0]
-            raise BadRequest("; ".join(filter(None, (f"{error.option}: {problem.message}", problem.hint)))) from error
+            raise BadRequest(with_hint(f"{error.option}: {problem.message}", problem.hint)) from error
         except TimeoutError as error:
             reason = f"the broker has not answered within {SEEK_TIMEOUT_S:.0f} s, and may have the new position"
             raise Unavailable(f"{reason}; repeat the command") from error

@@ -30,7 +30,7 @@ from esb.config.model import Config
 from esb.config.specs.bus import BusSettings
 from esb.config.specs.routes import Defaults
 from esb.engine.routing.component_services import BusServices
-from esb.errors import ConfigError, EncodeError, EsbError
+from esb.errors import ConfigError, EncodeError, EsbError, with_hint
 from esb.expressions import ExpressionProblems, Finding
 from esb.expressions.library.conversions import to_string
 from esb.expressions.values import Optional
@@ -162,8 +162,7 @@ _NATIVE_TYPES = (bytes, datetime, timedelta)
 
 
 def _format_finding(text: str, finding: Finding) -> str:
-    hint = f"; {finding.hint}" if finding.hint else ""
-    return f"{text}\n{' ' * finding.offset}^ {finding.code} {finding.message}{hint}"
+    return f"{text}\n{' ' * finding.offset}^ {finding.code} {with_hint(finding.message, finding.hint)}"
 
 
 def _build_message(

@@ -18,7 +18,7 @@ from esb.engine.register.losses import Loss, list_losses
 from esb.engine.store.memory_kinds import MEMORY_KINDS, SHARED_MEMORY, count_by_user, read_subscribed
 from esb.engine.store.reader import open_any_format
 from esb.engine.store.shared_checkpoints import read_shared_checkpoint
-from esb.errors import StoreError, counted
+from esb.errors import StoreError, counted, with_hint
 from esb.message.part_names import PartKind
 
 
@@ -35,7 +35,7 @@ class LeftBehind(Struct, frozen=True):
 
     def __str__(self) -> str:
         text = f"{self.kind} {self.name} leaves behind: {self._describe_counts()}"
-        return f"{text}; {self.hint}" if self.hint else text
+        return with_hint(text, self.hint)
 
     def _describe_counts(self) -> str:
         if self.counts is None:

@@ -7,7 +7,7 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
-from esb.errors import EsbError
+from esb.errors import EsbError, with_hint
 from esb.message.config_format import ConfigFormat
 from esb.message.trees.path_choice import PathChoice
 
@@ -43,7 +43,7 @@ class ExpressionProblems(EsbError):
         first = findings[0]
         self.code = first.code
         message = f"{first.message} (at character {first.offset + 1} of {text:.60})"
-        super().__init__(f"{message}; {first.hint}" if first.hint else message)
+        super().__init__(with_hint(message, first.hint))
 
 
 class ValueRules(Struct, frozen=True):

@@ -17,6 +17,7 @@ from esb.admin.request_types import OnBehalf
 from esb.admin.serializers import format_time
 from esb.config.toml.writer import format_value
 from esb.engine.bus import Bus
+from esb.errors import with_hint
 from esb.features.drafts.checking import check_draft, find_hidden, is_writable
 from esb.features.drafts.draft import Draft, actor_of, is_admin, may_apply, may_fill_in, may_see, read_all, read_draft
 from esb.features.drafts.new_files import select_lookups
@@ -153,7 +154,7 @@ async def show_draft(control: ControlBus, request: DraftRequest) -> DraftDetails
         {
             "code": item.code,
             "severity": item.severity,
-            "text": "; ".join(filter(None, (item.message, item.hint))),
+            "text": with_hint(item.message, item.hint),
             "file": item.file,
             "line": item.line,
             "column": item.column,

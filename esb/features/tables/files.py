@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from esb.config.sections.tables.csv_file import CsvFile, FileForm
 from esb.config.tables.csv_cells import Mark
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
-from esb.errors import DecodeError, EncodeError, OptionError
+from esb.errors import DecodeError, EncodeError, OptionError, with_hint
 from esb.message.csv.csv_reader import CsvDialect
 from esb.plugin.extras import install_hint
 from esb.plugin.on_demand import table_extra, table_writer
@@ -172,7 +172,7 @@ def read_table(
     is_upload = max_rows is not None  # a file in use must stay readable in spite of a warning
     if file.has_errors() or (is_upload and diagnostics.problems):
         first = diagnostics.problems[0]
-        raise DecodeError(f"line {first.line}: {first.message}; {first.hint}", code="M210", line=first.line)
+        raise DecodeError(f"line {first.line}: {with_hint(first.message, first.hint)}", code="M210", line=first.line)
     return file
 
 

@@ -21,7 +21,7 @@ from esb.config.tables.misread_cells import MISREAD_CODE
 from esb.dry_run.impact import ImpactComparison, compare_newest
 from esb.dry_run.replan import Replanner
 from esb.engine.store.sqlite.locations import find_stores
-from esb.errors import ConfigError, DecodeError, Problem
+from esb.errors import ConfigError, DecodeError, Problem, with_hint
 from esb.features.tables import history
 from esb.features.tables.aftermath import targets_of
 from esb.features.tables.catalog import with_feeding_routes
@@ -114,7 +114,7 @@ def _at_cells(table: Table, rows: Sequence[Row], data: bytes, problems: Sequence
     by_line = {record.line: (record, *row) for record, row in zip(file.rows, filled, strict=False)}
     unreachable = {item["row"]: item["text"] for item in warn_of_unreachable(table, rows)}
     for problem in problems[:100]:
-        found = _of_table(table, "; ".join(filter(None, (problem.message, problem.hint))))
+        found = _of_table(table, with_hint(problem.message, problem.hint))
         is_own = Path(problem.file or "").name == table.name
         if is_own and problem.line in by_line:
             record, id, number = by_line[problem.line]

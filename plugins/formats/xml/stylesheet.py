@@ -82,7 +82,7 @@ class MissingTransform:
     media_type = "application/xml"
 
     def __init__(self, problem: Problem) -> None:
-        self._reason = f"{problem.message}; {problem.hint}"
+        self._reason = f"{problem.message}. Hint: {problem.hint}" if problem.hint else problem.message
 
     def __call__(self, root: Any, params: Mapping[str, str], /) -> bytes:
         raise MessageError(self._reason, code="M287")

@@ -165,7 +165,7 @@ async def test_a_plugin_that_others_may_write_or_that_fails_is_left_out_and_name
     (tmp_path / "routes.toml").write_text(text.replace('to = ["out"]', 'do = [{ faulty = "" }]\nto = ["out"]'))
     refused = await command(tmp_path, "check")
     assert refused.returncode == 2, "a route that needs it is refused, by name"
-    assert 'no step named "faulty"; the plugin faulty was not loaded: E133' in refused.stdout
+    assert 'no step named "faulty". Hint: the plugin faulty was not loaded: E133' in refused.stdout
     stopped = BusProcess(tmp_path)
     async with running(stopped):
         assert await post(port, b"nobody takes it") != 202

@@ -174,15 +174,15 @@ def test_classified_fields_are_hidden(folder: Path) -> None:
 @pytest.mark.parametrize(
     ("line", "reported"),
     [
-        ('a = { type = "txt" }', '2:14 E113 "type" cannot be "txt"; did you mean "text"?'),
-        ('a = { requird = true }', '2:7 E110 unknown key "requird"; did you mean "required"?'),
-        ('a = "text"', '2:5 E112 "a" must be { ... }; write a = { type = "text" }'),
-        ('a = { type = "int", range = "9..1" }', '2:29 E370 "9..1" is an empty range; write "1..100", "1.." or "..100"'),
+        ('a = { type = "txt" }', '2:14 E113 "type" cannot be "txt". Hint: did you mean "text"?'),
+        ('a = { requird = true }', '2:7 E110 unknown key "requird". Hint: did you mean "required"?'),
+        ('a = "text"', '2:5 E112 "a" must be { ... }. Hint: write a = { type = "text" }'),
+        ('a = { type = "int", range = "9..1" }', '2:29 E370 "9..1" is an empty range. Hint: write "1..100", "1.." or "..100"'),
         ("a = { pattern = '[' }", '2:17 E370 "[" is no regular expression'),
-        ('a = { lookup = "x" }', '2:16 E370 no codes named "x"; none is defined'),
-        ('"a[b" = { type = "int" }', '2:9 E370 "a[b" names no field; write "customer.name", "Order.@id", or \'["Size [cm]"]\''),
+        ('a = { lookup = "x" }', '2:16 E370 no codes named "x". Hint: none is defined'),
+        ('"a[b" = { type = "int" }', '2:9 E370 "a[b" names no field. Hint: write "customer.name", "Order.@id", or \'["Size [cm]"]\''),
         ("[[rule]]\nname = 'x'\nholds = 'body.x = 1'", "4:17 E220 a single = is not a comparison"),
-        ("[[rule]]\nname = 'x'", '2:1 E111 "holds" is missing; add holds = ...'),
+        ("[[rule]]\nname = 'x'", '2:1 E111 "holds" is missing. Hint: add holds = ...'),
     ],
 )  # fmt: skip
 def test_an_error_in_a_field_list_is_reported_at_its_line(tmp_path: Path, line: str, reported: str) -> None:

@@ -370,7 +370,7 @@ def test_the_warning_fails_no_check_of_a_strict_route_and_can_be_waived(tmp_path
     text = HEAD.replace("[secrets]", "strict = true\n[secrets]") + routes([steps.replace("PATH", '"a/b"')])
     code, output = run_command("check", "-f", str(write_config(tmp_path, text, FILES)))
     assert code == 0
-    assert '"a/b" in types has no effect, unless a field is really named "a/b"; write "a.b"' in output
+    assert '"a/b" in types has no effect, unless a field is really named "a/b". Hint: write "a.b"' in output
     text += '[[waive]]\ncode = "W956"\nat = "route.r0"\nreason = "the name"\nuntil = 2999-12-31\n'
     assert "unless a field" not in run_command("check", "-f", str(write_config(tmp_path, text, FILES)))[1]
 

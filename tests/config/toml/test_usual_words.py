@@ -56,7 +56,7 @@ def check(folder: Path, text: str) -> str:
 def test_a_usual_word_leads_to_our_key_wherever_it_stands(tmp_path: Path, place: str) -> None:
     for word, ours in OURS.items():
         output = check(tmp_path, draft(**{place: f'{word} = "x"'}))
-        hint = output.partition(f'"{word}"; ')[2].partition("\n")[0]
+        hint = output.partition(f'"{word}". Hint: ')[2].partition("\n")[0]
         assert NEARER.get((place, word), ours) in hint and not hint.startswith("choose"), output
 
 
@@ -85,8 +85,12 @@ def test_a_field_with_a_space_leads_to_brackets(tmp_path: Path, written: str, hi
 @pytest.mark.parametrize(
     ("written", "instead", "hint"),
     [
-        ('file = "out"', 'http = "POST https://a.example/"\nurl = "x"', 'unknown key "url"; did you mean "http"?'),
-        ("otherwise = true", "if = 'true'", 'unknown key "if"; did you mean "when"?'),
+        (
+            'file = "out"',
+            'http = "POST https://a.example/"\nurl = "x"',
+            'unknown key "url". Hint: did you mean "http"?',
+        ),
+        ("otherwise = true", "if = 'true'", 'unknown key "if". Hint: did you mean "when"?'),
         ('"csv" }, ', '"csv", map = "m" }, ', "give each step its own braces: { read = ... }, { map = ... }"),
         ("[target.out]", "[[target.out]]", "write [target.out] with single brackets"),
     ],

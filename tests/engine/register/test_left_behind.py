@@ -122,10 +122,10 @@ async def test_each_kind_is_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 async def test_a_plan_names_the_memory_and_suggests_was(filled: Harness) -> None:
     assert await list_warnings(filled, NEW_ROUTE) == [
-        f'{OF_LINES}; if it was renamed, write was = "lines" in [route.lines_de]'
+        f'{OF_LINES}. Hint: if it was renamed, write was = "lines" in [route.lines_de]'
     ]
     assert await list_warnings(filled, NEW_TARGET) == [
-        "target shop leaves behind: 1 order key, 1 newest value, 1 pause, 1 waiting delivery; "
+        "target shop leaves behind: 1 order key, 1 newest value, 1 pause, 1 waiting delivery. Hint: "
         'if it was renamed, write was = "shop" in [target.mall]'
     ]
 
@@ -133,7 +133,7 @@ async def test_a_plan_names_the_memory_and_suggests_was(filled: Harness) -> None
 async def test_a_plan_names_the_legal_hold_that_a_new_name_would_lack(filled: Harness) -> None:
     await hold_route(filled, "prices")
     [warning] = await list_warnings(filled, TEXT.replace("[route.prices]", "[route.costs]"))
-    assert warning.startswith("route prices leaves behind: 1 legal hold; if it was renamed")
+    assert warning.startswith("route prices leaves behind: 1 legal hold. Hint: if it was renamed")
 
 
 async def test_a_declared_rename_is_one_change_and_leaves_nothing(filled: Harness) -> None:
@@ -186,7 +186,7 @@ async def test_a_misspelt_was_is_named(filled: Harness) -> None:
 @pytest.mark.parametrize(("moves", "effect"), [({}, "can be parked"), ({"packer": "depot"}, "can overtake them")])
 async def test_an_open_group_of_a_removed_target_is_named(filled: Harness, moves: dict[str, str], effect: str) -> None:
     [warning] = await list_warnings(filled, TEXT.replace("packer", "depot"), moves)
-    assert warning.startswith("route lines leaves behind: 1 open group;")
+    assert warning.startswith("route lines leaves behind: 1 open group. Hint:")
     assert "target packer" in warning
     assert warning.endswith(effect)
 
@@ -194,7 +194,7 @@ async def test_an_open_group_of_a_removed_target_is_named(filled: Harness, moves
 async def test_steps_that_move_to_a_second_route_leave_their_memory(filled: Harness) -> None:
     text = TEXT.replace('/lines" }', '/lines" }\nto = ["route:work"]\n[route.work]\nfrom = { route = true }')
     [warning] = await list_warnings(filled, text)
-    assert warning.startswith("route lines leaves behind: 2 once keys, 1 open group;")
+    assert warning.startswith("route lines leaves behind: 2 once keys, 1 open group. Hint:")
 
 
 async def test_a_move_says_that_the_backlog_of_a_paused_target_is_sent(filled: Harness) -> None:

@@ -106,7 +106,7 @@ async def test_a_digest_that_cannot_be_accepted_is_sent_later() -> None:
     ("before", "after", "output"),
     [
         ('digests = "digests"', "", "sender needs a route"),
-        ('digests = "digests"', 'digests = "digest"', 'no route named "digest"; did you mean "digests"?'),
+        ('digests = "digests"', 'digests = "digest"', 'no route named "digest". Hint: did you mean "digests"?'),
     ],
 )
 async def test_a_sender_without_a_route_for_its_digest_is_an_error(before: str, after: str, output: str) -> None:

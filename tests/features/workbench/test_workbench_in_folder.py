@@ -171,4 +171,4 @@ async def test_the_guesses_of_a_sample_are_notes_with_their_line(tmp_path: Path)
         request = edited(opened, "item.Article", "size(item.Article)", samples=[sample()])
         [note] = (await call("try", request))["notes"]
     line = next(at for at, text in enumerate(request["text"].splitlines(), 1) if "size(item.Article)" in text)
-    assert note.startswith(f"Line {line}: item.Article: a single value is taken for its characters; write ")
+    assert note.startswith(f"Line {line}: item.Article: a single value is taken for its characters. Hint: write ")

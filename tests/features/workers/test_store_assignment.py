@@ -153,7 +153,7 @@ async def test_a_join_is_named_by_the_plan_and_the_log(tmp_path: Path, caplog, i
     apart = ORDERED + route("orders", FIRST) + route("notes", SECOND)
     before = loaded(tmp_path, apart)
     after = loaded(tmp_path, apart + route("both", FIRST, SECOND))
-    warning = f"target {SECOND} leaves behind: 1 order key, 1 waiting delivery; this change joins the stores"
+    warning = f"target {SECOND} leaves behind: 1 order key, 1 waiting delivery. Hint: this change joins the stores"
     async with workers(before, 2) as buses:
         await send(buses[1], "notes")
         [left] = plan_left_stores(before, after, time.time())

@@ -16,7 +16,7 @@ from esb.config.model import Config
 from esb.config.sections.waivers import is_waived
 from esb.config.specs.components import Place
 from esb.engine.routing.guesses.guess_places import Lines, MadeGuess, add_origin, format_line, list_lines, locate_guess
-from esb.errors import MessageError, Problem
+from esb.errors import MessageError, Problem, with_hint
 from esb.message.config_format import MAX_NOTES
 from esb.message.guesses import Guess, GuessedRows
 from esb.message.message import Message
@@ -139,7 +139,7 @@ class DoubtWarnings:
         remedy.
         """
         line = format_line(self.config, warning)
-        return f"held by strict: {line}{warning.code} {warning.message}; {warning.hint}"
+        return f"held by strict: {line}{warning.code} {with_hint(warning.message, warning.hint)}"
 
 
 def _rule_of(warning: Problem) -> str:

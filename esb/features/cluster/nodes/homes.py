@@ -29,7 +29,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged.step_requests import last_message_row
-from esb.errors import StoreError, describe
+from esb.errors import StoreError, describe, with_hint
 from esb.features.cluster.nodes.membership import Membership
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.connect import CONNECTION_ERRORS, raise_if_cancelled
@@ -121,7 +121,7 @@ class Homes:
             self._own_stores.update(await asyncio.to_thread(read_store_ids, self._workers.folder))
         if self._workers.number == 1:  # `esb check` does not know a broker of `--broker`
             for risk in find_group_risks(self._running.config):
-                log.warning("%s %s; %s", risk.code, risk.message, risk.hint)
+                log.warning("%s %s", risk.code, with_hint(risk.message, risk.hint))
 
     async def run(self) -> None:
         """Follows the locks, takes free homes and moves homes, until cancelled."""

@@ -19,7 +19,7 @@ from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 from esb.config.toml import syntax
 from esb.config.toml.structs import NAME_PATTERN
 from esb.config.toml.writer import format_value
-from esb.errors import ConfigError, Problem
+from esb.errors import ConfigError, Problem, with_hint
 from esb.features.drafts.text.guard import guard_draft
 from esb.features.workbench.excerpt import EDITED_KINDS, choose_route, keep_sections, select_needed, split_sections
 from esb.features.workbench.requests import Fault
@@ -73,7 +73,7 @@ class LoadedWork(Struct, frozen=True):
         is_own = file == self.path and line > self.offset
         is_table = file.parent.name == LOOKUPS_FOLDER
         is_shown = is_own and (self.runs == "all" or line - self.offset <= self.text.count("\n") + 1)
-        text = "; ".join(filter(None, (problem.message, problem.hint)))
+        text = with_hint(problem.message, problem.hint)
         return {
             "severity": problem.severity,
             "code": problem.code,

@@ -25,7 +25,7 @@ from esb.engine.routing.purpose import previewing
 from esb.engine.routing.route_compiler import RouteCompiler
 from esb.engine.routing.watches.route_reads import RouteReads
 from esb.engine.store.records import NewDelivery
-from esb.errors import ConfigError, Invalid, MessageError, Problem
+from esb.errors import ConfigError, Invalid, MessageError, Problem, with_hint
 from esb.features.workbench.excerpt import choose_route
 from esb.features.workbench.requests import Fault, InputTree, Output, Tried
 from esb.features.workbench.trial.choices import Choices
@@ -225,7 +225,7 @@ class _TrialView:
         for made in self._result.guesses:
             problem = locate_guess(made, self._config, lines).problems[0]
             line = self._loaded.describe(problem)["line"]
-            yield f"{f'Line {line}' if line else 'Guess'}: {problem.message}; {problem.hint}."
+            yield f"{f'Line {line}' if line else 'Guess'}: {with_hint(problem.message, problem.hint)}."
 
     def _add_rejected(self) -> None:
         """A result that breaks its contract is shown too."""

@@ -32,14 +32,14 @@ route.orders = {{ from = {{ soap = "contracts/orders.wsdl"{source} }}, to = ["er
 @pytest.mark.parametrize(
     ("target", "source", "output"),
     [
-        ('operation = "Place"', "", 'no operation "Place"; it has Notify, Old, PlaceOrder, Price'),
-        ('operation = "Notify", port = "Http"', "", 'no port "Http"; it has Soap11, Soap12'),
+        ('operation = "Place"', "", 'no operation "Place". Hint: it has Notify, Old, PlaceOrder, Price'),
+        ('operation = "Notify", port = "Http"', "", 'no port "Http". Hint: it has Soap11, Soap12'),
         ('operation = "Notify", mtom = ["Scans"]', "", 'no element "Scans"'),
         ('operation = "Notify", url = "erp"', "", "the address of the service"),
         (
             'operation = "Notify"',
             ', operation = "PlaceOrder"',
-            'has a response, and the route has none for it; write reply = "from:',
+            'has a response, and the route has none for it. Hint: write reply = "from:',
         ),
         ('operation = "Notify"', ', path = "/{x}"', "is not a fixed path"),
     ],
@@ -51,7 +51,7 @@ def test_options_that_do_not_fit_the_wsdl_are_named(tmp_path, target, source, ou
 @pytest.mark.parametrize(
     ("location", "output"),
     [
-        ("http://127.0.0.1:9/common.xsd", 'file not found: "contracts/common.xsd"; nothing is fetched'),
+        ("http://127.0.0.1:9/common.xsd", 'file not found: "contracts/common.xsd". Hint: nothing is fetched'),
         ("../../common.xsd", "outside the folder"),
     ],
 )
