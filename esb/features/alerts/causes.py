@@ -16,7 +16,10 @@ from esb.message.masking import Mask
 
 
 class HeldCause(CauseNames):
-    """`id` is a hash, because the name of a group has words of its reason. The names are those of the newest item."""
+    """A group of held items with one cause, as an alert names it.
+
+    `id` is a hash, because the name of a group has words of its reason. The names are those of the newest item.
+    """
 
     id: Identity[str]
     subject: SubjectName

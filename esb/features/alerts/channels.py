@@ -36,7 +36,9 @@ class NotSent(EsbError):
 
 
 async def send_notification(item: Notification, channel: Channel, secrets: Secrets, folder: Path, now: float) -> None:
-    """Returns when the channel has accepted the notification. Raises NotSent."""
+    """Sends a notification by mail, webhook, Slack or PagerDuty. Returns when the channel has accepted it. Raises
+    NotSent.
+    """
 
     def resolve(text: str) -> str:
         return secrets.read(text).strip() if text.startswith("secret:") else text
@@ -81,8 +83,11 @@ def _mail_of(item: Notification, channel: Channel, now: float) -> EmailMessage:
 
 
 def _send_mail(mail: EmailMessage, channel: Channel, password: str | None, tls: ssl.SSLContext) -> None:
-    """Uses the standard library, so that alerts need no extra. It is enough that one recipient is accepted: a second
-    attempt would repeat the mail for the others."""
+    """Sends a mail by SMTP, and blocks.
+
+    Uses the standard library, so that alerts need no extra. It is enough that one recipient is accepted: a second
+    attempt would repeat the mail for the others.
+    """
     server = urlsplit(channel.smtp or "")
     host = server.hostname or ""
     is_implicit = server.scheme == "smtps"

@@ -62,14 +62,14 @@ class Observation(Struct, frozen=True):
 
 
 class Undecided(Struct, frozen=True):
-    """A condition that cannot be evaluated now."""
+    """A condition of an alert that can be neither confirmed nor cleared now."""
 
     subject: str
     kind: Kind
 
 
 class Symptom(Struct, frozen=True):
-    """A condition that holds."""
+    """A condition of an alert that holds now for a subject, with its title and the command that shows more."""
 
     subject: str
     kind: Kind
@@ -148,7 +148,10 @@ def _move_to_connection(findings: dict[FindingKey, Finding], key: FindingKey, ou
 
 
 def _list_undecided_connections(seen: Observation) -> Iterator[FindingKey]:
-    """Neither a missing member nor a pause of it, or of a target that has failed, shows that a connection works."""
+    """Yields the keys of the connections whose outage can be neither confirmed nor cleared now.
+
+    Neither a missing member nor a pause of it, or of a target that has failed, shows that a connection works.
+    """
     paused = {
         f"target.{one['name']}" for one in seen.status["targets"] if is_paused_on_purpose(one) and one["retrying"]
     }
@@ -158,7 +161,10 @@ def _list_undecided_connections(seen: Observation) -> Iterator[FindingKey]:
 
 
 def _list_incidents(status: BusStatus) -> list[Incident]:
-    """A delivery that keeps failing is worth its alert, also while the target takes others."""
+    """Lists the incidents of the status, as if no target worked.
+
+    A delivery that keeps failing is worth its alert, also while the target takes others.
+    """
     targets: list[TargetStatus] = [{**item, "works": False} for item in status["targets"]]
     return list_incidents({**status, "alerts": [], "targets": targets})
 
@@ -215,8 +221,11 @@ def _check_alert(alert: Alert, seen: Observation, senders: Mapping[str, Sequence
 
 
 def _check_down(spec: AlertSpec, target: TargetStatus, seen: Observation) -> Iterator[Result]:
-    """A pause hides whether the target works, so that it resolves nothing. So does a missing member, which may
-    have the deliveries that fail."""
+    """Reports a target that fails or gets no deliveries, or the missing broker behind it.
+
+    A pause hides whether the target works, so that it resolves nothing. So does a missing member, which may have the
+    deliveries that fail.
+    """
     name = target["name"]
     halt = target.get("halt")
     subject = f"target.{name}"
@@ -245,6 +254,7 @@ def _name_error(reason: str) -> str:
 
 
 def _check_errors(spec: AlertSpec, name: str, seen: Observation) -> Iterator[Result]:
+    """Reports a target whose share of failed attempts is above `errors`."""
     if spec.errors is None:
         return
     attempts = seen.trends.attempts(name, spec.over, seen.now)
@@ -257,7 +267,10 @@ def _check_errors(spec: AlertSpec, name: str, seen: Observation) -> Iterator[Res
 
 
 def _check_age(spec: AlertSpec, target: TargetStatus, seen: Observation) -> Iterator[Result]:
-    """Deliveries wait on purpose for a window, but a pause by a person may have been forgotten."""
+    """Reports a target whose oldest delivery has waited for longer than `age`.
+
+    Deliveries wait on purpose for a window, but a pause by a person may have been forgotten.
+    """
     name = target["name"]
     oldest = target["oldest"]
     if spec.age is None:
@@ -271,6 +284,7 @@ def _check_age(spec: AlertSpec, target: TargetStatus, seen: Observation) -> Iter
 
 
 def _check_held(spec: AlertSpec, scope: str, counts: HeldCounts | TargetStatus, seen: Observation) -> Iterator[Result]:
+    """Reports a route or target with at least as many held items as the alert allows."""
     name = counts["name"]
     subject = f"{scope}.{counts['name']}"
     held = {word: count_needing_person(counts, word) for _, word in HELD_QUEUES}
@@ -299,6 +313,7 @@ def _hours_of(alert: Alert, route: str, config: Config) -> OpeningHours | None:
 
 
 def _check_silence(alert: Alert, route: RouteStatus, seen: Observation) -> Iterator[Result]:
+    """Reports a route that has had no message for longer than `silent`, within its open hours."""
     name = route["name"]
     limit = alert.spec.silent
     if limit is None or seen.config.routes[name].off:
@@ -328,8 +343,11 @@ def _is_silent(last: float, now: float, limit: float, hours: OpeningHours | None
 
 
 def _check_lag(spec: AlertSpec, route: str, seen: Observation) -> Iterator[Result]:
-    """Messages wait on purpose outside the hours of their source, but a pause may have been forgotten. A broker that
-    does not give the lag is a finding too: the alert would be blind."""
+    """Reports a route with at least `lag` messages waiting at its source.
+
+    Messages wait on purpose outside the hours of their source, but a pause may have been forgotten. A broker that does
+    not give the lag is a finding too: the alert would be blind.
+    """
     config = seen.config.routes[route]
     subject = f"source.{route}"
     page = f"/ui/routes/{route}"
@@ -381,7 +399,9 @@ def _check_volume(alert: Alert, route: RouteStatus, counts: Mapping[str, int], s
 
 
 def _check_refused_logins(spec: AlertSpec, route: str, seen: Observation) -> Iterator[Result]:
-    """Its subject is not that of the source: an incident there must not hide that somebody guesses."""
+    """Reports a route that has refused too many logins. The finding has a subject of its own, so that an incident of
+    the source cannot hide that somebody guesses passwords.
+    """
     if spec.refused_logins is None:
         return
     if (count := seen.trends.refused_logins(route, spec.over, seen.now)) >= spec.refused_logins:
@@ -409,7 +429,10 @@ def _check_drafts(spec: AlertSpec, status: BusStatus) -> Iterator[Result]:
 
 
 def _check_certificates(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
-    """Nodes may have different files of one name; the one that ends first wins."""
+    """Reports the certificates and keys that have expired or expire soon.
+
+    Nodes may have different files of one name; the one that ends first wins.
+    """
     for item in sorted(seen.figures["certificates"], key=lambda item: item["ends"]):
         ends = datetime.fromisoformat(item["ends"])
         if spec.certificate is not None and ends.timestamp() - seen.now < spec.certificate:
@@ -421,8 +444,9 @@ def _check_certificates(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
 
 
 def _check_disk(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
-    """Checks the disk. Its finding has the same subject as a store that refuses messages, because the cause is the
-    same."""
+    """Reports a disk that has too little free space, or will be full soon. The finding has the same subject as a store
+    that refuses messages, because the cause is the same.
+    """
     full = min((datetime.fromisoformat(text).timestamp() for text in seen.figures["disk_full"]), default=None)
     if spec.disk_free is not None and seen.status["disk_free"] < spec.disk_free:
         title = f"The disk of the store has less than {spec.disk_free} free"
@@ -434,7 +458,7 @@ def _check_disk(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
 
 
 def _check_problems(spec: AlertSpec, seen: Observation) -> Iterator[Symptom]:
-    """All problems for `problems`, and the sources that are down for `down`."""
+    """Reports all problems of the status if the alert has `problems`, and only the failing sources if it has `down`."""
     if not (spec.problems or spec.down):
         return
     for item in _list_problems(seen):
@@ -467,7 +491,10 @@ def _list_problems(seen: Observation) -> Iterator[Symptom]:
 
 
 def _subject_of_failure(component: str) -> str:
-    """Components with one cause get one subject: a route that is down is silent too, and a dead node is missing."""
+    """Returns the subject under which the failure of a component is reported.
+
+    Components with one cause get one subject: a route that is down is silent too, and a dead node is missing.
+    """
     if component.startswith("route."):
         return f"source.{component.split('.')[1]}"
     return "nodes" if component.startswith("node ") else component

@@ -17,19 +17,27 @@ from esb.features.alerts.records import incident_json, read_incidents
 
 
 class AlertsRequest(TypedDict, total=False):
+    """A request for the open incidents. `all` adds the resolved ones."""
+
     all: Flag
 
 
 class TestAlertRequest(Action):
+    """A request to send a test notification to a channel."""
+
     channel: str
 
 
 class AlertList(TypedDict):
+    """The incidents, and the names of the configured alerts (`watched`)."""
+
     incidents: list[IncidentJson]
     watched: list[str]
 
 
 class ChannelTested(TypedDict):
+    """The result of a test notification. `said` has the reason for a failure."""
+
     channel: str
     ok: bool
     said: str
@@ -58,6 +66,7 @@ async def send_test(control: ControlBus, request: TestAlertRequest) -> ChannelTe
 
 
 async def _keep_own(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Reduces a response to the incidents and alerts of the routes that the user may see."""
     incidents = [{**item, "also": []} for item in response["incidents"] if shows_incident(limit, item)]
     watched = [
         name

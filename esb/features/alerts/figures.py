@@ -36,21 +36,29 @@ WEEKS: Final = 4
 
 
 class TargetCount(TypedDict):
+    """A count for one target."""
+
     name: Identity[TargetName]
     count: int
 
 
 class RouteCount(TypedDict):
+    """A count for one route."""
+
     name: Identity[RouteName]
     count: int
 
 
 class Volume(TypedDict):
+    """The number of a route's messages in each compared hour, by hours since the epoch."""
+
     name: Identity[RouteName]
     hours: dict[str, int]
 
 
 class CertificateEnd(TypedDict):
+    """The time at which a certificate or key expires."""
+
     file: str
     ends: str
 
@@ -63,6 +71,8 @@ class IncidentCopies(TypedDict):
 
 
 class AlertFigures(TypedDict):
+    """The figures of one worker or node that alerts need beside the status."""
+
     failed: list[TargetCount]
     refused_logins: list[RouteCount]
     volumes: list[Volume]
@@ -117,7 +127,10 @@ async def read_certificates(control: ControlBus) -> list[CertificateEnd]:
 
 
 def _list_keys(asks: Iterable[Callable[[], Mapping[str, float]]]) -> list[CertificateEnd]:
-    """Steps may use one key for different purposes; the earliest end wins."""
+    """Lists when each key of the steps expires.
+
+    Steps may use one key for different purposes; the earliest end wins.
+    """
     ends = dict(sorted((item for ask in asks for item in ask().items()), reverse=True))
     return [{"file": name, "ends": format_time(end)} for name, end in ends.items()]
 

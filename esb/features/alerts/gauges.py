@@ -23,8 +23,11 @@ from esb.redaction import printable
 
 
 class Details(Struct, frozen=True):
-    """Figures that the status lacks: route, target, state and count of held deliveries, the certificates, and the time
-    of each route's oldest open message. `outdated` is like `held`, and has messages too, without a target."""
+    """The figures that the gauges need beside the status.
+
+    `held` has route, target, state and count of held deliveries. `outdated` is like `held`, and has messages too,
+    without a target. `oldest` has the time of each route's oldest open message.
+    """
 
     held: Sequence[tuple[str, str, str, int]] = ()
     certificates: Sequence[CertificateEnd] = ()
@@ -33,7 +36,7 @@ class Details(Struct, frozen=True):
 
 
 async def read_details(control: ControlBus) -> Details:
-    """The details of this process."""
+    """Reads the held deliveries, certificates and oldest open messages of this process, for the gauges."""
     held = await control.query(count_held_deliveries)
     oldest = {name: item.at for name, item in (await control.query(read_oldest_open)).items()}
     return Details(held, await read_certificates(control), oldest, await control.query(count_outdated))

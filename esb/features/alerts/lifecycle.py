@@ -63,7 +63,10 @@ def update_incidents(
 def _current_findings(
     before: Sequence[Finding], found: Sequence[Finding], undecided: Collection[FindingKey], config: Config, now: float
 ) -> tuple[Finding, ...]:
-    """A finding counts when it has held for `for`, and until it has been over for `resolve_after`."""
+    """Returns the findings that count for an incident now, the worst first.
+
+    A finding counts when it has held for `for`, and until it has been over for `resolve_after`.
+    """
     known = {item.key: item for item in before if item.alert in config.alerts}
     current = []
     for item in found:
@@ -81,6 +84,7 @@ def _current_findings(
 
 
 def _with_findings(incident: AlertIncident, findings: tuple[Finding, ...], config: Config, now: float) -> AlertIncident:
+    """Returns the incident with these findings, and with the notifications that are due for them."""
     rank = findings[0].rank
     notified = {name: replace(item, rank=rank) for name, item in incident.notified.items()}
     unsent = list(incident.unsent)
@@ -138,7 +142,7 @@ def _resolve(incident: AlertIncident, now: float) -> AlertIncident:
 
 
 def _without_hopeless_notices(incident: AlertIncident, config: Config, now: float) -> AlertIncident:
-    """Notifications end with their channel, and a week after their incident."""
+    """Drops the unsent notifications whose channel was removed, or whose incident was resolved over a week ago."""
     is_late = incident.resolved is not None and now - incident.resolved > GIVE_UP_S
     dropped = {item.channel for item in incident.unsent if is_late or item.channel not in config.channels}
     return replace(

@@ -53,7 +53,9 @@ class NamedCause(Struct, frozen=True):
 
 
 class Notification(Struct, frozen=True, kw_only=True):
-    """The body of a webhook. `id` is the same in every attempt."""
+    """The content of one notification about an incident, which is also the body of a webhook. `id` is the same in every
+    attempt.
+    """
 
     id: str
     event: Event
@@ -104,7 +106,9 @@ def page_link(config: Config, path: str) -> str:
 def describe_incident(
     incident: AlertIncident, notice: Notice, config: Config, causes: Sequence[HeldCause] = ()
 ) -> Notification:
-    """The notification with the incident as it is now, and with its own among the `causes`, the newest first."""
+    """Builds the notification for an incident as it is now. It names those of the `causes` that belong to the incident,
+    the newest first.
+    """
     leading = incident.leading
     findings = (*incident.findings, incident.worst)
     names = dict.fromkeys(name for item in findings for name in item.routes if name in config.routes)

@@ -1,4 +1,7 @@
-"""The words of the targets for a notification. They are read when it is sent, so that no incident stores them."""
+"""Reads the reasons with which targets have refused messages, for a notification.
+
+They are read when it is sent, so that no incident stores them.
+"""
 
 from __future__ import annotations
 

@@ -23,7 +23,9 @@ class Attempts(Struct, frozen=True):
 
 
 class Trends:
-    """The recent figures, in the memory of the watching process. They are empty after a start."""
+    """Remembers the figures of recent checks: attempts, refused logins, and each route's last message. They are in the
+    memory of the watching process, so they are empty after a start.
+    """
 
     def __init__(self) -> None:
         self._started: float | None = None
@@ -74,8 +76,11 @@ class Trends:
         return bool(route.get("last")) or (before is not None and route["accepted"] > before[0])
 
     def _find_last(self, route: RouteStatus, now: float) -> tuple[int, float]:
-        """The store may know only the hour. The time then counts from the end of it, or from the check that saw the
-        count change. A route without any message counts from the first check."""
+        """Returns a route's count of accepted messages, and the estimated time of its last message.
+
+        The store may know only the hour. The time then counts from the end of it, or from the check that saw the count
+        change. A route without any message counts from the first check.
+        """
         accepted, last = self._last.get(route["name"], (-1, 0.0))
         if accepted == route["accepted"]:
             return accepted, last

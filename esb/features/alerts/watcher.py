@@ -73,7 +73,9 @@ async def run_alerts(bus: Bus) -> None:
 
 
 def group_reader(bus: Bus) -> ReadGroup:
-    """Asks this member and all others. Its function raises Busy."""
+    """Returns a function that sends a GET request to all workers and nodes, and merges their responses. That function
+    raises Busy.
+    """
     return Members(create_control_bus(bus)).read
 
 
@@ -231,7 +233,9 @@ class AlertWatcher:
 
 
 def _check_with_stored_names(seen: Observation, names: Names) -> tuple[list[Finding], set[FindingKey]]:
-    """Subjects and routes get their stored names, so that an incident outlasts a rename."""
+    """Checks the conditions, and gives subjects and routes their stored names, so that an incident outlasts a
+    rename.
+    """
     found, undecided = check_conditions(seen)
     subject_of = partial(show_subject, names.inverse)
     route_of = partial(names.stored, "route")
@@ -260,7 +264,9 @@ async def _receive(bus: Bus, body: bytes) -> None:
 
 
 async def _store(bus: Bus, incidents: Sequence[AlertIncident]) -> None:
-    """A store that cannot be written is a problem of its own in the status."""
+    """Saves incidents in this store, and deletes old resolved ones. Errors are ignored: a store that cannot be written
+    is a problem of its own in the status.
+    """
     if not incidents:
         return
     with suppress(EsbError):

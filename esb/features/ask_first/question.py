@@ -47,8 +47,9 @@ _NO_VALUE: Final = "the message was planned without a value that the question ne
 
 
 class TargetQuestion:
-    """The question of one lane. `lanes` are all lanes of the bus: the one that answers has its own address, login,
-    rate limit and pause."""
+    """Asks another target whether a lane's deliveries with an unknown outcome have arrived, and settles them by the
+    answer. `lanes` are all lanes of the bus: the one that answers has its own address, login, rate limit and pause.
+    """
 
     def __init__(self, lane: Lane, lanes: Mapping[str, Lane], services: BusServices, context: LaneContext) -> None:
         spec = lane.spec.ask_first
@@ -64,7 +65,9 @@ class TargetQuestion:
         self._map_key = spec.body if lane.spec.request_maps else None
 
     def applies_to(self, row: StoredDelivery) -> bool:
-        """Whether the target may have the delivery. The lane drops one that was erased."""
+        """Whether a delivery needs the question, because the target may already have it. An erased delivery does not:
+        the lane drops it.
+        """
         if REPEATABLE_KEY in row.values:
             return False
         store = self._context.store
@@ -74,8 +77,9 @@ class TargetQuestion:
         return is_doubtful and row.row not in store.erased_deliveries
 
     async def ask(self, rows: Sequence[StoredDelivery], task: asyncio.Task[Any]) -> Callable[[], None]:
-        """Asks about those that have waited, or that an operator has released. After a question without an answer the
-        rest of a batch waits too."""
+        """Asks about the deliveries that have waited or that an operator has released, and lets the others wait.
+        Returns a function that records the results. After a question without an answer, the rest of a batch waits too.
+        """
         steps: list[Callable[[], None]] = []
         is_down = False
         for row in rows:
@@ -89,7 +93,7 @@ class TargetQuestion:
         return partial(_run_all, steps)
 
     async def _ask_about(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Verdict:
-        """The verdict, without secrets and hidden values in its text."""
+        """Asks about one delivery. Returns the verdict, without secrets and hidden values in its text."""
         request = self._request(row)
         if request is None:
             return Verdict("unknown", f"was not asked: {_NO_VALUE}")
@@ -157,7 +161,10 @@ class TargetQuestion:
         return Verdict("unknown", "took the question, but gave no response")
 
     def _judge_failure(self, lane: Lane, request: StoredDelivery, failure: Failure) -> Verdict:
-        """An outage and a refused login count against the asked target, as for a delivery of its own."""
+        """Turns a failed question into a verdict.
+
+        An outage and a refused login count against the asked target, as for a delivery of its own.
+        """
         exchange = request.exchange
         if failure.kind == "permanent" and exchange is not None and (exchange.status or 0) >= 400:
             lane.flow.record_success()
@@ -218,7 +225,9 @@ class TargetQuestion:
     def _put_back(
         self, row: StoredDelivery, note: str, wait_s: float, entry: AttemptRecord, *, maybe_sent: bool = True
     ) -> None:
-        """The delivery leaves its batch, which would make it due together with the others."""
+        """Makes a delivery due again after `wait_s`, with this note. It leaves its batch, which would make it due
+        together with the others.
+        """
         outcome = Settlement(
             delivery=row,
             state="due",

@@ -20,7 +20,9 @@ _BEGIN_OF_XML: Final = re.compile(rb"(?:\xef\xbb\xbf)?\s*<")
 
 
 class Verdict(Struct, frozen=True):
-    """`text` has the reason. `reply` replaces the lost response. "later": the question has got no answer."""
+    """The finding whether a delivery has arrived. The kind "later" means that the question has got no answer. `text`
+    has the reason, and `reply` replaces the lost response.
+    """
 
     kind: Literal["arrived", "not arrived", "unknown", "later"]
     text: str
@@ -40,8 +42,11 @@ class AnswerRules:
         self._json = services.codec("json", {})
 
     def judge(self, answer: Reply, *, is_refusal: bool = False) -> Verdict:
-        """A refusal, such as 404, counts only for a condition that reads `status`: the page of an error lacks the
-        same fields as an empty result."""
+        """Decides from an answer whether the delivery has arrived.
+
+        A refusal, such as 404, counts only for a condition that reads `status`: the page of an error lacks the same
+        fields as an empty result.
+        """
         variables = self._variables(answer)
         answered = f"answered {answer.status}"
         faults = {name: _fault(program, variables, is_refusal) for name, program in self._conditions.items()}
@@ -61,7 +66,9 @@ class AnswerRules:
         return Verdict("not arrived", answered)
 
     def _variables(self, answer: Reply) -> Mapping[str, Any]:
-        """`reply` is a tree, or else a text. An empty body gives none, so that no condition on it is true."""
+        """Returns the variables `status` and `reply` for the conditions. `reply` is a tree, or else a text. An empty
+        body gives none, so that no condition on it is true.
+        """
         if not answer.body.strip():
             return {"status": answer.status}
         media = answer.media_type or ("application/xml" if _BEGIN_OF_XML.match(answer.body) else "")

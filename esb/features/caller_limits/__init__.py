@@ -1,4 +1,8 @@
-"""Limits, quotas and versions for the callers of a source."""
+"""Limits, quotas and versions for the callers of a source.
+
+Begin with `gate.py`. `limits.py` decides how many messages may pass, `slots.py` keeps the tokens of each caller, and
+`counts.py` counts the calls for the report.
+"""
 
 from __future__ import annotations
 

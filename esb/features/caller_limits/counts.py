@@ -36,7 +36,10 @@ WHERE day >= :since / 86400 AND last >= :since GROUP BY 1, 2, 3"""
 
 
 class CallerCounts:
-    """A killed process loses the counts since the last `save`, but no message."""
+    """Counts the accepted and refused calls of each caller in memory, and saves them to the store.
+
+    A killed process loses the counts since the last `save`, but no message.
+    """
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store

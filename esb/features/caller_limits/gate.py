@@ -73,8 +73,11 @@ def _end_of(day: date | None) -> float:
 
 
 class Gate:
-    """A sender that waits on a connection is refused when it is over its limit. A source that fetches its messages is
-    slowed down. Only messages that are stored for the first time count against the quota."""
+    """Applies a source's limit, quota and sunset to each message before it is accepted, and counts the calls.
+
+    A sender that waits on a connection is refused when it is over its limit. A source that fetches its messages is
+    slowed down. Only messages that are stored for the first time count against the quota.
+    """
 
     def __init__(
         self,

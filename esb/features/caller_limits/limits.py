@@ -35,7 +35,9 @@ def allowance_of(spec: SourceSpec) -> Allowance:
 
 
 def caller_key(message: Incoming) -> str:
-    """The login of the sender, else its address. Senders that have neither count as one."""
+    """Returns the name under which a sender's messages are counted: its login, or else its address. Senders that have
+    neither count as one.
+    """
     if message.caller:
         return f"caller {message.caller}"
     peer = message.about.get("peer")
@@ -57,7 +59,9 @@ def _address_key(peer: str) -> str:
 
 
 class CallerLimits:
-    """The limits of the source `name`. A day begins at midnight in `zone`."""
+    """Applies the `limit` and the `quota` of the source `name` to each of its callers. A day begins at midnight in
+    `zone`.
+    """
 
     def __init__(self, name: str, spec: SourceSpec, slots: CallerSlots, clock: Clock, zone: tzinfo) -> None:
         self._name = name
@@ -107,7 +111,9 @@ class CallerLimits:
         return None
 
     def refusal(self, caller: str, grant: Grant) -> OverLimit:
-        """The error for a message that got nothing. It is logged once a minute."""
+        """Returns the error for a message that is over the limit or the quota, with the time to wait. It is logged once
+        a minute.
+        """
         if self._allowance.quota and not grant.quota:
             seconds = max(self._day_ends - self._now(), self._seconds_to_token(grant))
             error = OverLimit(f"the quota of {self._spec.quota} is used up", code="A631", retry_after=seconds)
@@ -125,7 +131,7 @@ class CallerLimits:
             log.warning("%s: %s %s", self._name, code, text, extra={"component": self._name})
 
     def headers(self, grant: Grant) -> dict[str, str]:
-        """`RateLimit` and `RateLimit-Policy`."""
+        """Returns the HTTP headers `RateLimit` and `RateLimit-Policy`, which tell a caller what it has left."""
         allowance = self._allowance
         state = ""
         if allowance.rate:

@@ -40,7 +40,9 @@ class Allowance(Struct, frozen=True):
 
 
 class Grant(Struct, frozen=True, gc=False):
-    """`count` messages may pass; `tokens` and `quota` are left then. `is_shared`: the caller has no slot of its own."""
+    """The result of asking to pass messages: `count` of them may pass, and `tokens` and `quota` are left then.
+    `is_shared` is set if the caller has no slot of its own.
+    """
 
     count: int
     tokens: float
@@ -55,8 +57,11 @@ def _hash(salt: bytes, caller: str) -> int:
 
 
 class CallerSlots:
-    """With `has_workers` each change is made under a lock of the file. The system writes the file, also after a kill.
-    Raises OSError when it cannot be made."""
+    """Keeps the tokens and the day's count of each caller in a memory-mapped file.
+
+    With `has_workers` each change is made under a lock of the file. The system writes the file, also after a kill.
+    Raises OSError when it cannot be made.
+    """
 
     def __init__(self, path: Path, allowance: Allowance, has_workers: bool, slots: int = SLOTS) -> None:
         self._allowance = allowance

@@ -1,4 +1,8 @@
-"""Canary trials: another configuration plans a share of the messages."""
+"""Canary trials: another configuration plans a share of the messages, and is compared with the running one.
+
+Begin with `trial.py`. `control.py` starts and resumes a trial, `evidence.py` collects its results, and `promotion.py`
+makes the tried configuration the running one.
+"""
 
 from __future__ import annotations
 

@@ -87,7 +87,7 @@ class CanarySync(Struct, frozen=True, eq=False):
     tasks: Tasks
 
     def open(self) -> None:
-        """Sends and receives from now on. This replaces the trial that was connected before."""
+        """Connects the trial to the other members, in place of the trial that was connected before."""
         self.membership.message_handlers[EVIDENCE] = self._on_evidence
         self.membership.notice_handlers[UNDONE] = self._on_undone
         self.membership.notice_handlers[PROMOTED] = self._on_promoted
@@ -116,13 +116,15 @@ class CanarySync(Struct, frozen=True, eq=False):
         return notice.on and notice.name == self.trial.config.hash and self.trial.state == "tried"
 
     def _on_undone(self, notice: Notice) -> None:
-        """Another member has ended the trial."""
+        """Ends the trial here, because another member has ended it."""
         if self._is_about_trial(notice):
             act = OperatorAction(what="canary undo", actor=notice.by, why=notice.reason)
             self.tasks.start(self.trial.undo_here(act), name="end of a canary trial")
 
     def _on_promoted(self, notice: Notice) -> None:
-        """Another member runs the tried configuration now. Promotions from before this trial do not count."""
+        """Marks the trial for promotion, because another member runs the tried configuration now. Promotions from
+        before this trial do not count.
+        """
         if self._is_about_trial(notice) and notice.at > self.trial.began:
             self.trial.promoted_by = OperatorAction(what="promote", actor=notice.by, why=notice.reason)
 
@@ -284,7 +286,9 @@ class CanaryTrials(Trials):
 
 
 def change_steps(bus: Bus, change: PreparedChange) -> ChangeSteps:
-    """Each change ends the trial. A configuration from the files starts the one that it names."""
+    """Returns the steps that end the trial at a change of the configuration. A configuration from the files then starts
+    the trial that it names.
+    """
     trial: CanaryTrial | None = None
 
     async def prepare_trial() -> None:
@@ -296,7 +300,7 @@ def change_steps(bus: Bus, change: PreparedChange) -> ChangeSteps:
 
 
 async def stay_undone(bus: Bus, config: Config) -> None:
-    """Changed rows give the candidate of an undone trial another hash. This keeps a start from trying it again."""
+    """Keeps an undone trial from starting again after changed rows have given its configuration another hash."""
     trial = bus.parts[CanarySlot].trial
     if trial is None or trial.state != "undone":
         return

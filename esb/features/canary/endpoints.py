@@ -26,14 +26,20 @@ from esb.features.canary.trial import CanaryTrial
 
 
 class PromoteRequest(ChangeRequest, total=False):
+    """A request to promote the canary. With `proven` it is promoted only if the bus may do that by itself."""
+
     proven: bool
 
 
 class NoCanaryStatus(WithNext):
+    """The status of a bus without a canary trial."""
+
     state: Literal["none"]
 
 
 class SentMessages(TypedDict):
+    """The number of messages that the canary has planned for a target. `again` is the command that replays them."""
+
     route: Identity[str]
     target: Identity[str]
     messages: int
@@ -41,6 +47,8 @@ class SentMessages(TypedDict):
 
 
 class CanaryStatus(WithNext):
+    """The state and the results of a canary trial. `table` is the hash of the tried configuration."""
+
     state: State
     why: str
     file: str
@@ -58,6 +66,11 @@ class CanaryStatus(WithNext):
 
 
 class CanaryState(WithNext):
+    """The state of the trial after a command.
+
+    `disk` is a warning if the files differ from the running configuration.
+    """
+
     state: str
     table: str
     disk: str

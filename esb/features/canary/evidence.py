@@ -56,8 +56,10 @@ unpack = msgspec.msgpack.Decoder(TrialRecord).decode
 
 
 class CanaryEvidence:
-    """Collects the comparisons. `delivery_counts` are the outcomes of messages that this process has sent, by
-    configuration; `others` has the evidence of other members by their ids."""
+    """Collects how the running and the tried configuration differ on the same messages. `delivery_counts` are the
+    outcomes of messages that this process has sent, by configuration. `others` has the evidence of other members by
+    their ids.
+    """
 
     def __init__(self, configs: TrialConfigs) -> None:
         self.missed = 0

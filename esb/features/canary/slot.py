@@ -12,7 +12,10 @@ from esb.message.message import Message
 
 
 class CanarySlot(PlannerChoice):
-    """`trial` is the newest trial, also when it has ended, None when there was none."""
+    """Chooses for each message between the running configuration and the one on trial.
+
+    `trial` is the newest trial, also when it has ended, None when there was none.
+    """
 
     def __init__(self, running: RunningConfig, planners: PlanRegistry) -> None:
         super().__init__(running, planners)

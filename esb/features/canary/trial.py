@@ -61,9 +61,12 @@ class TrialGroup(Struct, frozen=True):
 
 
 class CanaryTrial:
-    """One trial. `row` is the last message before it. Until it `is_signed` (`[bus] approve`) it only compares.
-    `promoted_by` is set when another member has promoted the configuration, and `on_end` is called when the trial
-    ends."""
+    """Runs one canary trial: picks the messages for the tried configuration, compares both on every message, and ends
+    the trial when a limit is exceeded.
+
+    `row` is the last message before it. Until it `is_signed` (`[bus] approve`) it only compares. `promoted_by` is set
+    when another member has promoted the configuration, and `on_end` is called when the trial ends.
+    """
 
     def __init__(
         self,
@@ -171,8 +174,9 @@ class CanaryTrial:
         return chosen
 
     def on_answered(self, route: str, uid: str) -> None:
-        """A stored message has all its replies, or was aggregated of others: now it can be compared with the recorded
-        replies."""
+        """Queues a stored message for comparison, now that it has all its replies or was aggregated of others. The
+        comparison uses the recorded replies.
+        """
         if self.state == "tried" and route in self.routes:
             self._enqueue(uid, "")
 
@@ -298,13 +302,16 @@ class CanaryTrial:
         await self.record_action(act)
 
     def mark_undone(self, act: OperatorAction) -> None:
-        """When the bus itself ends a trial, status shows an alarm until another configuration or another trial runs."""
+        """Marks the trial as undone, in memory only.
+
+        When the bus itself ends a trial, status shows an alarm until another configuration or another trial runs.
+        """
         alarm = f"the trial of {self.spec.candidate} was undone: {act.why}; esb canary status"
         self.alarm = alarm if act.actor == "bus" else ""
         self._end("undone", act.why)
 
     def end(self) -> None:
-        """Another configuration runs, or another trial begins."""
+        """Ends a running trial without an alarm, because another configuration runs or another trial begins."""
         if self.state == "tried":
             self._end("over", "")
 

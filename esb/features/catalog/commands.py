@@ -62,7 +62,7 @@ def _load_catalog(path: Path | None) -> Catalog:
 
 
 def _name_buses(catalogs: Sequence[Catalog]) -> dict[str, Catalog]:
-    """By `[bus] name`, and by their folder where several have the same name."""
+    """Gives each catalog a unique name: its `[bus] name`, or its folder where several have the same name."""
     counts = Counter(item.config.bus.name for item in catalogs)
     named = {}
     for item in catalogs:

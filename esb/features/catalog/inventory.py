@@ -62,7 +62,7 @@ def describe_outcome(outcome: OutcomeSpec) -> str:
 
 
 def list_route_rules(route: RouteSpec) -> Iterator[Rule]:
-    """The rules that apply before a message has deliveries."""
+    """Yields, in words, what a route does with an invalid, unmatched, repeated or expired message."""
     yield "A message is invalid", describe_outcome(route.bad)
     for step in route.do:
         if step.bad is not None:
@@ -79,7 +79,7 @@ def list_route_rules(route: RouteSpec) -> Iterator[Rule]:
 
 
 def list_target_rules(target: TargetSpec, policy: RetryPolicy, *, parks_posts: bool) -> Iterator[Rule]:
-    """The rules for the deliveries to a target."""
+    """Yields, in words, what esb does after each kind of failure of a delivery to a target."""
     transient = policy.transient
     again = "It is retried as when the target is down"
     limit = f"{transient.max_age}" + ("" if transient.attempts == "forever" else f" or {transient.attempts} attempts")
@@ -118,9 +118,12 @@ def _describe_refusal(policy: RetryPolicy) -> str:
 
 
 class RouteEntry(Struct, frozen=True, kw_only=True):
-    """One route. `classes` are those of its contracts, and of the routes that send to it. `days` are its review and
-    the ends of its versions and waivers, each as the day and the event. `systems` has hosts or addresses, for scripts.
-    The site shows `system_names`."""
+    """The facts about one route that the catalog lists.
+
+    `classes` are the data classes of its contracts, and of the routes that send to it. `days` are its review and the
+    ends of its versions and waivers, each as the day and the event. `systems` has hosts or addresses, for scripts. The
+    site shows `system_names`.
+    """
 
     bus: str
     name: str
@@ -165,7 +168,9 @@ def _group(routes: Sequence[RouteEntry], names: Callable[[RouteEntry], Iterable[
 def list_routes(
     bus: str, config: Config, load_contract: Callable[[str], Contract], system_map: SystemMap, *, among_buses: bool
 ) -> list[RouteEntry]:
-    """The entries of one configuration. Raises ConfigError for a contract or a policy that cannot be read."""
+    """Returns a catalog entry for each route of a configuration. Raises ConfigError for a contract or a policy that
+    cannot be read.
+    """
     graph = build_graph(config)
     contracts = {name: load_contract(name) for name in graph.contracts}
     classes = find_classes(config, config.folder / "contracts")
@@ -208,7 +213,9 @@ def _host_or_address(bus: str, spec: ComponentSpec) -> str:
 
 
 def _name_among_buses(bus: str, system: System) -> str:
-    """The server, since each bus may have another name for it. Anything else belongs to its bus."""
+    """Returns the name of a system in a catalog of several buses. That is its server, since each bus may have another
+    name for it. A system without a remote server gets the name of its bus appended.
+    """
     remote = [server for server in system.servers if server.partition(":")[0] != LOCALHOST]
     return remote[0] if remote else f"{system.name} ({bus})"
 

@@ -63,7 +63,10 @@ class Box(Struct, frozen=True):
 
 
 class Picture(Struct, frozen=True):
-    """`boxes` have the position of their upper left corner, `lines` are paths of SVG."""
+    """The laid-out diagram of a route.
+
+    `boxes` have the position of their upper left corner, `lines` are paths of SVG.
+    """
 
     width: int
     height: int
@@ -112,7 +115,10 @@ def list_fields(schema: Any, schemas: Mapping[str, Any]) -> list[Field]:
 
 
 def _fields_below(shape: Shape, path: str, above: frozenset[object]) -> Iterator[Field]:
-    """A type within itself is listed once."""
+    """Yields the fields of a shape and all fields below them, with their paths.
+
+    A type within itself is listed once.
+    """
     if shape.fields in above:
         return
     for name, field in shape.fields().items():
@@ -164,7 +170,10 @@ class Catalog:
         )
 
     def list_routes(self, bus: str, *, among_buses: bool = False) -> list[RouteEntry]:
-        """Its entries of a registry in which it has this name, alone or `among_buses`."""
+        """Returns the entries of its routes under the name `bus`.
+
+        `among_buses` is set for a catalog of several buses.
+        """
         return list_routes(bus, self.config, self._load_contract, self._system_map, among_buses=among_buses)
 
     def files(self) -> Iterator[tuple[str, bytes]]:

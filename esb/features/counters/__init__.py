@@ -57,7 +57,9 @@ def esb_status() -> StatusPart:
 
 
 def _choose_owner(bus: Bus) -> CounterOwner:
-    """The way to the owner from this process, which from now on answers the requests of the others."""
+    """Returns this process's connection to the store that owns the counters. From now on this process also answers the
+    requests of the others.
+    """
     from esb.features.counters.owner import CounterCall, LocalOwner, WorkerOwner
 
     local = LocalOwner(bus.store)

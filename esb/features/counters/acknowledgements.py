@@ -19,11 +19,15 @@ MAX_PROBLEMS: Final = 20
 
 
 class CloseAcksRequest(ActionWithReason):
+    """A request to close interchanges by their ids, or all refused and overdue ones of a target."""
+
     ids: NotRequired[list[str]]
     target: NotRequired[str]
 
 
 class AwaitedJson(TypedDict):
+    """An interchange that is refused, or waits for its acknowledgement."""
+
     id: str
     title: str
     target: str
@@ -35,10 +39,14 @@ class AwaitedJson(TypedDict):
 
 
 class AwaitedList(WithNext):
+    """The interchanges that are refused, or wait for their acknowledgement."""
+
     acks: list[AwaitedJson]
 
 
 class AcksClosed(WithNext):
+    """The number of interchanges that were closed."""
+
     closed: int
 
 
@@ -62,7 +70,9 @@ async def list_acknowledgements(control: ControlBus, request: Limited) -> Awaite
 
 
 async def close_acknowledgements(control: ControlBus, request: CloseAcksRequest) -> AcksClosed:
-    """Ends problems, or a wait. Raises NotFound when this store has none of them."""
+    """Closes interchanges, so that they are no longer reported or awaited. Raises NotFound when this store has none of
+    them.
+    """
     ids = request.get("ids", [])
     target = request.get("target")
     action = parse_action(request, "close")

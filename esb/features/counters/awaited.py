@@ -68,7 +68,9 @@ class Entry(Struct, frozen=True):
 
 
 def expect(transaction: Transaction, sending: Sending) -> None:
-    """Starts the time for each part. A repeat of a document that the partner may have does not start it again."""
+    """Records that each part of a document waits for its acknowledgement, and sets the deadline. A repeat of a document
+    that the partner may have keeps the first deadline.
+    """
     now = transaction.now
     messages = " ".join(sending.messages)
     rows = [
@@ -91,7 +93,9 @@ def expect(transaction: Transaction, sending: Sending) -> None:
 
 
 def withdraw(transaction: Transaction, sending: Sending) -> None:
-    """Stops the time after an attempt that has not reached the partner, unless an earlier one may have."""
+    """Ends the wait for acknowledgements after an attempt that has not reached the partner, unless an earlier attempt
+    may have.
+    """
     transaction.db.executemany(_WITHDRAW, [(_entry_id(sending, part), sending.attempt) for part in sending.parts])
 
 
@@ -100,8 +104,9 @@ def _entry_id(sending: Sending, part: Awaited) -> str:
 
 
 def record(transaction: Transaction, answer: Acknowledgement) -> bool:
-    """Ends the wait, or notes the refusal. Returns False when nothing with this key was sent. A refusal stays until an
-    operator closes it. An accepted envelope ends no wait for its parts."""
+    """Records a partner's acknowledgement: it ends the wait, or notes the refusal. Returns False when nothing with this
+    key was sent. A refusal stays until an operator closes it. An accepted envelope ends no wait for its parts.
+    """
     db = transaction.db
     given = {"key": answer.key, "answer": answer.id}
     for condition, is_envelope in ((f"key IN {_KEY}", False), (f"envelope IN {_KEY} AND envelope <> ''", True)):

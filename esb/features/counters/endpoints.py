@@ -21,13 +21,15 @@ from esb.features.counters.owner import CounterClient
 
 
 class SetCounterRequest(ActionWithReason):
+    """A request to set the next number of a counter. `lower` allows a number that may have been given."""
+
     name: str
     number: Annotated[int, {"minimum": 1, "maximum": 999_999_999}]
     lower: NotRequired[bool]
 
 
 class CounterSet(WithNext):
-    """`before` is the next number before the change; None for a new counter."""
+    """The result of setting a counter. `before` is the next number before the change; None for a new counter."""
 
     name: str
     number: int
@@ -35,6 +37,8 @@ class CounterSet(WithNext):
 
 
 class CountersConfirmed(WithNext):
+    """The number of stopped counters that continue."""
+
     confirmed: int
 
 

@@ -57,7 +57,10 @@ S = TypeVar("S", Call, Result)
 
 
 class NodeOwner:
-    """Implements `CounterOwner` for a node of a group."""
+    """Finds the node that owns the counters, and sends it requests.
+
+    It implements `CounterOwner` for a node of a group.
+    """
 
     def __init__(self, store: Store, broker: RabbitMQBroker, topology: Topology, membership: Membership) -> None:
         self._store = store
@@ -183,7 +186,9 @@ class NodeOwner:
         await self._membership.broadcast("counted", msgspec.msgpack.encode(Result(call.id, call.owner, reply)))
 
     async def _on_result(self, body: bytes) -> None:
-        """Every node records the owner, so that it does not begin at 1 if it runs alone one day."""
+        """Passes the owner's reply to the call that waits for it. Every node records the owner, so that it does not
+        begin at 1 if it runs alone one day.
+        """
         result = _decode(Result, body)
         future = self._pending.get(result.id)
         if future is not None and result.reply.refusal:
@@ -195,7 +200,7 @@ class NodeOwner:
 
 
 def join_nodes(bus: Bus) -> NodeOwner:
-    """The way to the owner for a bus on a broker."""
+    """Returns the connection to the owner of the counters for a bus on a broker."""
     node = bus.cluster.node
     membership = bus.cluster.membership
     assert isinstance(node, GroupNode)

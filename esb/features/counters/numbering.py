@@ -49,7 +49,9 @@ class Prepared(Struct, eq=False):
 
 
 class Numberer(SendWrapper):
-    """Numbers the deliveries of one target."""
+    """Inserts control numbers into the deliveries of one target as they are sent, and announces the acknowledgements
+    that they wait for.
+    """
 
     def __init__(self, spec: TargetSpec, services: BusServices, ask: AskOwner) -> None:
         super().__init__(spec, services)
@@ -118,7 +120,9 @@ class Numberer(SendWrapper):
     async def _insert_numbers(
         self, delivery: Delivery, numbering: Numbering, ticket: bytes, identity: object
     ) -> Prepared:
-        """The second ticket gives the same numbers to all targets that get the same bytes of a message."""
+        """Gets numbers from the counters, and writes them into the delivery's body. A second ticket gives the same
+        numbers to all targets that get the same bytes of a message.
+        """
         body = await delivery.body()
         counters = await _run(numbering.counters, body)
         if not counters:
@@ -135,7 +139,9 @@ class Numberer(SendWrapper):
     async def _announce(
         self, delivery: Delivery, rows: Sequence[StoredDelivery], ticket: bytes, within_s: float
     ) -> Sending | None:
-        """Tries every format, because a file that is only passed on has no known media type."""
+        """Tells the owner of the counters which acknowledgements a delivery waits for. Returns None if there are none.
+        It tries every format, because a file that is only passed on has no known media type.
+        """
         body = await delivery.body()
         parts = [part for numbering in self.formats.values() for part in await _run(numbering.awaited, body)]
         if not parts:

@@ -121,7 +121,7 @@ def find_stopped(transaction: Transaction, names: Sequence[str]) -> Counter | No
 
 
 def count(transaction: Transaction, names: Sequence[str]) -> list[int]:
-    """The next number of each counter. A name may come several times."""
+    """Advances each of these counters, and returns the numbers that they give. A name may come several times."""
     return [n for name in names for (n,) in transaction.db.execute(_NEXT, (name, transaction.now)).fetchall()]
 
 

@@ -35,7 +35,10 @@ CHECK_INTERVAL_S: Final = 2.0
 
 
 class CounterOwner(Protocol):
-    """The way to the owner. Its methods raise EsbError while the owner is unknown or away."""
+    """A connection to the store that owns the counters.
+
+    Its methods raise EsbError while the owner is unknown or away.
+    """
 
     async def is_here(self) -> bool:
         """Whether the store of this process is the owner."""
@@ -48,7 +51,7 @@ class CounterOwner(Protocol):
 
 
 class LocalOwner:
-    """The only store of a bus without workers and broker."""
+    """Serves requests for counters from this process's own store, as in a bus without workers and broker."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -70,7 +73,9 @@ class CounterCall(Struct, frozen=True, tag="counters"):
 
 
 class WorkerOwner:
-    """The worker whose store has the counters already, else the first one."""
+    """Sends requests for counters to the worker that owns them: the one whose store has them already, or else the
+    first.
+    """
 
     def __init__(self, store: Store, workers: WorkerGroup) -> None:
         self._local = LocalOwner(store)
@@ -95,7 +100,7 @@ class WorkerOwner:
 
 
 class CounterClient(CounterService):
-    """Asks the owner, and reports its absence as the health of the component `counters`."""
+    """Asks the owner of the counters for numbers, and reports its absence as the health of the component `counters`."""
 
     def __init__(self, owner: CounterOwner, store: Store, health: Callable[[str, str, str], None]) -> None:
         self.owner = owner
@@ -123,7 +128,9 @@ class CounterClient(CounterService):
         await self._store.write(clear)
 
     async def ask(self, request: CounterRequest) -> CounterReply:
-        """Raises NotAttempted when the sender has to wait: that never makes a dead letter."""
+        """Sends a request to the owner of the counters, and returns its reply. Raises NotAttempted when the sender has
+        to wait, which never makes a dead letter.
+        """
         try:
             async with asyncio.timeout(REQUEST_TIMEOUT_S):
                 reply = await self.owner.request(request)

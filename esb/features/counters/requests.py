@@ -50,8 +50,10 @@ CounterRequest = Count | Expect | Failed | Acknowledge | Merge
 
 
 class CounterReply(Struct, frozen=True, kw_only=True):
-    """`unknown` are the titles of answers to nothing that was sent. `refusal` is the reason why the sender has to
-    wait."""
+    """The owner's reply to a request about counters or acknowledgements.
+
+    `unknown` are the titles of answers to nothing that was sent. `refusal` is the reason why the sender has to wait.
+    """
 
     numbers: Sequence[int] = ()
     unknown: Sequence[str] = ()

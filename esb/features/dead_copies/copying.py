@@ -29,7 +29,10 @@ _READ_ORIGINAL: Final = f"SELECT {_ORIGINAL} FROM message m LEFT JOIN body b ON 
 
 
 def copy_dead_letter(running: RunningConfig, files: BodyFiles, transaction: Transaction, item: Settlement) -> None:
-    """The request of a step is not copied: its message is held, and asks again when it is released."""
+    """Stores a copy of a dead letter as a new message for the `dead_letters` of its target.
+
+    The request of a step is not copied: its message is held, and asks again when it is released.
+    """
     row = item.delivery
     target = running.config.targets.get(row.target)
     if target is None or target.dead_letters is None or row.is_request or PROBE_HEADER in row.headers:
@@ -89,7 +92,10 @@ def _copy_original(
 
 
 def _is_stored_as_json(trace: bytes | None, route: RouteSpec | None) -> bool:
-    """A part of a tree or of a workbook has no bytes of its own, but it keeps the media type of its whole."""
+    """Whether the stored body of a part is JSON, whatever its media type says.
+
+    A part of a tree or of a workbook has no bytes of its own, but it keeps the media type of its whole.
+    """
     steps = [] if route is None else steps_before_split(route)
     return bool(unpack_values(trace).get("raw_json")) or any("packed" in step.codec_traits for step in steps)
 
@@ -102,6 +108,6 @@ def _locate(db: sqlite3.Connection, body: int) -> tuple[bytes | None, str | None
 
 
 def _copy_body(files: BodyFiles, data: bytes | None, file: str | None, media: str) -> NewBody:
-    """The copy has a body of its own, because the dead letter may be deleted first."""
+    """Duplicates a body for the copy of a dead letter, because the dead letter may be deleted first."""
     body = NewBody(data=data, size=len(data)) if data is not None else files.copy(str(file))
     return replace(body, media=media)

@@ -58,7 +58,7 @@ class Position(Struct, frozen=True):
 
     @property
     def table(self) -> str | None:
-        """None when all are finished."""
+        """The table that is converted next, or None when all are finished."""
         return next((name for name in TABLES if name not in self.finished), None)
 
 
@@ -108,7 +108,10 @@ def find_unconverted(db: sqlite3.Connection, key_ids: Sequence[str]) -> list[str
 
 
 class Conversion:
-    """`activity` says what is done after the rows, and `error` why the last attempt has failed."""
+    """Encrypts all rows and files of one store with its current key, while the bus runs.
+
+    `activity` says what is done after the rows, and `error` why the last attempt has failed.
+    """
 
     def __init__(self, store: Store) -> None:
         self.activity = ""
@@ -153,7 +156,10 @@ class Conversion:
         log.info("the store is encrypted with the key %s, and needs no other", self._store.keys.current)
 
     async def _require_room(self) -> None:
-        """Each file is copied once. With the first key the rows grow, and the database is rewritten."""
+        """Raises StoreError if the disk lacks the room for the conversion.
+
+        Each file is copied once. With the first key the rows grow, and the database is rewritten.
+        """
         work = "encrypting the store"
         needed = WAL_BYTES + await asyncio.to_thread(self._bodies.largest_unconverted_bytes)
         if NO_KEY not in self._store.keys.earlier:
@@ -181,7 +187,9 @@ class Conversion:
             await _run_to_its_end(job)
 
     async def _check_rows(self) -> None:
-        """A value with a key that is then forgotten would be lost."""
+        """Raises StoreError and restarts the conversion if a value still has an earlier key. That value would be lost
+        when the key is forgotten.
+        """
         self.activity = "checking the rows"
         earlier = [name for name in self._store.keys.earlier if name != NO_KEY]
         if tables := await self._scan(partial(find_unconverted, key_ids=earlier)):
@@ -199,7 +207,9 @@ class Conversion:
 
 
 async def _run_to_its_end(job: Callable[[], None]) -> None:
-    """A cancelled conversion waits for its thread, which must not write when the store is closed."""
+    """Runs a job in a thread, and waits for its end even when cancelled. The thread must not write when the store is
+    closed.
+    """
     running = asyncio.ensure_future(asyncio.to_thread(job))
     try:
         await asyncio.shield(running)
@@ -217,7 +227,9 @@ def _restart(transaction: Transaction, total: int) -> None:
 
 
 def _remove_old_bytes(db: sqlite3.Connection, folder: Path, keys: StoreKeys) -> None:
-    """Only a new file is certain to have no plain bytes. Senders wait for that, so that a rotation does without."""
+    """Removes plain or outdated bytes from the database's files. After the first key the database is rewritten, because
+    only a new file is certain to have no plain bytes. Senders wait for a rewrite, so a rotation only empties the WAL.
+    """
     if NO_KEY in keys.earlier:
         purge_database(db, folder)
     else:

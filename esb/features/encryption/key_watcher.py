@@ -67,7 +67,9 @@ def _add_keys(db: sqlite3.Connection, keys: Keys) -> None:
 
 
 def _use_keys(db: sqlite3.Connection, keys: Keys, file: Path) -> None:
-    """The shared cipher changes after the commit: no file may get a key that the store does not name."""
+    """Switches the database to new keys in one transaction. The shared cipher changes after the commit: no file may get
+    a key that the store does not name.
+    """
     assert isinstance(db, SealingConnection) and isinstance(db.cipher, KeyedCipher)
     shared = db.cipher
     new = KeyedCipher(keys)
@@ -130,7 +132,9 @@ def _read_keys(folder: Path) -> StoreKeys:
 
 
 class KeyWatcher:
-    """For a store that has a key. A secret that cannot be used changes nothing; the status says why."""
+    """Watches the secret of `[bus] encrypt`, and gives an encrypted store its changed keys. A secret that cannot be
+    used changes nothing, and the status says why.
+    """
 
     def __init__(self, running: RunningConfig, store: Store, tasks: Tasks, conversion: Conversion) -> None:
         self._running = running
@@ -186,17 +190,25 @@ class KeyWatcher:
         self._fault = fault
 
     def _is_in_use(self, keys: Keys) -> bool:
-        """The cipher alone does not tell: it has an added key at once, and may have the keys of a failed change."""
+        """Whether the store has completely switched to these keys.
+
+        The cipher alone does not tell: it has an added key at once, and may have the keys of a failed change.
+        """
         return keys == self._taken == self._store.cipher.keys
 
     def _settle_s(self) -> float:
-        """Each worker keeps the value of a plugin's secret for a while."""
+        """Returns the seconds for which a changed secret must stay the same before its key is used.
+
+        Each worker keeps the value of a plugin's secret for a while.
+        """
         config = self._running.config
         reference = config.secrets.get(str(config.bus.encrypt).removeprefix("secret:"))
         return SETTLE_S + (RENEW_AFTER_S if isinstance(reference, PluginReference) else 0.0)
 
     async def _use(self, keys: Keys) -> None:
-        """A conversion that went on would forget a key that it has not replaced."""
+        """Switches the store to new keys, and restarts the conversion. A conversion that went on would forget a key
+        that it has not replaced.
+        """
         self._converting.cancel()
         await asyncio.wait((self._converting,))
         try:

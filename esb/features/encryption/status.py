@@ -18,7 +18,9 @@ from esb.message.cipher import Cipher
 
 
 async def encryption_problems(control: ControlBus) -> list[ProblemJson]:
-    """An operator removes an old key when the status has none of these."""
+    """Lists the problems of the encryption: a running conversion, a secret that differs from the keys in use, and plain
+    temporary files. An operator may remove an old key when the status has none of these.
+    """
     running = None if control.bus is None else control.bus.store.cipher
     stored = await control.query(read_keys)  # once: a rotation between two reads would hide both reasons
     reasons = [

@@ -39,7 +39,9 @@ def subject() -> None:
 
 
 def _find(file: Path | None, subject: str, also: Sequence[str] = ()) -> Found:
-    """The findings of all stores. One store alone has followed its links itself."""
+    """Searches all stores for a subject, again and again until they give no new links. A single store has followed its
+    links itself.
+    """
     links = [f"origin:{uid}" for uid in also]
     for _ in range(MAX_ROUNDS):
         found: Found = call_api(file, "POST", "/subject/find", {"subject": subject, "links": links})
@@ -56,7 +58,7 @@ def _require_all(*responses: Mapping[str, object]) -> None:
 
 
 def _require_empty(inboxes: Sequence[Place]) -> None:
-    """Ends with 3 while messages are in no store yet."""
+    """Exits with 3 if an inbox has messages, because they are in no store yet and were not searched."""
     if inboxes:
         lines = [f"{inbox['name']}: {inbox['what']}" for inbox in inboxes]
         raise CommandError("\n".join(["not complete; repeat the command when the inboxes are empty:", *lines]), 3)
@@ -177,7 +179,9 @@ def erase(
 
 
 def _finish_search(file: Path | None, request: Mapping[str, object], last: Proof) -> Proof:
-    """A large store needs several requests for its search."""
+    """Repeats the request until the search for what is left has ended, and returns the result. A large store needs
+    several requests.
+    """
     while not last["is_searched"]:
         print_line("the messages are erased; the search for what is left goes on", err=True)
         response: Proof = call_api(file, "POST", "/subject/search", request)

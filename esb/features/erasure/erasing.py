@@ -70,7 +70,9 @@ _ALWAYS: Final = {
 
 
 class Item(TypedDict):
-    """A message. A `shared` one may have other people's data too. `stays` is the reason why it is not erased now."""
+    """A message that was found for a subject. A `shared` one may have other people's data too. `stays` is the reason
+    why it is not erased now.
+    """
 
     id: str
     route: str
@@ -80,13 +82,18 @@ class Item(TypedDict):
 
 
 class Place(TypedDict):
+    """A place that a search or an erasure does not reach, and `what` may be there."""
+
     name: Identity[str]
     what: str
 
 
 class TargetCounts(TypedDict):
-    """`received`: deliveries that the target has or may have. `dropped`: those that waited or were dead. `queued`:
-    dropped ones that a broker has, or that were under way."""
+    """The numbers of a subject's deliveries to one target.
+
+    `received`: deliveries that the target has or may have. `dropped`: those that waited or were dead. `queued`: dropped
+    ones that a broker has, or that were under way.
+    """
 
     target: Identity[str]
     received: int
@@ -95,6 +102,8 @@ class TargetCounts(TypedDict):
 
 
 class Counts(TypedDict):
+    """The numbers of messages, records and groups that an erasure concerns."""
+
     messages: int
     shared: int
     waiting: int
@@ -104,7 +113,7 @@ class Counts(TypedDict):
 
 
 class Findings(TypedDict):
-    """`not_seen` are the messages that cannot be found by the key."""
+    """What the stores have of a subject. `not_seen` are the messages that cannot be found by the key."""
 
     key: str
     stores: list[str]
@@ -116,7 +125,10 @@ class Findings(TypedDict):
 
 
 class Found(Findings):
-    """`inboxes` have messages that no store has yet."""
+    """The response to a search for a subject, with its legal holds and the links to other stores.
+
+    `inboxes` have messages that no store has yet.
+    """
 
     inboxes: list[Place]
     holds: list[str]
@@ -124,12 +136,17 @@ class Found(Findings):
 
 
 class ExportedRow(TypedDict):
+    """One row of the subject from a message that has other people's rows too."""
+
     message: str
     body: BodyJson | None
 
 
 class Exported(Findings):
-    """`rows` are the subject's rows in shared parts of a split with `size`."""
+    """The export of a subject's own messages.
+
+    `rows` are the subject's rows in shared parts of a split with `size`.
+    """
 
     exported: list[MessageDetails]
     rows: list[ExportedRow]
@@ -137,7 +154,10 @@ class Exported(Findings):
 
 
 class Receipt(Findings, Proof):
-    """`not_purged` says why erased bytes may still be in the files of a store."""
+    """The receipt of an erasure: what was erased, what is left, and what was not reached.
+
+    `not_purged` says why erased bytes may still be in the files of a store.
+    """
 
     receipt: str
     erased_at: str
@@ -192,7 +212,9 @@ async def list_unseen(control: ControlBus, key: str, late: LateKeys, value: str 
 
 
 async def find_subject(control: ControlBus, request: SubjectRequest) -> Found:
-    """All that an erasure would do. Nothing is changed, but the search is recorded."""
+    """Finds the messages of a subject, and says what an erasure would do. Nothing is changed, but the search is
+    recorded.
+    """
     inboxes = await _list_inboxes(control)
     subject, sources, late = await _parse(control, request)
     plan, effects, links = await control.query(_survey, sources, subject, request.get("links", []))
@@ -232,7 +254,9 @@ async def export_subject(control: ControlBus, request: ExportRequest) -> Exporte
 
 
 async def _list_inboxes(control: ControlBus) -> list[Place]:
-    """Call it before the store is read, or a message that moves there meanwhile would be in neither."""
+    """Lists the inboxes with messages that no store has yet. Call it before the store is read, or a message that moves
+    there meanwhile would be in neither.
+    """
     return [
         {"name": f"inbox.{control.names.shown('route', name)}", "what": INBOX_NOT_SEARCHED}
         for name in await count_unstored(control)
@@ -285,7 +309,9 @@ async def search_subject(control: ControlBus, request: SearchRequest) -> Proof:
 async def _search(
     control: ControlBus, request: SearchRequest, subject: Subject, receipt: str, late: LateKeys | None = None
 ) -> Proof:
-    """The journal gets the result, with the places that the person has accepted."""
+    """Begins or continues the search for what an erasure has left, and returns its state. The audit log gets the final
+    result, with the places that the operator has accepted.
+    """
     searches = require_store(control)[1].searches
     if (receipt, subject) not in searches:
         late = late or await compute_late_keys(control, subject.name, save=False)
@@ -330,6 +356,7 @@ def _may_exist(folder: Path) -> bool:
 
 
 def _list_unreached(control: ControlBus, outcome: Outcome) -> Mapping[str, str]:
+    """Lists the places that an erasure cannot reach, such as targets and backups, each with what may be there."""
     effects = outcome.effects
     targets = sorted(control.names.shown("target", name) for name in effects.received | effects.queued)
     places = {f"target {name}": "it has or may have messages" for name in targets}
@@ -352,7 +379,9 @@ def _list_unreached(control: ControlBus, outcome: Outcome) -> Mapping[str, str]:
 
 
 async def _parse(control: ControlBus, request: SubjectRequest) -> tuple[Subject, Sources, LateKeys]:
-    """The keys of older messages are computed for this request alone: it only looks."""
+    """Parses the subject of a request, and prepares the search for it. The keys of older messages are computed for this
+    request alone, and are not saved.
+    """
     subject = await parse_subject(control, request["subject"])
     late = await compute_late_keys(control, subject.name, save=False, seconds=FIND_KEYS_S if control.bus else inf)
     return subject, replace(describe_sources(control.config, control.access.bodies), late_keys=late.keys), late
@@ -361,6 +390,7 @@ async def _parse(control: ControlBus, request: SubjectRequest) -> tuple[Subject,
 def _survey(
     db: sqlite3.Connection, sources: Sources, subject: Subject, links: Collection[str]
 ) -> tuple[Plan, Effects, set[str]]:
+    """Plans an erasure without changing anything. Returns the plan, its effects, and the links for other stores."""
     plan = erasure.plan_erasure(db, sources, subject, links)
     more = traces.find_links(db, plan.family, plan.erased)
     return plan, erasure.count_effects(db, plan), plan.family.links | more

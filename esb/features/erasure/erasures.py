@@ -93,7 +93,7 @@ class HoldComparison:
 
 
 def _read_names(response: bytes) -> set[str]:
-    """A node of a version without holds has none."""
+    """Returns the names of the legal holds in another node's response. A node of a version without holds has none."""
     return {item["name"] for item in json.loads(response).get("holds", ())}
 
 
@@ -141,13 +141,18 @@ def _makes_references(config: Config, route: RouteSpec) -> bool:
 
 
 class RunningParts(Struct, frozen=True):
+    """The parts of a running bus that may have erased messages in memory."""
+
     outbound: Outbound
     staged: StagedWork
 
 
 class Outcome(Struct, frozen=True):
-    """`under_way` counts the attempts that ran during the erasure, by target. `not_purged` says why the bytes may still
-    be in the files."""
+    """The result of an erasure in one store.
+
+    `under_way` counts the attempts that ran during the erasure, by target. `not_purged` says why the bytes may still be
+    in the files.
+    """
 
     plan: Plan
     effects: Effects
@@ -156,7 +161,10 @@ class Outcome(Struct, frozen=True):
 
 
 class Erasures:
-    """`running` is None for a stopped bus."""
+    """Erases personal data from one store, and lists the messages under its legal holds.
+
+    `running` is None for a stopped bus.
+    """
 
     def __init__(self, store: Store, running: RunningParts | None = None) -> None:
         self._store = store
@@ -182,7 +190,10 @@ class Erasures:
         return await asyncio.shield(self._run(change, uids))
 
     async def _run(self, erase: Callable[[Transaction], tuple[Plan, Effects]], uids: Collection[str] = ()) -> Outcome:
-        """`uids` are messages of other nodes, whose receipts are erased too."""
+        """Commits an erasure, wakes what waits for its messages, and purges the database's files.
+
+        `uids` are messages of other nodes, whose receipts are erased too.
+        """
         from esb.features.cluster.nodes.receipts import erase_receipts
 
         def change(transaction: Transaction) -> tuple[Plan, Effects]:
@@ -213,7 +224,9 @@ class Erasures:
         return Counter({name: len(some) for name, some in begun.items() if some})
 
     async def _purge(self) -> str:
-        """Returns the reason why the erased bytes may still be in the database's files; "" when they are gone."""
+        """Rewrites the database, so that no erased bytes stay in its files. Returns the reason for a failure, or ""
+        when they are gone.
+        """
         self._finish_at = self._store.clock.now() + FINISH_INTERVAL_S
         try:
             await self._store.writer.run_outside_transaction(partial(purge_database, folder=self._store.folder))
@@ -246,7 +259,7 @@ class Erasures:
             raise EsbError(f"erased bytes may still be in the files: {self._not_purged}")
 
     def _forget_deliveries(self) -> None:
-        """Keeps only the erased deliveries that a lane still has."""
+        """Shrinks the store's set of erased deliveries to those that a lane still has in memory."""
         erased = self._store.erased_deliveries
         if erased and self._running is not None:
             windows = self._running.outbound.relay.windows.values()

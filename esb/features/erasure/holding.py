@@ -27,7 +27,10 @@ _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 
 
 class HoldJson(TypedDict):
-    """`on` is the route, or the name of the subject's key. `stores` is the number of stores that have the hold."""
+    """A legal hold in a response.
+
+    `on` is the route, or the name of the subject's key. `stores` is the number of stores that have the hold.
+    """
 
     name: Identity[str]
     on: str
@@ -46,16 +49,22 @@ class WaitingErasure(TypedDict):
 
 
 class Holds(TypedDict):
+    """The legal holds and the unfinished erasures. `stores` is the number of stores that have responded."""
+
     holds: list[HoldJson]
     erasures: list[WaitingErasure]
     stores: int
 
 
 class Placed(Holds):
+    """The holds after one was placed. `not_seen` are the messages that its key cannot find."""
+
     not_seen: list[Place]
 
 
 class Released(TypedDict):
+    """The name of a legal hold that has ended."""
+
     released: str
 
 

@@ -38,8 +38,11 @@ AND id NOT IN (SELECT message FROM keyed WHERE name = ?) ORDER BY id"""
 
 
 class LateKeys(Struct):
-    """The `keys` that were computed and not saved, by row. The rest counts messages by route: those whose keys are
-    `saved`, those that cannot be read, those without a body, and those for which there was no time."""
+    """The result of computing business keys for messages that were stored without them.
+
+    The `keys` that were computed and not saved, by row. The rest counts messages by route: those whose keys are
+    `saved`, those that cannot be read, those without a body, and those for which there was no time.
+    """
 
     keys: dict[int, BusinessKeys] = {}
     saved: Counter[str] = field(default_factory=Counter)
@@ -67,7 +70,9 @@ async def compute_late_keys(control: ControlBus, name: str, *, save: bool, secon
 def _find_lacking(
     db: sqlite3.Connection, name: str, keyed: set[tuple[str, bool]]
 ) -> tuple[dict[str, dict[int, bool]], Counter[str]]:
-    """For each route its rows, each with whether an erasure searches its text anyway; and the rows without a body."""
+    """Finds the messages that lack the key `name`. Returns their rows by route, each with whether an erasure searches
+    its text anyway, and the number of those without a body.
+    """
     lacking: dict[str, dict[int, bool]] = {}
     pruned: Counter[str] = Counter()
     for row, route, is_part, has_body, is_searched in db.execute(_LACKING, (name,)):

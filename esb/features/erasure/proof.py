@@ -51,7 +51,9 @@ AND d.state = 'dropped' AND d.maybe_sent"""
 
 
 class Remainder(TypedDict):
-    """A place that has the value, or that was not searched. `examples` are ids of messages, or names of files."""
+    """A place that still has the erased value, or that was not searched. `examples` are ids of messages, or names of
+    files.
+    """
 
     name: Identity[str]
     what: str
@@ -61,8 +63,10 @@ class Remainder(TypedDict):
 
 
 class Proof(TypedDict):
-    """The result of the search, once `is_searched` is true. `accepted` are the places that the request has named.
-    `labels` are the names behind which a short value was searched; "" for a longer one."""
+    """The result of the search for what an erasure has left. It is complete once `is_searched` is true. `accepted` are
+    the places that the request has named. `labels` are the names behind which a short value was searched; "" for a
+    longer one.
+    """
 
     is_searched: bool
     remains: list[Remainder]
@@ -71,7 +75,7 @@ class Proof(TypedDict):
 
 
 class FinalSearch:
-    """The search of one erasure in one store."""
+    """Searches one store and its files, step by step, for what an erasure has left of a subject's value."""
 
     def __init__(self, config: Config, subject: Subject, without_keys: Collection[tuple[str, int]] = ()) -> None:
         labels = sorted({subject.name, *_field_names(config, subject.name)})
@@ -105,7 +109,7 @@ class FinalSearch:
         yield from self._search.search_tests((config.folder / TEST_FILES).parent)
 
     async def proceed(self, control: ControlBus) -> None:
-        """Searches on, also when the caller stops waiting."""
+        """Continues the search, in a running bus for a limited time. It goes on when the caller stops waiting."""
         await asyncio.shield(self._proceed(control))
 
     async def _proceed(self, control: ControlBus) -> None:

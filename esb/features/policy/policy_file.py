@@ -35,6 +35,8 @@ class RuleSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class Rule(Struct, frozen=True):
+    """A rule of `policy.toml`, with its compiled conditions."""
+
     name: str
     spec: RuleSpec
     when: Program
@@ -51,7 +53,7 @@ class RuleWaiver(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class Policy(Struct, frozen=True):
-    """The whole file. `source_map` has the places in it."""
+    """The rules and waivers of `policy.toml`. `source_map` has their places in the file."""
 
     rules: Sequence[Rule]
     waivers: Sequence[RuleWaiver]
@@ -59,8 +61,9 @@ class Policy(Struct, frozen=True):
 
 
 def has_policy(config: Config) -> bool:
-    """Whether the file is beside the configuration; a broken link counts. A part of the configuration may have its
-    name."""
+    """Whether `policy.toml` is beside the configuration. A broken link counts. A file of this name that is a part of
+    the configuration does not.
+    """
     return POLICY_NAME not in config.file_texts and os.path.lexists(config.folder / POLICY_NAME)
 
 

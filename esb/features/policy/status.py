@@ -20,7 +20,10 @@ _LAST: Final[WeakKeyDictionary[Bus, tuple[object, list[ProblemJson]]]] = WeakKey
 
 
 async def list_breaches(control: ControlBus) -> list[ProblemJson]:
-    """A rollback, an ended waiver and a new rule lead to a breach that no check has refused."""
+    """Lists the rules of `policy.toml` that the running configuration breaks.
+
+    A rollback, an ended waiver and a new rule lead to a breach that no check has refused.
+    """
     bus = control.bus
     config = control.config
     now = control.current_time

@@ -26,7 +26,7 @@ _NOT_EVALUATED: Final = "E871"
 
 
 class Checked(NamedTuple):
-    """One thing that rules are checked for, with their variables."""
+    """The bus, a route or a target for which rules are checked, with the variables that they see."""
 
     subject: Subject
     place: Place
@@ -102,7 +102,9 @@ def _describe_end(spec: ComponentSpec, auth: str | None) -> dict[str, Any]:
 
 
 def check_policy(config: Config, now: float) -> Verdict:
-    """The verdict at a time. Errors of the file itself are among its problems."""
+    """Checks a configuration against `policy.toml`, with the waivers that apply at `now`. Errors of the file itself are
+    among the problems.
+    """
     try:
         policy = read_policy(config)
     except ConfigError as error:

@@ -13,9 +13,10 @@ from esb.features.quality import daily_figures
 
 
 class QualityCounters:
-    """Forwards every event, and counts duplicates and rejected messages for the store, which has no rows for them.
+    """Counts duplicates and refused messages for `esb quality`, because the store has no rows for them.
 
-    A killed process loses the counts since the last `save`, but no message.
+    It also passes every event on to `counters`. A killed process loses the counts since the last `save`, but no
+    message.
     """
 
     def __init__(self, counters: Counters, store: Store) -> None:

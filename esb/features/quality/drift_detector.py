@@ -45,8 +45,11 @@ MAX_SAMPLE_PARTS: Final = 1000
 
 
 class DriftDetector:
-    """`planner` returns the planner of a route, which reads its messages. Values are stored as hashes made with
-    the key of the pseudonyms."""
+    """Samples the newest messages of each route, and records how their fields and volume differ from the usual ones.
+
+    `planner` returns the planner of a route, which reads its messages. Values are stored as hashes made with the key of
+    the pseudonyms.
+    """
 
     def __init__(
         self, context: StageContext, planner: Callable[[str], Planner | None], config: Callable[[], Config]

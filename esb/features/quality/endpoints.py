@@ -27,14 +27,23 @@ _RULE_PREFIX: Final = "/"
 
 
 class QualityRequest(TypedDict, total=False):
+    """A request for the data quality of the last `days` days."""
+
     days: Count
 
 
 class AcceptDriftRequest(Action):
+    """A request to accept the changes in a route's messages as normal."""
+
     route: str
 
 
 class Figures(TypedDict):
+    """The counts of data quality.
+
+    `items` are all that could have been quarantined, with parts in place of their whole.
+    """
+
     accepted: int
     refused: int
     quarantined: int
@@ -44,36 +53,50 @@ class Figures(TypedDict):
 
 
 class NamedFigures(Figures):
+    """The counts of one day, whose date is `name`."""
+
     name: Identity[str]
 
 
 class SourceScore(Figures):
+    """The data quality of one source, with the quarantined messages by rule."""
+
     name: Identity[PartName]
     sender: str
     rules: list[NamedCount]
 
 
 class Score(Figures):
+    """The data quality of a route or source: its totals, the quarantined messages by rule, and each day."""
+
     name: Identity[RouteName]
     rules: list[NamedCount]
     days: list[NamedFigures]
 
 
 class RouteScore(Score):
+    """The data quality of a route, and of each source if it has several."""
+
     sources: list[SourceScore]
 
 
 class RouteDrift(TypedDict):
+    """The changes in a route's messages that nobody has accepted yet."""
+
     name: Identity[RouteName]
     news: list[NamedTime]
 
 
 class Quality(WithNext):
+    """The data quality and the drift of all routes."""
+
     routes: list[RouteScore]
     drift: list[RouteDrift]
 
 
 class DriftAccepted(WithNext):
+    """The number of changes that were accepted as normal."""
+
     agreed: int
 
 
@@ -203,6 +226,7 @@ def _figures(count: Callable[[str], int]) -> Figures:
 
 
 async def _keep_own(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Reduces a response to the routes that the user may see."""
     return {**{name: of_routes(limit, response[name]) for name in ("routes", "drift")}, "next": "esb held list"}
 
 

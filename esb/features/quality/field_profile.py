@@ -67,7 +67,9 @@ class Cell(NamedTuple):
 
 
 def as_cell(value: Any) -> Any:
-    """A Cell for such a text, None for an empty one, else the value."""
+    """Returns a Cell for a text that looks like a number or a date, None for an empty text, and any other value
+    unchanged.
+    """
     if not isinstance(value, str):
         return value
     found = _CELL_FORMS.fullmatch(value) if len(value) < _MAX_CELL_CHARS else None
@@ -75,10 +77,13 @@ def as_cell(value: Any) -> Any:
 
 
 class Field(Struct, omit_defaults=True):
-    """One field: in how many messages it had a value, in all (`full`) and in this block (`late`); its types, and the
-    hashes of its values while there are few (None: there are many). `reported` is the share of messages without it
-    that was reported last, until the share is usual again. `files` counts the messages whose parts all had one
-    value (None: the parts of a message have differed)."""
+    """The statistics of one field in a route's messages.
+
+    `full` counts the messages in which it had a value, and `late` those of this block. `values` has the hashes of its
+    values while there are few, and is None when there are many. `reported` is the share of messages without it that was
+    reported last, until the share is usual again. `files` counts the messages whose parts all had one value, and is
+    None once the parts of a message have differed.
+    """
 
     full: int = 0
     late: int = 0
@@ -120,14 +125,14 @@ class Baseline(Struct, omit_defaults=True):
     unused: set[str] = set()
 
     def use_contract(self, contract: str) -> None:
-        """Starts anew with another contract, which describes other messages."""
+        """Resets the learned fields if the route has another contract, which describes other messages."""
         if contract != self.contract:
             self.contract = contract
             self.count = 0
             self.fields = {}
 
     def learn(self, tree: Any, key: bytes, now: float) -> None:
-        """Adds one message."""
+        """Adds the fields of one message to the baseline, and records what deviates from it."""
         self._learn(_values_by_place(tree), key, now, is_complete=self.count >= LEARNING_MESSAGES)
 
     def learn_parts(self, trees: Iterable[Any], key: bytes, now: float, *, is_typed: bool) -> None:

@@ -69,8 +69,11 @@ def read_rejected(
 
 
 class SenderDigests:
-    """The end of a period is committed with its digest: each period is sent once, also after a crash. `make_acceptor`
-    returns the acceptor of a route for the name of a source."""
+    """Sends each sender a periodic summary of its quarantined messages.
+
+    The end of a period is committed with its digest: each period is sent once, also after a crash. `make_acceptor`
+    returns the acceptor of a route for the name of a source.
+    """
 
     def __init__(self, store: Store, clock: Clock, make_acceptor: Callable[[str, str], Accept]) -> None:
         self._store = store

@@ -46,7 +46,10 @@ class UsedFields:
         keys: Sequence[str],
         visited: tuple[str, ...],
     ) -> bool:
-        """A recipient uses each field that it gets."""
+        """Whether these steps, or the recipient behind them, use the field with the path `keys`.
+
+        A recipient uses each field that it gets.
+        """
         for step in steps:
             if _is_used_by_step(step, keys):
                 return True

@@ -1,4 +1,7 @@
-"""The report on a period: volume, failures, causes and delays."""
+"""The report on a period: volume, failures, causes and delays.
+
+`period_figures.py` reads the figures from a store, `endpoints.py` serves them, and `commands.py` prints `esb report`.
+"""
 
 from __future__ import annotations
 

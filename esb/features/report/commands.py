@@ -39,6 +39,8 @@ _TARGET_COLUMNS: Final = ("planned", "delivered", "waiting", "dead", "expired", 
 
 
 class ComparedFigure(TypedDict):
+    """One figure with its values in this period and in the one before."""
+
     name: str
     now: float | None
     before: float | None
@@ -53,8 +55,9 @@ def _time_to_resolve(incident: ReportedIncident) -> float:
 
 
 def compare_periods(report: Report) -> list[ComparedFigure]:
-    """Each figure with its values `now` and `before`; times are in seconds, and None without a resolved incident. An
-    incident belongs to the period in which it was opened."""
+    """Compares the figures of the report's period with those of the period before. Times are in seconds, and None
+    without a resolved incident. An incident belongs to the period in which it was opened.
+    """
     since = _seconds(report["since"])
     incidents = report["incidents"]
     begin = _seconds(report["previous"]["since"])
@@ -209,7 +212,10 @@ def _list_limits(response: Report) -> Iterator[str]:
 
 
 def _failed_share(route: RouteReport) -> str:
-    """The parts of a split message count in its place, as in `esb quality`."""
+    """Formats the share of a route's messages that have failed.
+
+    The parts of a split message count in its place, as in `esb quality`.
+    """
     came = route["accepted"] + route["made"] - route.get("split", 0) + route["refused"]
     failed = sum(route[key] for key in ("refused", "quarantined", "parked", "dead", "expired"))
     return format_percent(failed / came) if came else ""

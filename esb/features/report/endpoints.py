@@ -25,10 +25,14 @@ from esb.message.csv.joined_rows import JOINED_ENTRY
 
 
 class ReportRequest(TypedDict, total=False):
+    """A request for the report since a time, or for a duration such as 24h."""
+
     since: str
 
 
 class RouteReport(TypedDict):
+    """The counts of one route's messages in a period. `made` were made inside the bus, such as parts."""
+
     name: Identity[RouteName]
     made: int
     split: int
@@ -44,6 +48,8 @@ class RouteReport(TypedDict):
 
 
 class TargetReport(TypedDict):
+    """The counts of one target's deliveries in a period. `delays` counts them by the time that they took."""
+
     name: Identity[TargetName]
     waiting: int
     planned: int
@@ -57,6 +63,8 @@ class TargetReport(TypedDict):
 
 
 class CauseJson(TypedDict):
+    """One kind of failure at a route or a target, with the items and the time that it has cost."""
+
     name: Identity[PartAndMore]
     place: PartName
     cause: str
@@ -67,6 +75,8 @@ class CauseJson(TypedDict):
 
 
 class CaseHits(TypedDict):
+    """The number of messages that one case of a route has matched."""
+
     name: Identity[RouteAndMore]
     route: str
     case: str
@@ -74,6 +84,8 @@ class CaseHits(TypedDict):
 
 
 class PreviousPeriod(TypedDict):
+    """The counts of the period before the report's own."""
+
     since: str
     until: str
     routes: list[RouteReport]
@@ -81,7 +93,10 @@ class PreviousPeriod(TypedDict):
 
 
 class ReportedIncident(TypedDict):
-    """It has no numbers: each worker and node has a copy, and they would be added up."""
+    """An incident of the alerts in a report.
+
+    It has no numbers: each worker and node has a copy, and they would be added up.
+    """
 
     name: Identity[str]
     subject: str
@@ -91,6 +106,8 @@ class ReportedIncident(TypedDict):
 
 
 class CallerJson(TypedDict):
+    """The calls of one caller to one version of a source."""
+
     name: Identity[PartAndMore]
     source: PartName
     address: str
@@ -103,6 +120,8 @@ class CallerJson(TypedDict):
 
 
 class Report(TypedDict):
+    """The report on a period. `first` is the hour of the oldest message that the store has ever had."""
+
     bus: str
     since: str
     until: str

@@ -62,9 +62,12 @@ class Cause(Struct, frozen=True):
 
 
 class PeriodFigures(Struct, frozen=True, kw_only=True):
-    """`routes` and `targets` have the accounting entries by name; `pruned` is the number of deleted rows. `first` is
-    the hour of the oldest message that the store has ever had. `delays` has for each target the number and the seconds
-    of its deliveries, by the index of their bound in `DELAY_BOUNDS_S`. `cases` counts by route and case."""
+    """The figures of one store for the period of a report.
+
+    `routes` and `targets` have the accounting entries by name; `pruned` is the number of deleted rows. `first` is the
+    hour of the oldest message that the store has ever had. `delays` has for each target the number and the seconds of
+    its deliveries, by the index of their bound in `DELAY_BOUNDS_S`. `cases` counts by route and case.
+    """
 
     first: float | None
     routes: Mapping[str, Counter[str]]

@@ -1,4 +1,8 @@
-"""Compares the responses of an old and a new target."""
+"""Compares the responses of an old and a new target (shadow traffic).
+
+Begin with `comparison.py`. `queries.py` stores the responses and counts the differences, and `commands.py` has `esb
+compare`.
+"""
 
 from __future__ import annotations
 

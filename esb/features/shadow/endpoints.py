@@ -24,10 +24,14 @@ from esb.features.shadow.queries import EQUAL, NOT_COMPARED, ResponseDifference
 
 
 class ComparedRequest(Withholding, total=False):
+    """A request for the comparison of one target, or of all."""
+
     target: str
 
 
 class DifferenceJson(TypedDict):
+    """One kind of difference between responses: how often it occurred, with the last example and its message."""
+
     name: Identity[str]
     n: int
     first: Earliest[str]
@@ -37,11 +41,15 @@ class DifferenceJson(TypedDict):
 
 
 class Comparison(ComparisonCounts):
+    """The counts of one compared target, with each kind of difference."""
+
     first: Earliest[str | None]
     differences: list[DifferenceJson]
 
 
 class Comparisons(TypedDict):
+    """The comparisons of all selected targets."""
+
     targets: list[Comparison]
     next: str | None
 

@@ -31,7 +31,10 @@ MIN_USED_SHARE: Final = 0.1
 
 
 class SpaceForecast:
-    """`problems` is renewed each hour, and after a change of the configuration."""
+    """Predicts whether the routes will fill `retain.space` before their retention times end.
+
+    `problems` is renewed each hour, and after a change of the configuration.
+    """
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus

@@ -1,4 +1,4 @@
-"""Lookups whose rows come from a database."""
+"""Lookups whose rows come from a database. Begin with `lookup_refresh.py`, which reads them on their schedule."""
 
 from __future__ import annotations
 

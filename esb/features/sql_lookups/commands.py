@@ -19,6 +19,8 @@ from esb.redaction import Secrets
 
 
 class LookupRow(TypedDict):
+    """A lookup that was read, and whether its rows are new."""
+
     lookup: str
     state: str
 

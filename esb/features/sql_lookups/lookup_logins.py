@@ -1,4 +1,4 @@
-"""Makes each lookup a use of the login to its database, beside the sources and targets with that login (R17)."""
+"""Lets each lookup share the login to its database with the sources and targets that have the same login."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from esb.errors import EsbError, Unauthorized
 
 
 class LookupLogin:
-    """One lookup. `make_due` gets its name when its login may work again. `joined` ends the use."""
+    """Ties one lookup to the shared login of its database, so that a refused login is not tried again too soon.
+    `make_due` gets the lookup's name when its login may work again. Closing `joined` ends the tie.
+    """
 
     def __init__(self, query: LookupQuery, services: BusServices, make_due: Callable[[str], None]) -> None:
         self.component = f"lookup.{query.name}"
@@ -26,15 +28,21 @@ class LookupLogin:
         self.joined.enter_context(services.logins.joined(self, self._login))
 
     def hold(self) -> None:
-        """The rows stay in use. Only a reading that is due reports the refusal."""
+        """Does nothing when the login is paused: the rows stay in use.
+
+        Only a reading that is due reports the refusal.
+        """
 
     def proceed(self, *, is_renewed: bool) -> None:
+        """Makes a failed lookup due, because its login may work again."""
         if self._has_failed:
             self._make_due(self.query.name)
 
     @asynccontextmanager
     async def attempt(self) -> AsyncIterator[None]:
-        """Stands around a reading. Raises Unauthorized while the login must not be tried."""
+        """Wraps one reading of the lookup, and records whether its login has worked. Raises Unauthorized while the
+        login must not be tried.
+        """
         probe_s = float(AuthPolicy().probe)
         try:
             async with self._login.guard(self, probe_s=probe_s):
@@ -50,7 +58,7 @@ class LookupLogin:
 
 
 class LookupLogins:
-    """The uses of all lookups."""
+    """Keeps the `LookupLogin` of each lookup."""
 
     def __init__(self, make_due: Callable[[str], None]) -> None:
         self._make_due = make_due
@@ -62,7 +70,7 @@ class LookupLogins:
         return self._uses[query.name]
 
     def keep_only(self, queries: Sequence[LookupQuery], services: BusServices) -> None:
-        """Ends the uses that a new configuration has changed or removed."""
+        """Ends the logins of the lookups that a new configuration has changed or removed."""
         for name, use in list(self._uses.items()):
             if use.query not in queries or use.secrets is not services.secrets:
                 self._uses.pop(name).joined.close()
@@ -89,7 +97,7 @@ def _translate_refusal() -> Iterator[None]:
 
 
 def _is_refused_login(error: BaseException) -> bool:
-    """Looks for the driver's error among the causes. Class 28 of SQLSTATE is "invalid authorization"."""
+    """Whether an error, or one of its causes, is a refused login. Class 28 of SQLSTATE is "invalid authorization"."""
     if isinstance(error, Unauthorized):
         return error.is_about_login
     if str(getattr(error, "sqlstate", "")).startswith("28"):

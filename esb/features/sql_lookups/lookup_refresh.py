@@ -49,7 +49,7 @@ MAX_CHECK_INTERVAL_S: Final = 5.0
 
 
 class LookupUnavailable(EsbError):
-    """The rows could not be read. The old ones stay in use."""
+    """The rows of a lookup could not be read from its database. The old ones stay in use."""
 
     code = "S690"
 
@@ -85,7 +85,7 @@ def read_rows(
 
 
 def _add_rows(lines: list[str], columns: Sequence[str], rows: Iterable[Sequence[Any]], zones: DatabaseZones) -> None:
-    """Keeps each row as one text with NUL between its cells, which takes a fraction of the memory."""
+    """Appends rows to `lines`, each as one text with NUL between its cells, which takes a fraction of the memory."""
     for row in rows:
         if len(lines) >= MAX_ROWS:
             raise LookupUnavailable(f"the query returns more than {MAX_ROWS} rows")
@@ -140,7 +140,7 @@ async def _postgres(
 
 
 def _write_csv(columns: Sequence[str], lines: Iterable[str]) -> bytes:
-    """Quotes every cell, because a text may contain a line break."""
+    """Returns the sorted rows as a CSV file. It quotes every cell, because a text may contain a line break."""
     text = io.StringIO()
     writer = csv.writer(text, quoting=csv.QUOTE_ALL, lineterminator="\n")
     writer.writerow(columns)
@@ -182,7 +182,9 @@ def probe_database(bus: Bus, name: str) -> None:
 
 
 def _claim_result_file(folder: Path, query: LookupQuery) -> None:
-    """Records the first database that is read. A read-only folder is an error only when rows must be written."""
+    """Records which database a lookup's file comes from, unless one is recorded already. A read-only folder is an error
+    only when rows must be written.
+    """
     origin = query.origin_file(folder)
     origin.parent.mkdir(exist_ok=True)
     if os.access(origin.parent, os.W_OK):

@@ -1,4 +1,7 @@
-"""Spans for an OpenTelemetry receiver (`[bus.tracing]`). Without the extra `otel` the bus runs untraced."""
+"""Spans for an OpenTelemetry receiver (`[bus.tracing]`). Without the extra `otel` the bus runs untraced.
+
+`spans.py` says which spans a message gets, and `otlp_tracer.py` sends them.
+"""
 
 from __future__ import annotations
 

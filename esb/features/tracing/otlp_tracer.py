@@ -57,7 +57,7 @@ _KINDS: Final = {
 
 
 class Span:
-    """One operation on one message. `headers` name it as the parent of later spans."""
+    """A tracing span: one operation on one message. `headers` name it as the parent of later spans."""
 
     def __init__(self, span: trace.Span) -> None:
         self._span = span
@@ -88,7 +88,7 @@ class Tracer:
 
     @property
     def names(self) -> Names:
-        """Spans have the written names of routes and targets."""
+        """The map from stored to written names. Spans have the written names of routes and targets."""
         return self._running.config.names
 
     def start(
@@ -107,7 +107,9 @@ def _extract(headers: Mapping[str, str]) -> Context:
 
 
 class ReportingExporter(SpanExporter):
-    """Logs when the receiver begins to fail and when it works again. After `is_closing` a failing one is not tried."""
+    """Exports spans, and logs when the receiver begins to fail and when it works again. After `is_closing` a failing
+    receiver is not tried.
+    """
 
     def __init__(self, exporter: SpanExporter, address: str) -> None:
         self._exporter = exporter

@@ -1,4 +1,4 @@
-"""The share of the workers in `esb run`, `esb backup`, `esb restore` and `esb doctor`."""
+"""The parts of `esb run`, `esb backup`, `esb restore` and `esb doctor` that deal with several workers."""
 
 from __future__ import annotations
 
@@ -38,6 +38,7 @@ WORKER_END_GRACE_S = 5.0
 
 
 def _supervise(config: Config, count: int, words: Sequence[str], load_last: LoadLast, manager: ServiceManager) -> int:
+    """Checks and assigns the stores, then runs the supervisor until the bus stops. Returns the exit code."""
     require_needs(config.data_folder)
     cipher = store_cipher(config)
     for folder in find_stores(config.data_folder).values():
@@ -50,7 +51,9 @@ def _supervise(config: Config, count: int, words: Sequence[str], load_last: Load
 
 
 def _require_room_for_migrations(data: Path) -> None:
-    """The workers convert their stores at the same time. Each reports other faults of its store itself."""
+    """Raises StoreError if a disk lacks the room to migrate all of its stores at once, as the workers do. Each worker
+    reports other faults of its store itself.
+    """
     needed: dict[int, tuple[Path, int]] = {}
     for folder in find_stores(data).values():
         uri = read_only_uri(folder / DATABASE_NAME)
@@ -79,7 +82,9 @@ def _wait_for_stores(config: Config) -> None:
 
 
 def _check_owners(config: Config) -> list[Finding]:
-    """Findings about the stores of retired workers, and about groups that have several stores."""
+    """Returns the findings of `esb doctor` about the stores of retired workers, and about groups of routes that are
+    divided among several stores.
+    """
     if not find_stores(config.data_folder).keys() - {0}:
         return []
     try:

@@ -26,7 +26,9 @@ log = logging.getLogger("esb.cluster")
 
 @asynccontextmanager
 async def inherit_pauses(bus: Bus) -> AsyncIterator[None]:
-    """Enter it before the bus starts: the other workers may announce their pauses only later."""
+    """Copies the pauses of an earlier store into the store of a new worker. Enter it before the bus starts, because the
+    other workers may announce their pauses only later.
+    """
     store = bus.store
     is_new = await store.query(handed_over.read_members) is None
     if is_new:
@@ -39,7 +41,9 @@ async def inherit_pauses(bus: Bus) -> AsyncIterator[None]:
 
 
 def _read_earlier_pauses(group: WorkerGroup) -> dict[StoredPause, Notice | None]:
-    """A store stays in place while it has a pause. The pauses of a restore have no notice."""
+    """Reads the pauses of operators and of a restore from an earlier store, each with its notice. The pauses of a
+    restore have no notice. A store stays in place while it has a pause.
+    """
     try:
         folder = _find_earlier_store(group)
         if folder is None:

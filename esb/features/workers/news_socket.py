@@ -30,8 +30,9 @@ _unpack = msgspec.msgpack.Decoder(ControlMessage).decode
 
 
 class NewsSocket:
-    """The control channel of one worker. `folder` has this worker's store; the folders of the other workers are beside
-    it."""
+    """Carries the heartbeats between the workers of one machine, as datagrams on Unix sockets. `folder` has this
+    worker's store, and the folders of the other workers are beside it.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / "line.sock"

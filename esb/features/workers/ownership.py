@@ -49,13 +49,13 @@ class Ownership:
         self.group_owners = owners.find_stores(config.routes)
 
     def places_of(self, route: str) -> RoutePlaces | None:
-        """The places of a route, as this worker knows them."""
+        """Returns the present and former rules that assign a route's messages to stores, as this worker knows them."""
         return self.owners.routes.get(route)
 
     def learn(self, route: str, heard: RoutePlaces | None, now: float) -> None:
-        """Notes the places that another worker has for a route, so that they are asked for its keys too.
-
-        Workers switch to a new configuration one after the other, and use both places meanwhile."""
+        """Merges in where another worker stores a route's messages, so that those stores are asked for its keys too.
+        Workers switch to a new configuration one after the other, and use both places meanwhile.
+        """
         own = self.places_of(route)
         if own is not None and heard is not None and heard != own:
             routes = self.owners.routes | {route: merge_places(own, heard, now)}

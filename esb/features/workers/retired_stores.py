@@ -85,7 +85,7 @@ def find_orphan_stores(data: Path, count: int) -> dict[int, Path]:
 
 
 def describe_orphan_stores(config: Config, owners: Owners, now: float) -> dict[Path, str]:
-    """The reason why each such store still has a process."""
+    """Says, for each store that belongs to no present worker, why it still has a process and what it holds."""
     data = config.data_folder
     stores = owners.find_stores(config.routes)
     texts = {}

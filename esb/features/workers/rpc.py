@@ -39,8 +39,9 @@ _frame = msgspec.msgpack.Decoder(Frame).decode
 
 
 class Connection(asyncio.Protocol):
-    """One end of a connection. `on_frame` receives each frame, `on_lost` is called once when the connection has
-    ended."""
+    """One end of a socket between two workers, which carries frames with a length prefix. `on_frame` receives each
+    frame, and `on_lost` is called once when the connection has ended.
+    """
 
     def __init__(self, on_frame: Callable[[Connection, Frame], None], on_lost: Callable[[Connection], None]) -> None:
         self._on_frame = on_frame
@@ -91,8 +92,9 @@ class WorkerClient:
         self._pending: dict[int, asyncio.Future[Raw]] = {}
 
     async def request(self, content: Any, reply_type: type[T]) -> T:
-        """Returns the reply. Raises Busy while the worker is away, which means that it got nothing; StoreError when the
-        worker ended before it replied."""
+        """Sends a request to the worker and returns its reply. Raises Busy while the worker is away, which means that
+        it got nothing. Raises StoreError when the worker ended before it replied.
+        """
         connection = self._connection or await self._connect()
         number = next(self._numbers)
         future = self._pending[number] = asyncio.get_running_loop().create_future()

@@ -133,6 +133,7 @@ class SharedSlots:
             self._timer = loop.call_later(seconds, self._check)
 
     def _check(self) -> None:
+        """Gives up surplus slots, and locks free ones for the deliveries that wait. Runs on a timer."""
         self._timer = None
         has_surplus = time.monotonic() - self._shared_at > TIME_SLICE_S and self._return_surplus()
         if not self._waiters:
@@ -203,7 +204,7 @@ class SharedLimits:
         return SharedSlots(self._locks, spec.name, max(1, spec.concurrency), self._workers)
 
     def token_bucket(self, spec: TargetSpec) -> SharedTokenBucket | TokenBucket:
-        """Shared by all workers, unless the target has no limit."""
+        """Returns the rate limiter of a target. All workers share it, unless the target has no limit."""
         if spec.limit is None:
             return TokenBucket(None, spec.burst, self._clock)
         path = self._workers.shared_file(f"target {spec.name}", "tokens")

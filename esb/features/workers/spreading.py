@@ -19,12 +19,16 @@ from esb.plugin.sources import Accepted, Incoming
 
 
 def spread_over_workers(acceptor: Acceptor) -> ClosableAccept:
-    """A probe, and a message that another worker has sent here, have no forwarding: they must stay here."""
+    """Wraps an acceptor so that it forwards each message to the worker that owns it. The acceptor of a probe, or of
+    messages from another worker, is not wrapped: its messages must stay here.
+    """
     return acceptor if isinstance(acceptor.context.forwarding, NoForwarding) else Spreader(acceptor)
 
 
 class Spreader:
-    """Wraps an `Acceptor`, and has its methods. It forwards the messages of other workers."""
+    """Accepts each message here, or forwards it to the worker that owns it. It wraps an `Acceptor`, and has the same
+    methods.
+    """
 
     def __init__(self, acceptor: Acceptor) -> None:
         self._acceptor = acceptor

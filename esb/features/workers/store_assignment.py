@@ -77,7 +77,9 @@ def _release_idle_groups(owners: Owners, config: Config, now: float) -> Owners:
 
 
 def _is_idle(group: RouteGroup, folder: Path, now: float) -> bool:
-    """The order of events is not counted, so their publishers always stay."""
+    """Whether the store in `folder` remembers nothing for a group of routes, so that the group may move. The order of
+    events is not counted, so their publishers always stay.
+    """
     if any(name.startswith(("topic ", "events for ")) for name in group.resources):
         return False
     try:
@@ -87,6 +89,7 @@ def _is_idle(group: RouteGroup, folder: Path, now: float) -> bool:
 
 
 def _has_memory(db: sqlite3.Connection, group: RouteGroup, now: float) -> bool:
+    """Whether a store has keys, state or unfinished messages of a group of routes or of its targets."""
     targets = [name.removeprefix("target ") for name in group.resources if name.startswith("target ")]
     counts = chain(
         (count_memory(db, "route", name, now) for name in group.routes),

@@ -56,8 +56,11 @@ log = logging.getLogger("esb.cluster")
 
 
 class RequestHandler:
-    """Handles one request. `accept` returns the acceptor for the names of route and source; `wait_for_outcome` returns
-    when a message is planned completely. `handlers` answer the requests of other features, by their type."""
+    """Answers the requests of other workers, such as forwarded messages and lookups of keys.
+
+    `accept` returns the acceptor for the names of route and source. `wait_for_outcome` returns when a message is
+    planned completely. `handlers` answer the requests of other features, by their type.
+    """
 
     def __init__(
         self,
@@ -157,7 +160,9 @@ class AllWorkers:
 
 
 def join_workers(setup: Setup, cluster: Cluster, context: ClusterContext) -> Cluster:
-    """The cluster of a worker. With a broker each worker is a node too, and the node has the members and the state."""
+    """Returns `cluster` with the parts that workers share: placement, limits, forwarding and the lookup of repeats.
+    With a broker each worker is a node too, and the node has the members and the state.
+    """
     config = setup.running.config
     services = setup.running.services
     store = setup.store
@@ -195,8 +200,9 @@ def join_workers(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clu
 
 
 def _runs_source(group: WorkerGroup, ownership: Ownership, route: RouteSpec, source: SourceSpec) -> bool:
-    """A retired worker reads the events in its store, and runs those sources of its routes that need one process. The
-    other workers listen for it."""
+    """Whether this worker runs a source. A regular worker runs all sources. A retired worker reads the events in its
+    store, and runs those sources of its routes that need one process. The other workers listen for it.
+    """
     if 1 <= group.number <= group.count or "subscription" in source.traits:
         return True
     return source.runs_on_one_node and ownership.group_owners.get(route.name) == group.number
@@ -224,7 +230,9 @@ def _switch_owners(bus: Bus, config: Config) -> None:
 
 
 def _renew_leases(bus: Bus, before: Owners, owners: Owners) -> None:
-    """A source that one worker runs follows its route to another store."""
+    """Restarts each source that one worker runs if its route has moved, so that it follows the route to another
+    store.
+    """
     for state in bus.inbound.sources:
         name = state.route.name
         if state.spec.runs_on_one_node and before.routes[name].place != owners.routes[name].place:
@@ -232,7 +240,9 @@ def _renew_leases(bus: Bus, before: Owners, owners: Owners) -> None:
 
 
 def _record_owners(group: WorkerGroup, config: Config, before: Owners, owners: Owners) -> None:
-    """Each worker saves the record before it stores a message by it."""
+    """Saves which store owns each route, if that has changed, and warns of divided groups. Each worker saves this
+    record before it stores a message by it.
+    """
     if owners != before:
         try:
             group.save_owners(owners)
@@ -286,8 +296,11 @@ async def _reply_to_repeat(bus: Bus, asked: ReplyRequest) -> bytes:
 
 
 class WorkerPlacement:
-    """A source that listens runs in all workers. So does one that polls, if it can be shared and no order depends on
-    it. Any other runs in one worker."""
+    """Decides which workers of a machine run a source.
+
+    A source that listens runs in all workers. So does one that polls, if it can be shared and no order depends on it.
+    Any other runs in one worker.
+    """
 
     def __init__(self, workers: WorkerGroup, ownership: Ownership, *, has_broker: bool) -> None:
         self._workers = workers

@@ -33,8 +33,9 @@ T = TypeVar("T")
 
 
 class WorkerGroup:
-    """The workers of one bus: this one is `number` of `count`. `folder` is the group's; each worker has a folder of its
-    own in it."""
+    """Connects one worker to the others of its bus: requests, leases of sources, and shared checkpoints. This worker is
+    `number` of `count`. `folder` belongs to the group, and each worker has a folder of its own in it.
+    """
 
     def __init__(self, number: int, count: int, folder: Path) -> None:
         self.number = number
@@ -120,7 +121,9 @@ class WorkerGroup:
             fsync_folder(path.parent)
 
     def save_owners(self, owners: Owners) -> None:
-        """Saves the record as a checkpoint, so that it is encrypted and backed up like one."""
+        """Saves which store owns each route. The record is a checkpoint, so that it is encrypted and backed up like
+        one.
+        """
         self.save_checkpoint(OWNERS_NAME, msgspec.json.encode(owners))
 
     def read_checkpoint(self, source: str) -> bytes | None:

@@ -135,20 +135,24 @@ class WorkersClient:
         return await self._change(partial(self._post_all, path, fields))
 
     async def _change(self, change: Callable[[], Awaitable[tuple[int, Any]]]) -> tuple[int, Any]:
-        """Changes run one at a time, because two could reach the workers in different orders."""
+        """Runs a change of all workers, then reads their users again. Changes run one at a time, because two could
+        reach the workers in different orders.
+        """
         async with self.changing:
             result = await change()
             await self._read_users()
             return result
 
     async def _read_users(self) -> None:
-        """Runs after each change, so also with each `promote`: that finds a change which came from another node."""
+        """Fetches the present accounts from a worker. It runs after each change, so also with each `promote`. That
+        finds a change which came from another node.
+        """
         status, response = await self._call_any("GET", USERS_PATH)
         if status == 200:
             self.accounts = msgspec.convert(response, Accounts)
 
     async def ask_provider(self, question: Question) -> Answer:
-        """The answer that one worker gets."""
+        """Lets one worker pass a login question to the identity provider, and returns the answer."""
         try:
             body = msgspec.json.encode(question)
         except UnicodeEncodeError:
@@ -166,6 +170,7 @@ class WorkersClient:
             raise Busy(response["title"])
 
     async def _post_all(self, path: str, fields: Mapping[str, Any]) -> tuple[int, Any]:
+        """Posts a change to all workers as a dry run, and then for real if none has refused it."""
         endpoint = find_endpoint("POST", path)
 
         async def request_change(more: Mapping[str, object]) -> tuple[int, Any]:
@@ -248,7 +253,7 @@ class WorkersApi(AdminApi):
         return await self._client.request(endpoint, fields, here=scope == "here")
 
     async def _record_backup(self, action: OperatorAction, folder: str) -> None:
-        """The backup is complete, also when no worker can write the journal."""
+        """Records a backup in the audit log. A failure is only logged, because the backup itself is complete."""
         try:
             await self._record(action, folder)
         except Busy as error:

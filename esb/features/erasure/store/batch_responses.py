@@ -1,4 +1,4 @@
-"""The response to a batch, of which each member has a copy. It may repeat the data of all members."""
+"""Finds and erases the response to a batch. Each member has a copy of it, which may repeat the data of all members."""
 
 from __future__ import annotations
 
@@ -25,14 +25,16 @@ _TEXTS: Final = "SELECT m.route, d.error, d.note FROM delivery d JOIN message m 
 
 
 def without_response(text: str) -> str:
-    """A note or a reason up to the id of its batch."""
+    """Cuts a note or a reason behind the id of its batch, which removes the target's response."""
     found = BATCH_NOTE.search(text)
     return text if found is None else text[: found.end()]
 
 
 def find_responses(db: sqlite3.Connection, subject: Subject, erased: Collection[int]) -> set[tuple[int, int]]:
-    """Delivery and message of the copies that other messages have. Retention may have deleted the subject's member of a
-    batch, so a response with the value counts too."""
+    """Finds the deliveries of other messages whose copy of a batch response may have the subject's data. Returns the
+    rows of delivery and message. Retention may have deleted the subject's member of a batch, so a response with the
+    value counts too.
+    """
     rows = db.execute(_OF_BATCHES) if subject.is_distinct else ()
     named = ((row, message) for row, message, *texts in rows if subject.is_in(texts))
     return {(row, message) for row, message in (*_find_other_members(db, set(erased)), *named) if message not in erased}
@@ -45,7 +47,7 @@ def find_route(db: sqlite3.Connection, delivery: int) -> str | None:
 
 
 def erase_response(db: sqlite3.Connection, subject: Subject, row: int) -> None:
-    """Deletes the copy that a delivery has."""
+    """Deletes a delivery's copy of the response to its batch."""
     _, error, note = db.execute(_TEXTS, (row,)).fetchone()
     db.execute("DELETE FROM sent WHERE delivery = ?", (row,))
     db.execute("UPDATE attempt SET params = NULL, batch = '' WHERE delivery = ?", (row,))
@@ -58,7 +60,9 @@ def erase_response(db: sqlite3.Connection, subject: Subject, row: int) -> None:
 
 
 def _find_other_members(db: sqlite3.Connection, erased: set[int]) -> set[tuple[int, int]]:
-    """Delivery and message of each. A member that `each` has refused has left its batch, which its attempt names."""
+    """Finds the members of the batches of the erased messages, as rows of delivery and message. A member that `each`
+    has refused has left its batch, which its attempt names.
+    """
     batches = {name for (name,) in db.execute(_BATCHES, (msgspec.json.encode(erased).decode(),))}
     refused: defaultdict[str, set[tuple[int, int]]] = defaultdict(set)
     for row, message, batch in db.execute(_REFUSED):

@@ -56,6 +56,8 @@ _CONTROLS: Final = bytes([*range(9), *range(14, 26)])
 
 
 class Result(Flag):
+    """The result of searching content for a value. Its flags can be combined."""
+
     NOTHING = 0
     FOUND = 1
     UNREADABLE = 2
@@ -63,9 +65,12 @@ class Result(Flag):
 
 
 class ContentSearch:
-    """A short value is in most content by chance. It counts only behind one of the `labels`, as in `"customer": 7`,
-    and in a column of a table with such a name. The `tokens` of the value count anywhere. `on_content` gets
-    all content that is searched for them, unpacked."""
+    """Searches bytes for a subject's value in any encoding, also inside packed content.
+
+    A short value is in most content by chance. It counts only behind one of the `labels`, as in `"customer": 7`, and in
+    a column of a table with such a name. The `tokens` of the value count anywhere. `on_content` gets all content that
+    is searched for them, unpacked.
+    """
 
     def __init__(self, subject: Subject, labels: Collection[str] = (), tokens: Collection[str] = ()) -> None:
         self.on_content: Callable[[bytes], object] = len
@@ -91,7 +96,7 @@ class ContentSearch:
         self._unpacked_bytes = 0
 
     def may_be_in(self, cells: Sequence[bytes]) -> bool:
-        """A quick test of many cells at once. False is certain."""
+        """Tests quickly whether any of these cells may have the value. False is certain."""
         joined = b"\n".join(cells)
         return (
             self._has_token(joined)

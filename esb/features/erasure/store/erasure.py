@@ -74,8 +74,11 @@ def read_members(db: sqlite3.Connection) -> set[int]:
 
 
 def erase_from_groups(db: sqlite3.Connection, erased: Collection[int], is_own_key: Callable[[str], bool]) -> int:
-    """Returns the number of groups that have changed. An empty group is deleted when its key is the subject's, or when
-    it would make a message of nothing. The others keep their state: a stream must not forget its next number."""
+    """Removes erased messages from their open aggregation groups.
+
+    Returns the number of groups that have changed. An empty group is deleted when its key is the subject's, or when it
+    would make a message of nothing. The others keep their state: a stream must not forget its next number.
+    """
     removed = db.execute(_REMOVE, (msgspec.json.encode(list(erased)).decode(),)).fetchall()
     counts = Counter((number, step) for number, step, _ in removed)
     gathering = {(number, step) for number, step, has_value in removed if has_value}
@@ -105,7 +108,7 @@ def is_purge_due(db: sqlite3.Connection) -> bool:
 
 
 def mark_purged(transaction: Transaction) -> None:
-    """Forgets the erasures that are complete now."""
+    """Records that the database's files are purged, and forgets the erasures that wait for no message."""
     transaction.db.execute("DELETE FROM erasure WHERE waits = 0")
     transaction.db.execute("UPDATE erasure SET is_purged = 1")
 
@@ -190,7 +193,9 @@ def _is_same(subject: Subject, other: Subject | None) -> bool:
 
 
 def plan_erasure(db: sqlite3.Connection, sources: Sources, subject: Subject, links: Collection[str]) -> Plan:
-    """All messages of the subject, with those that earlier erasures wait for."""
+    """Finds the messages of a subject, and decides which can be erased now. It includes those that earlier erasures
+    wait for.
+    """
     search = FamilySearch(db, sources, subject)
     search.add_keyed()
     for link in links:
@@ -202,7 +207,9 @@ def plan_erasure(db: sqlite3.Connection, sources: Sources, subject: Subject, lin
 
 
 def plan_rest(db: sqlite3.Connection, sources: Sources, item: Unfinished) -> Plan:
-    """The messages that an erasure waits for, with all that is made of them. Later messages of the subject stay."""
+    """Plans the rest of an unfinished erasure: the messages that it waits for, with all that is made of them. Later
+    messages of the subject stay.
+    """
     if item.subject is None:
         return Plan(Family(), {}, {})
     search = FamilySearch(db, sources, item.subject)
@@ -217,6 +224,7 @@ def _decide(
     family: Family,
     known: Sequence[Copies],
 ) -> Plan:
+    """Decides for each message of a subject whether it is erased now or must stay, and why."""
     members = [item for item in (*family.own.values(), *family.shared.values()) if not item.is_erased]
     plan = Plan(family, {}, {})
     coverage = holds.read_coverage(db, sources)
@@ -238,7 +246,10 @@ def _decide(
 def _add_copies(
     db: sqlite3.Connection, subject: Subject, plan: Plan, coverage: holds.Coverage, known: Sequence[Copies]
 ) -> Plan:
-    """`known` are the copies that earlier erasures wait for: the messages that led to them are erased."""
+    """Adds to a plan the copies of the subject's data in other people's messages.
+
+    `known` are the copies that earlier erasures wait for: the messages that led to them are erased.
+    """
     responses = batch_responses.find_responses(db, subject, plan.erased).union(*(item.responses for item in known))
     is_held = {
         (row, message): bool(coverage.find_hold(message, route))
@@ -260,9 +271,10 @@ def _add_copies(
 
 
 def _find_batch(db: sqlite3.Connection, sources: Sources, member: Member, family: Family) -> str:
-    """The reason why a message stays; "" when it does not. A target recognises the repeat of a batch only when it
-    is unchanged, and may give the results of the first attempt by their places. The store does not show whether a later
-    attempt is under way."""
+    """Returns the reason why a message must stay for a batch that it shares with other people, or "". A target
+    recognises the repeat of a batch only when it is unchanged, and may give the results of the first attempt by their
+    places. The store does not show whether a later attempt is under way.
+    """
     mates = db.execute(_BATCH_MATES, (member.row,)).fetchall()
     by_place = sources.answering_by_place
     is_fixed = any(may_have or (state == "due" and target in by_place) for _, target, state, may_have in mates)
@@ -344,6 +356,7 @@ def erase_rest(transaction: Transaction, sources: Sources, receipt: str) -> tupl
 
 
 def _apply(transaction: Transaction, subject: Subject, plan: Plan, receipt: str, act: OperatorAction) -> Effects:
+    """Carries out the plan of an erasure, saves what must wait, and records it in the audit log."""
     db = transaction.db
     rows = list(plan.erased)
     own = plan.family.own

@@ -45,11 +45,15 @@ _TO_KEY_OWNER = f"SELECT target, nr, round FROM delivery WHERE message = ? AND t
 
 
 class Sources(Struct, frozen=True):
-    """The means to read the content of a store. `keyed_routes` are the routes whose messages get each key, by its name,
-    there or in a later route; `splitting_routes` those whose parts get it; `subscribers` the routes that read topics,
-    `referring` those that replace bodies by references. `answering_by_place` are the targets with `each`. With
-    `keys_by_value` the key 100.0 is the key 100, except for the `text_keys`, which may be declared texts. `late_keys`
-    are computed for rows that were stored without them."""
+    """What the search for a subject needs to know of the configuration, with the files of the bodies.
+
+    - `keyed_routes` has, for each key, the routes whose messages get it, there or in a later route.
+    - `splitting_routes` has, for each key, the routes whose parts get it.
+    - `subscribers` are the routes that read topics, and `referring` those that replace bodies by references.
+    - `answering_by_place` are the targets with `each`.
+    - With `keys_by_value` the key 100.0 is the key 100, except for the `text_keys`, which may be declared texts.
+    - `late_keys` are computed for rows that were stored without them.
+    """
 
     bodies: BodyFiles
     keyed_routes: dict[str, set[str]] = {}
@@ -70,7 +74,9 @@ class Sources(Struct, frozen=True):
 
 
 class Member(NamedTuple):
-    """A message. `values` are those of the subject's key; None when it has no key of that name."""
+    """A stored message, as the search for a subject sees it. `values` are its values of the subject's key, or None when
+    it has no key of that name.
+    """
 
     row: int
     uid: str
@@ -101,7 +107,9 @@ def find_family(db: sqlite3.Connection, sources: Sources, subject: Subject) -> F
 
 
 class FamilySearch:
-    """Goes from the messages with the key up to their origins, and then from all of these down."""
+    """Collects the messages of a subject. It goes from the messages with the key up to their origins, and then down to
+    all that was made of these.
+    """
 
     def __init__(self, db: sqlite3.Connection, sources: Sources, subject: Subject) -> None:
         self._db = db
@@ -148,7 +156,9 @@ class FamilySearch:
                 self._add_left_rows(member)
 
     def _add_left_rows(self, part: Member) -> None:
-        """A row that a target has refused since that search is a message beside its part."""
+        """Adds the subject's rows that have left a part since an earlier search. A row that a target has refused
+        becomes a message beside its part.
+        """
         if (rows := self._rows_of(part)) is None:
             return
         query = f"{_MEMBER} WHERE m.parent = ? AND m.part BETWEEN ? AND ? AND m.id > ?"
@@ -173,7 +183,9 @@ class FamilySearch:
                     self._add_copy(member, is_own=kind == "own")
 
     def finish(self) -> Family:
-        """Origins come first: they decide which parts of a whole are of other people."""
+        """Follows all origins and successors, and returns the subject's messages. Origins come first: they decide which
+        parts of a whole are of other people.
+        """
         while self._upward or self._downward:
             if self._upward:
                 self._add_origins(self._upward.pop())
@@ -255,7 +267,10 @@ class FamilySearch:
         return not self._spellings.isdisjoint(member.values or ())
 
     def _may_have_unkeyed_rows(self, member: Member) -> bool:
-        """Rows with and without a key share a part if the route got that key later."""
+        """Whether a part with the key may also have rows without it, which may be other people's.
+
+        Rows with and without a key share a part if the route got that key later.
+        """
         rows = None if member.values is None else self._rows_of(member)
         return rows is not None and self._subject.name not in rows.keys
 
@@ -328,5 +343,5 @@ class FamilySearch:
 
 
 def _as_set(value: str | Sequence[str] | None) -> frozenset[str] | None:
-    """An empty value names nobody."""
+    """Returns the values of a business key as a set, or None if it has none. An empty value names nobody."""
     return frozenset(filter(None, [value] if isinstance(value, str) else value or ())) or None

@@ -49,7 +49,7 @@ Row = dict[str, Any]
 
 
 class Finds(Struct):
-    """The finds in one place. `examples` are ids of messages, or names of files."""
+    """The occurrences of a value in one place. `examples` are ids of messages, or names of files."""
 
     columns: set[str] = set()
     examples: list[str] = []
@@ -57,8 +57,11 @@ class Finds(Struct):
 
 
 class FullSearch:
-    """`places` fills while `steps` runs. A place is a kind and a name: `route` for messages with the value, `store`
-    for other rows, `files` and `tests`; `binary` and `other-...` for content that cannot be searched."""
+    """Searches a store, its data folder and the tests for a value, and collects the places that have it.
+
+    `places` fills while `steps` runs. A place is a kind and a name: `route` for messages with the value, `store` for
+    other rows, `files` and `tests`; `binary` and `other-...` for content that cannot be searched.
+    """
 
     def __init__(self, folder: Path, key: str, content: ContentSearch) -> None:
         self.places: dict[tuple[str, str], Finds] = {}
@@ -71,7 +74,9 @@ class FullSearch:
         self._counted: set[tuple[str, str]] = set()
 
     def steps(self) -> Iterator[None]:
-        """Blocks in each step. Raises StoreError, sqlite3.Error and OSError."""
+        """Searches the tables, bodies and files, and yields after each small step. Each step blocks. Raises StoreError,
+        sqlite3.Error and OSError.
+        """
         with closing(connect_read_only(self._folder / DATABASE_NAME)) as db:
             for table in _list_tables(db):
                 for rows in _read_chunks(db, table):
@@ -88,7 +93,9 @@ class FullSearch:
         yield from self._search_files()
 
     def search_tests(self, tests: Path) -> Iterator[None]:
-        """Further steps, for the folder in which the workbench and `esb new map` keep their samples."""
+        """Searches the folder in which the workbench and `esb new map` keep their samples, and yields after each
+        file.
+        """
         for name, folders, files in os.walk(tests, onerror=partial(self._add_unreadable, tests=tests)):
             folders[:] = [item for item in folders if item not in _CACHES]
             for path in (Path(name, item) for item in (*folders, *files)):
@@ -117,7 +124,7 @@ class FullSearch:
                 self._bodies[number] = result
 
     def _search_body_files(self) -> Iterator[None]:
-        """Goes by the folder, which also has the files that no row names."""
+        """Searches the files of large bodies. It lists their folder, which also has the files that no row names."""
         for path in (self._folder / BODIES_FOLDER).iterdir():
             name = path.name.removesuffix(ENCRYPTED_SUFFIX)
             if not name.isdecimal():
@@ -152,7 +159,10 @@ class FullSearch:
                 self._add("store" if Result.FOUND in self._bodies[number] else "binary", "body", "body.data")
 
     def _add_row(self, db: sqlite3.Connection, table: str, row: Row, column: str, result: Result) -> None:
-        """A binary body of a message with the key is judged by that key."""
+        """Records a find in a row, under the route of its message or else under its table.
+
+        A binary body of a message with the key is judged by that key.
+        """
         owner = _find_owner(db, table, row)
         if table == "draft" and result:
             kind, name = ("store", table) if Result.FOUND in result else ("other-drafts", "")
@@ -164,7 +174,7 @@ class FullSearch:
             self._add("binary", owner[2], f"{table}.{column}", owner[1])
 
     def _search_files(self) -> Iterator[None]:
-        """All files but those of the stores in use, which their workers search."""
+        """Searches the files of the data folder, except those of the stores in use, which their workers search."""
         stores = {self._folder, *find_stores(self._root).values()}
         for name, folders, files in os.walk(self._root, onerror=self._add_unreadable):
             folder = Path(name)
@@ -184,7 +194,9 @@ class FullSearch:
         return folder in (self._root, self._root / "workers") or DATABASE_NAME in files
 
     def _search_other_store(self, file: Path) -> Iterator[None]:
-        """A retired store or a copy. Its free pages and its WAL have deleted rows, so its bytes are searched too."""
+        """Searches a retired store or a copy. Its free pages and its WAL have deleted rows, so its bytes are searched
+        too.
+        """
         for path in (file, file.with_name(f"{file.name}-wal")):
             self._search_file(path, ignored=Result.UNREADABLE)
         try:
@@ -216,7 +228,10 @@ class FullSearch:
             self._add_file(Path(error.filename), Result.UNREADABLE, tests)
 
     def _add_file(self, path: Path, result: Result, tests: Path | None = None) -> None:
-        """The file is in the folder `tests`, or else in the data folder."""
+        """Records a file that has the value or cannot be searched.
+
+        The file is in the folder `tests`, or else in the data folder.
+        """
         if result:
             kind, base = ("files", self._root) if tests is None else ("tests", tests.parent)
             name = os.fsencode(path.relative_to(base)).decode(errors="replace")

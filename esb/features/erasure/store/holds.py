@@ -32,8 +32,9 @@ class Hold(Struct, frozen=True, kw_only=True):
 
 
 class Coverage(Struct, frozen=True):
-    """The name of a hold for each message row and each route that has one. `of_all` is a hold that may cover any
-    message, because the tokens of its subject cannot be computed."""
+    """Which legal hold covers each message row and each route. `of_all` is a hold that may cover any message, because
+    the tokens of its subject cannot be computed.
+    """
 
     messages: Mapping[int, str] = {}
     routes: Mapping[str, str] = {}

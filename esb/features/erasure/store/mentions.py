@@ -1,5 +1,8 @@
-"""The value in the rows of other people: in the name of a shared file that its parts have inherited, and in the reason
-that the copy of a dead letter has from its batch."""
+"""Finds and removes a subject's value in the fields of other people's messages.
+
+It can be in the name of a shared file that its parts have inherited, and in the reason that the copy of a dead letter
+has from its batch.
+"""
 
 from __future__ import annotations
 
@@ -63,14 +66,19 @@ def erase_mention(db: sqlite3.Connection, subject: Subject, row: int) -> None:
 
 
 def _without_hash(record: SentRecord) -> SentRecord:
-    """The hash of a request was made of the value too. With it a replay would take the erasure for a correction."""
+    """Removes the hash of the request from a sent record, because it was made of the value too. With it a replay would
+    take the erasure for a correction.
+    """
     if record.request is None:
         return record
     return replace(record, request=replace(record.request, compared=b""))
 
 
 def _clean_fields(subject: Subject, headers: dict[str, Any], source: dict[str, Any]) -> tuple[Any, Any]:
-    """A short value is in many fields by chance, and is removed only from the name of the file."""
+    """Returns a message's headers and source fields without the subject's value.
+
+    A short value is in many fields by chance, and is removed only from the name of the file.
+    """
     if "delivery" in source:
         reason = source.get("reason")
         if isinstance(reason, str):
@@ -82,7 +90,9 @@ def _clean_fields(subject: Subject, headers: dict[str, Any], source: dict[str, A
 
 
 def _clean(subject: Subject, tree: Any) -> Any:
-    """A text with the value goes whole: the rest of a file's name may describe the person. Variables are content."""
+    """Replaces each text in a tree that has the subject's value by "(erased)". The text goes whole, because the rest of
+    a file's name may describe the person. Variables count as content, and stay.
+    """
     if isinstance(tree, dict):
         return {name: item if name == VARIABLES_KEY else _clean(subject, item) for name, item in tree.items()}
     if isinstance(tree, list):

@@ -20,7 +20,7 @@ _WORD_BEGINS: Final = rb"(?<![0-9A-Za-z](?<!\\[nrt])(?<!%[0-7][0-9A-Fa-f]))"
 
 
 class Subject(Struct, frozen=True):
-    """A business key with its value."""
+    """The person whose data is sought, named by a business key and its value."""
 
     name: str
     value: str

@@ -28,7 +28,9 @@ UNUSED_KEY_ADVICE: Final = (
 
 
 class Tokens(Struct, frozen=True):
-    """Each function of a step with each of its keys. `problems` are those of the secrets that cannot be read."""
+    """Computes the tokens and hashes that a configuration's steps make of a value. `makers` has each function of a step
+    with each of its keys. `problems` name the secrets that cannot be read.
+    """
 
     makers: frozenset[tuple[Callable[[Key, Any], str], Key]] = frozenset()
     problems: tuple[str, ...] = ()
@@ -81,7 +83,9 @@ def _effects(config: Config) -> Iterator[StepEffect]:
 
 
 def _typed_values(text: str) -> Iterator[object]:
-    """A token keeps the type of its value, which a business key does not."""
+    """Yields a text, and each number that is written like it. A token keeps the type of its value, which a business key
+    does not.
+    """
     yield text
     for kind in (int, Decimal, float):
         with suppress(ValueError, ArithmeticError):

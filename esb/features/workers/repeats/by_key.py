@@ -52,7 +52,9 @@ _COPIED = [name for name in AskedKeys.__struct_fields__ if name in Acceptance.__
 
 
 def to_asked(acceptance: Acceptance, *, has_body: bool) -> AskedKeys:
-    """Describes an acceptance for another worker. With `has_body` it must come from `with_compared_body`."""
+    """Converts an acceptance into the fields by which another worker can recognise a repeat. With `has_body` the
+    acceptance must come from `with_compared_body`.
+    """
     message = acceptance.message
     return AskedKeys(
         uid=message.uid,
@@ -81,7 +83,9 @@ class KeyRequest(Struct, frozen=True, tag="has_key"):
     """The places of their route at the sender, for `Ownership.learn`."""
 
     async def answer(self, store: Store) -> list[FirstElsewhere | None]:
-        """The writer looks them up, so that it sees the commits that are queued."""
+        """Finds in this store the first message for each key, or None. The writer looks them up, so that it sees the
+        commits that are queued.
+        """
         return await store.write(self._find_all)
 
     def _find_all(self, transaction: Transaction) -> list[FirstElsewhere | None]:

@@ -28,7 +28,9 @@ HELD_S: Final = 1.0
 
 
 class MovedPartitions:
-    """The other stores are not read while worker `number` goes on in a partition behind their positions."""
+    """Recognises messages that another worker has stored before their partition moved to worker `number`. The other
+    stores are not read while this worker goes on in a partition behind their positions.
+    """
 
     def __init__(self, data: Path, number: int, store: Store) -> None:
         self._data = data

@@ -45,7 +45,7 @@ class ReplyRequest(Struct, frozen=True, tag="reply"):
 
 
 class OutcomeAtWorker(Struct, frozen=True):
-    """The `planned` callback of a message that another worker has."""
+    """Asks another worker for the planning outcome of its message. It serves as the callback `Accepted.planned`."""
 
     workers: WorkerGroup
     worker: int
@@ -56,7 +56,9 @@ class OutcomeAtWorker(Struct, frozen=True):
 
 
 class RepeatFinder:
-    """The `OtherStores` of a worker."""
+    """Looks up in the stores of other workers whether new messages repeat earlier ones. It is the `OtherStores` of a
+    worker.
+    """
 
     def __init__(self, workers: WorkerGroup, ownership: Ownership, store: Store) -> None:
         self._workers = workers
@@ -67,7 +69,9 @@ class RepeatFinder:
         self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def look_up(self, acceptances: Sequence[Acceptance]) -> Sequence[Acceptance]:
-        """Returns the acceptances with their `elsewhere`. In a group, calls return in the order in which they began."""
+        """Returns the acceptances, each with `elsewhere` set if it repeats a message in another store. For a route in a
+        group, calls return in the order in which they began.
+        """
         if not acceptances:
             return acceptances
         route = acceptances[0].message.route
@@ -79,7 +83,7 @@ class RepeatFinder:
         return await self._in_turn(route, acceptances) if must_wait else acceptances
 
     async def _in_turn(self, route: str, acceptances: Sequence[Acceptance]) -> Sequence[Acceptance]:
-        """Asks at once, but returns after the earlier calls for this route."""
+        """Asks the other stores at once, but returns only after the earlier calls for this route."""
         asking = asyncio.ensure_future(self._with_findings(acceptances))
         try:
             async with self._turns[route]:
@@ -157,7 +161,10 @@ class RepeatFinder:
         return type(acceptance.other_key) is not SharedKey or worker in self._former_stores(acceptance)
 
     async def _ask(self, worker: int, asked: Mapping[int, Acceptance]) -> Mapping[int, FirstElsewhere]:
-        """A body is sent only where its digest differs: it may be the same JSON in other bytes."""
+        """Asks one worker for the first messages that these acceptances repeat, by index.
+
+        A body is sent only where its digest differs: it may be the same JSON in other bytes.
+        """
         found = await self._request(worker, asked, has_body=False)
         differing = [index for index, first in found.items() if first.match in ("conflict", "reused id")]
         differing += [index for index, item in asked.items() if item.twins and index not in found]
