@@ -60,9 +60,12 @@ Place = tuple[Instance, Slot | None]
 
 
 class Move(NamedTuple):
-    """The way to the next segment: `up` groups end, the groups of `down` begin, and the segment takes `slot`. With
-    `resumes` the last repetition of each of these groups goes on instead. With `stays` the segment is out of place,
-    and the next one is sought from the same slot."""
+    """The transition from one segment's slot to that of the next segment.
+
+    `up` groups end, the groups of `down` begin, and the segment takes `slot`. With `resumes` the last repetition of
+    each of these groups continues instead. With `stays` the segment is out of place, and the next one is sought from
+    the same slot.
+    """
 
     up: int
     down: tuple[Group, ...]
@@ -72,7 +75,7 @@ class Move(NamedTuple):
 
 
 def match_segments(structure: Group, segments: Sequence[tuple[str, dict[str, Any]]]) -> list[Place]:
-    """The place of each segment. The first one is MSH."""
+    """Returns the group and the slot of each segment of a message in its structure. The first segment is MSH."""
     current = Instance(structure, None)
     state = structure.slots[0]
     current.head = segments[0][1]
@@ -116,7 +119,9 @@ def match_segments(structure: Group, segments: Sequence[tuple[str, dict[str, Any
 
 
 def _begins_next(instance: Instance, slot: Slot, state: Slot, segments: Sequence[tuple[str, Any]], at: int) -> bool:
-    """Whether a leader that the open repetition does not have yet begins the next one, or is merely late."""
+    """Whether a leading segment, such as ORC, begins the next repetition of its group or is merely late in the open
+    one. The open repetition does not have that segment yet.
+    """
     group = slot.group
     if state.group is group and state.index < slot.index:
         return False
@@ -130,7 +135,7 @@ def _begins_next(instance: Instance, slot: Slot, state: Slot, segments: Sequence
 
 
 def move_from(state: Slot, key: str) -> Move:
-    """The move from the slot of a segment to the next segment."""
+    """Returns the move from the slot `state` to the place of the next segment, whose name is `key`, and caches it."""
     name = key[:3]
     levels = list(_open_slots(state))
     if name not in levels[-1].group.names:
@@ -186,6 +191,7 @@ def _prior_slots(state: Slot) -> Iterator[Slot]:
 
 
 def _backward_move(levels: list[Slot], name: str) -> Move | None:
+    """Returns the move to an earlier slot, for a segment that comes late, or None if there is no such slot."""
     for up, level in enumerate(levels):
         for slot in reversed(level.group.slots[: level.index + 1]):
             found = slot.entry(name)
@@ -195,7 +201,7 @@ def _backward_move(levels: list[Slot], name: str) -> Move | None:
 
 
 def _resuming_move(levels: list[Slot], name: str) -> Move:
-    """The move into a group that the segment cannot begin."""
+    """Returns the move into the middle of a group, for a segment that cannot begin that group."""
     for up, level in enumerate(levels):
         if (found := level.group.find(name)) is not None:
             return _move(levels, up, found, resumes=True)
@@ -207,7 +213,9 @@ def _is_patient(slot: Slot) -> bool:
 
 
 def _foreign_move(levels: list[Slot], name: str) -> Move:
-    """A note or a Z segment belongs to the segment before it. Other segments do not belong to a single OBX."""
+    """Returns the move for a segment that has no slot here, such as a Z segment. A note or a Z segment belongs to the
+    segment before it. Other segments do not belong to a single OBX.
+    """
     heads = [level.group.head.name for level in levels]
     patients = [up for up, level in enumerate(levels) if any(map(_is_patient, level.group.slots))]
     if name in _OF_PATIENT and patients:

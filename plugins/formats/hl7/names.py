@@ -74,7 +74,9 @@ _CORRECTIONS: Final = {
 
 @lru_cache(2048)
 def number_of(owner: tuple[str, ...], name: str) -> int | None:
-    """The number of a named part. `owner` is a segment, then the numbers of a field and a component: ("PID", "5")."""
+    """Returns the number of the field or component with this name, or None. `owner` is a segment, then the numbers of a
+    field and a component: ("PID", "5").
+    """
     return _short_names(owner).get(name) or names_in(owner).get(name)
 
 
@@ -92,7 +94,7 @@ def names_in(owner: tuple[str, ...]) -> dict[str, int]:
 
 
 def _parts(segment: str) -> Any:
-    """The fields of a segment. One that came after 2.5.1 has those of the last version."""
+    """Returns the definitions of a segment's fields in HL7 2.5.1. A newer segment has those of the last version."""
     if segment.startswith("Z"):
         return ()
     for version in (DEFAULT_VERSION, LAST_VERSION):

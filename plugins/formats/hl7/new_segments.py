@@ -17,8 +17,11 @@ _ORDERS: Final = ("ORC", "OBR", "RXA")
 
 
 class Row:
-    """A segment on its way to its place. `owner` is the segment that has it as a member. `key` is its position, or that
-    of its neighbour. `slot` is its place in the group that is being ordered."""
+    """A segment while the order of a message is computed.
+
+    `owner` is the segment that has it as a member. `key` is its position, or that of its neighbour. `slot` is its place
+    in the group that is being ordered.
+    """
 
     __slots__ = ("fields", "key", "name", "owner", "slot")
 
@@ -31,8 +34,9 @@ class Row:
 
 
 class Column:
-    """The value of one name in a tree. Each of its `blocks` is a segment with its members. `followers` are the blocks
-    with `after`."""
+    """All segments under one name in a tree, while they are ordered. Each of its `blocks` is a segment with its
+    members. `followers` are the blocks with `after`.
+    """
 
     def __init__(self, name: str, value: Any, place: str) -> None:
         self.name = name
@@ -61,7 +65,9 @@ class Column:
         return list(chain(*self.blocks))
 
     def keyed_rows(self, blocks: list[list[Row]] | None = None) -> list[Row]:
-        """The segments of these blocks, or of all. A new one gets the key of the segment before it."""
+        """Returns the segments of these blocks, or of all, and gives each new segment the sort key of the one before
+        it.
+        """
         rows = list(chain(*(self.blocks if blocks is None else blocks)))
         key = next(row.key for row in rows if row.key is not None)
         for row in rows:
@@ -69,7 +75,9 @@ class Column:
         return rows
 
     def shares(self, items: Iterable[Any]) -> list[list[Row]]:
-        """The segments of each item, where the items divide the value."""
+        """Divides the column's segments among `items`, which are consecutive parts of its value, and returns a list for
+        each.
+        """
         blocks = iter(self._by_leaf)
         return [[row for _ in leaves(item, self.place) for row in next(blocks)] for item in items]
 
@@ -86,7 +94,10 @@ def leaves(value: Any, place: str, depth: int = 0) -> Iterator[dict[str, Any]]:
 
 
 class _Span:
-    """The segments of one repetition of a group: the index of each with the slot that it has or lies in."""
+    """The segments of one repetition of a group.
+
+    `marks` has the index of each, with the slot that it has or lies in.
+    """
 
     def __init__(self, instance: Instance) -> None:
         self.instance = instance
@@ -109,8 +120,11 @@ def _spans(places: Sequence[Place]) -> dict[Instance, _Span]:
 
 
 def insertion_index(marks: Sequence[tuple[int, Slot | None]], slot: Slot, end: int) -> int:
-    """The index before the first segment of a group that the structure has after the slot. Segments that stand too
-    early, before the head of the group, are passed over."""
+    """Returns the index at which a new segment for `slot` is inserted into a group, or else `end`.
+
+    That is before the first segment that the structure has after the slot. Segments that stand too early, before the
+    head of the group, are passed over.
+    """
     head = slot.group.head
     start = next((at for at, other in marks if other is head), -1) if slot.index > head.index else -1
     return next((at for at, other in marks if at > start and other is not None and other.index > slot.index), end)
@@ -140,7 +154,9 @@ def add_to_list(rows: list[Row], column: Column, columns: Sequence[Column], stru
 
 
 def _extent(rows: list[Row], at: int, places: Sequence[Place], spans: dict[Instance, _Span]) -> tuple[int, int]:
-    """Where a segment begins and ends, with the group that it leads. Z segments may follow all OBX together."""
+    """Returns the range of indexes that a segment covers, together with the group that it leads. The range of an OBX
+    leaves out Z segments, which may follow all OBX together.
+    """
     instance = places[at][0]
     name = rows[at].name
     if name not in instance.group.leaders:
@@ -185,7 +201,7 @@ def add_to_message(
 
 
 def _is_added_note(column: Column, originals: Sequence[str], *, is_read: bool) -> bool:
-    """Whether notes are meant for the segment before them. A list that replaces the notes of a message is not."""
+    """Whether new NTE segments are meant for the segment before them. A list that replaces a message's notes is not."""
     is_new = is_read and not column.is_nested and not any(line.startswith("NTE") for line in originals)
     return is_new or type(column.value) is dict
 
@@ -204,7 +220,9 @@ def _waits_for_head(slot: Slot | None, pending: Collection[str]) -> bool:
 
 
 def _owners_of(slot: Slot, spans: list[_Span]) -> tuple[Slot, list[_Span]]:
-    """The repetitions of the innermost group that can take a segment, and the slot in them."""
+    """Finds the innermost group around a slot that can take a new segment. Returns the slot there, and the group's
+    repetitions.
+    """
     while True:
         group = slot.group
         owners = [span for span in spans if span.instance.group is group]
@@ -216,7 +234,10 @@ def _owners_of(slot: Slot, spans: list[_Span]) -> tuple[Slot, list[_Span]]:
 
 
 def _index_in(span: _Span, slot: Slot, *, is_read: bool) -> int:
-    """A message that is built keeps its order among optional segments, which a receiver may ask for."""
+    """Returns the index at which a new segment is inserted into one repetition of a group.
+
+    A message that was built, not read, keeps its own order among optional segments, which a receiver may ask for.
+    """
     later = (other for _, other in span.marks if other is not None and other.index > slot.index)
     is_bound = is_read or slot.required or any(other.required or other.name in _ORDERS for other in later)
     return insertion_index(span.marks, slot, span.end) if is_bound else span.end
@@ -225,7 +246,7 @@ def _index_in(span: _Span, slot: Slot, *, is_read: bool) -> int:
 def _shares(
     column: Column, slot: Slot, owners: list[_Span], columns: Sequence[Column], rows: list[Row]
 ) -> list[list[Row]]:
-    """The segments for each owner. Raises EncodeError."""
+    """Divides new segments among the repetitions of their group, `owners`. Raises EncodeError if that is ambiguous."""
     group = slot.group
     first = owners[0]
     if len(owners) == 1:
@@ -244,7 +265,9 @@ def _shares(
 def _foreign_shares(
     column: Column, last: Instance | None, spans: list[_Span], columns: Sequence[Column], rows: list[Row]
 ) -> dict[int, list[Row]]:
-    """The places of a list of lists that the structure does not have: the ends of the innermost groups that it fits."""
+    """Returns the segments to insert at each index, for a list of lists whose name the structure lacks. The lists go to
+    the ends of the innermost groups that they fit. Raises EncodeError.
+    """
     while last is not None:
         owners = [span for span in spans if span.instance.group is last.group]
         if (items := _divided(column, owners, columns, rows)) is not None:
@@ -254,7 +277,9 @@ def _foreign_shares(
 
 
 def _divided(column: Column, owners: list[_Span], columns: Sequence[Column], rows: list[Row]) -> list[Any] | None:
-    """One item of the value for each owner: by the lists that the owners are in, else by a list of their number."""
+    """Divides the column's value into one item for each owner, or returns None. It follows the nested lists that the
+    owners are in, or else needs a list with as many items as owners.
+    """
     value = listed(column.value)
     first = owners[0]
     name = first.instance.group.head.name if first.instance.head is not None else rows[first.marks[0][0]].name
@@ -266,7 +291,9 @@ def _divided(column: Column, owners: list[_Span], columns: Sequence[Column], row
 
 
 def _mirrored(pattern: Any, value: Any) -> list[Any] | None:
-    """The item of the value at the place of each segment of the pattern; None when their lists differ."""
+    """Walks two nested lists in parallel, and returns the item of `value` at each segment of `pattern`. None when their
+    nesting differs.
+    """
     if type(pattern) is not list:
         return [value] if pattern is not None else None if value else []
     values = value or [None] * len(pattern)

@@ -16,8 +16,11 @@ from msgspec import Struct
 
 
 class Original:
-    """A tree as it was read. `body` is its ER7, if it had one, and `lines` are those of its only message, if the read
-    has kept them."""
+    """The memory of a read of HL7, from which a write takes the text of unchanged fields.
+
+    `tree` is the tree as it was read. `body` is its ER7, if it had one. `lines` are those of its only message, if the
+    read has kept them.
+    """
 
     def __init__(
         self,
@@ -36,7 +39,9 @@ class Original:
         self._only_cr = only_cr
 
     def annotate(self, tree: Any) -> Any:
-        """The changed tree with the spellings of the texts that it has from this one."""
+        """Returns the changed tree with a `spelling` entry for each text with special escapes that it took from the
+        original.
+        """
         if (
             self._given_lines is not None
             and self._given_lines.snapshot
@@ -51,13 +56,17 @@ class Original:
         return Spellings.of(None if is_ordinary else self._tree)
 
     def completed(self, tree: dict[str, Any]) -> tuple[dict[str, Any], Original]:
-        """A changed tree with the segments that the read has left out, and the original that has them all."""
+        """Adds the segments that the read has skipped to a changed tree. Returns it, and an `Original` with all
+        segments.
+        """
         whole, lines = read_message(Block(self._body, 1, self._only_cr), self.charsets or Charsets())
         unread = {name: whole[name] for name, value in self._tree.items() if not value}
         return tree | unread, Original(whole, self._body, self.charsets, lines, only_cr=self._only_cr)
 
     def lines_for(self, tree: Any) -> list[Lines]:
-        """The blocks for the envelope and for each message of a changed tree. Messages may be left out or moved."""
+        """Returns the original lines for the envelope and for each message of a changed tree. Messages may have been
+        left out or moved.
+        """
         if self.charsets is None:
             return []
         if MESSAGES not in self._tree or not self._messages:

@@ -25,7 +25,9 @@ _TEXT_TYPES: Final = ("TX", "FT", "ST")
 
 
 class FieldPath(NamedTuple):
-    """`segments` and `repetitions` choose among several; `numbers` are field, component and subcomponent."""
+    """A parsed path such as `PID-3[1].1`. `segments` and `repetitions` choose among several. `numbers` are field,
+    component and subcomponent.
+    """
 
     segment: str
     segments: slice | PathChoice

@@ -59,7 +59,9 @@ def ordered_segments(tree: Any, place: str, originals: Sequence[str] = ()) -> li
 
 
 def simply_ordered(tree: Mapping[str, Any], place: str) -> list[Segment] | None:
-    """The segments of a tree without groups, when all have positions, or none has and their order is right."""
+    """Returns the segments in their order if that needs no placing, and else None. That holds for a tree without groups
+    in which all segments have positions, or none has and their order is right.
+    """
     segments = [(name, fields) for name, value in tree.items() for fields in listed(value)]
     for name in [name for name, _ in segments if name not in _USUAL_NAMES]:
         check_name(name, place)
@@ -92,7 +94,9 @@ def _is_in_order(structure: Group, shape: tuple[tuple[str, int], ...]) -> bool:
 
 
 class _Order:
-    """Orders one message. Without `follows_positions` the members of a group are in the order of the structure."""
+    """Orders the segments of one message for writing. Without `follows_positions` the members of a group are in the
+    order of the structure.
+    """
 
     def __init__(
         self, tree: Mapping[str, Any], place: str, originals: Sequence[str], *, follows_positions: bool = True
@@ -109,7 +113,7 @@ class _Order:
         return structure_of(self._tree["MSH"], list(_names_in(self._tree, _MAX_DEPTH)))
 
     def rows(self) -> list[Row]:
-        """All segments, MSH first."""
+        """Returns all segments in the order in which they are written, MSH first."""
         header = Row("MSH", _checked(self._tree["MSH"], f"{self._place}.MSH"), None)
         header.key = -inf
         columns = self._columns(self._tree, None, None, self._place, 0)
@@ -135,7 +139,7 @@ class _Order:
     def _columns(
         self, tree: Mapping[str, Any], group: Group | None, owner: Row | None, place: str, depth: int
     ) -> list[Column]:
-        """The members of a message, or of a segment in `group`."""
+        """Returns a `Column` for each name of a segment in a message, or among the members of a segment in `group`."""
         columns = []
         for name, value in tree.items():
             if name == "MSH" and depth:
@@ -156,7 +160,7 @@ class _Order:
     def _block(
         self, name: str, value: Mapping[str, Any], outer: Group, owner: Row | None, place: str, depth: int
     ) -> list[Row]:
-        """A segment with its members."""
+        """Returns a segment and its members, in the order in which they are written."""
         if depth > _MAX_DEPTH:
             raise EncodeError(f"groups are nested more than {_MAX_DEPTH} deep", code="M760", place=place)
         self.has_groups = True
@@ -192,7 +196,7 @@ class _Order:
         rows[at:at] = column.rows
 
     def count_strays(self, rows: list[Row]) -> int:
-        """The number of OBX and NTE that a reader would find in another group than the tree has them."""
+        """Counts the OBX and NTE that a reader of this order would put into another group than the tree has them in."""
         places = dict(zip(rows, match_segments(self.structure, _segments(rows)), strict=True))
         return sum(
             places[row.owner][0] not in (instance, instance.parent if row.fields is instance.head else None)
@@ -230,7 +234,9 @@ def _rank(column: Column, group: Group, owner: str) -> None:
 
 
 def _positioned_rows(columns: list[Column]) -> Iterator[list[Row]]:
-    """Groups keep the order of their list. Single segments are sorted, and the new ones among them are left out."""
+    """Yields the segments of each column that has positions. Groups keep the order of their list. Single segments are
+    sorted, and the new ones among them are left out.
+    """
     for column in columns:
         if column.is_positioned and column.has_groups:
             yield column.keyed_rows()
@@ -248,7 +254,9 @@ def _key(row: Row) -> float:
 
 
 def _proposed_index(rows: list[Row], column: Column, columns: list[Column]) -> int:
-    """The place of a name in the tree: before the next name that has positions, else at the end."""
+    """Returns the index for new segments by the order of the tree's keys: before the next name that has positions, or
+    else at the end.
+    """
     following = next((other for other in columns[columns.index(column) :] if other.is_positioned), None)
     return len(rows) if following is None else rows.index(following.rows[0])
 

@@ -52,8 +52,11 @@ def read_message(
 
 
 def read_used_segments(block: Block, charsets: Charsets, used: frozenset[str]) -> tuple[dict[str, Any], Lines]:
-    """Like `read_message`, but a name that is not `used` has an empty list. All faults are found in the lines, and the
-    tree has all names in their order, so errors and their hints are those of the whole tree."""
+    """Reads a message like `read_message`, but parses only the `used` segments. Any other name has an empty list.
+
+    All faults are found in the lines, and the tree has all names in their order. So errors and their hints are those of
+    the whole tree.
+    """
     lines = read_lines(block, charsets)
     marks = lines.separators
     escape = lines.separators.escape or "\r"
@@ -76,6 +79,9 @@ def read_used_segments(block: Block, charsets: Charsets, used: frozenset[str]) -
 
 
 def _snapshot(indexes: Sequence[int], segments: list[Segment]) -> bytes:
+    """Packs the fields of these segments as MessagePack, so that the writer can find what has changed. b"" if that
+    fails.
+    """
     try:
         return msgspec.msgpack.encode({at: fields for at, (_, fields) in zip(indexes, segments, strict=True)})
     except UnicodeEncodeError:  # a charset such as UTF-7 can give half of a surrogate pair
@@ -107,7 +113,9 @@ def read_segments(lines: Lines, indexes: Sequence[int] = (), *, exact: bool = Fa
 
 
 def _shared(value: Any, known: dict[str, str]) -> Any:
-    """The value with one object for equal texts: numbers of fields, codes and units repeat in each segment."""
+    """Returns the value with one shared object for equal strings, to save memory. Numbers of fields, codes and units
+    repeat in each segment.
+    """
     if type(value) is str:
         if len(known) > _MAX_SHARED_TEXTS:
             known.clear()
@@ -118,7 +126,7 @@ def _shared(value: Any, known: dict[str, str]) -> Any:
 
 
 def envelopes(tree: Any) -> Iterator[Any]:
-    """The tree of a body for each of its messages in turn, with the header and the trailer of only its own batch."""
+    """Yields the tree around each message of a body in turn, with the BHS and BTS of only that message's batch."""
     heads, feet = (listed(tree.get(name)) if isinstance(tree, dict) else [] for name in ("BHS", "BTS"))
     start = 0
     for at, head in enumerate(heads if len(heads) > 1 else ()):
@@ -130,7 +138,9 @@ def envelopes(tree: Any) -> Iterator[Any]:
 
 
 class BatchReader:
-    """Follows the envelope of one body. `envelope` has its segments so far. Without `counts` they are not checked."""
+    """Reads the envelope of one body (FHS, BHS, BTS, FTS), and checks its order and counts. `envelope` has its segments
+    so far. Without `counts` the counts are not checked.
+    """
 
     def __init__(self, *, counts: bool = True, exact: bool = False) -> None:
         self._counts = counts

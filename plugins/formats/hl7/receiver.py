@@ -47,7 +47,9 @@ class _Failure(msgspec.Struct):
 
 
 class Receiver:
-    """Decides about one received message. `send` is called with each acknowledgement."""
+    """Handles one received HL7 message: builds it for the bus, and acknowledges it. `send` is called with each
+    acknowledgement.
+    """
 
     def __init__(
         self, message: bytes, options: ReceiverOptions, context: Context, send: Callable[[bytes], None]
@@ -62,7 +64,9 @@ class Receiver:
         self._is_enhanced = self._is_stored = self._owes_commit = False
 
     def incoming(self, peer: str, *, as_new: bool = False) -> Incoming:
-        """The message for `accept`; with `as_new` it is no duplicate. Raises DecodeError when it has no MSH."""
+        """Builds the `Incoming` that the source passes to `accept`. With `as_new` it never counts as a duplicate.
+        Raises DecodeError when the message has no MSH.
+        """
         header = self._read_header()
         fields = header.fields
         component = header.separators.component
@@ -97,7 +101,9 @@ class Receiver:
         return self._asks_for(15, success=False) or self._asks_for(16, success=False)
 
     def _asks_for(self, number: int, *, success: bool) -> bool:
-        """The original mode has the acknowledgement of the application (MSH-16) and no other."""
+        """Whether the sender wants the acknowledgement of MSH-`number` (15 or 16) after a success, or after a failure.
+        The original mode has only the acknowledgement of the application, MSH-16.
+        """
         return self._header.asks_for(number, success=success) if self._is_enhanced else number == 16
 
     def _on_stored(self) -> None:
@@ -153,8 +159,11 @@ class Receiver:
         return ""
 
     def refuse(self, error: MessageError | Refusal | StoreError) -> None:
-        """Answers a message that was not stored, or may not be. Raises the error when the sender has asked for no such
-        answer, and a StoreError unless the sender would take silence for a success."""
+        """Sends a negative acknowledgement for a message that was not stored, or may not have been.
+
+        Raises the error instead when the sender has asked for no such answer. Also raises a StoreError, unless the
+        sender would take silence for a success.
+        """
         awaits_success = self._asks_for(15, success=True) or self._asks_for(16, success=True)
         if not self._accepts_error_acks or (isinstance(error, StoreError) and awaits_success):
             raise error
@@ -176,7 +185,9 @@ class Receiver:
 
 
 def _as_hl7(reply: bytes) -> bytes:
-    """The step `reply` writes a tree of segments, or a text, as JSON. Raises EncodeError for another tree."""
+    """Converts a route's reply to HL7, since the step `reply` writes a tree of segments or a text as JSON. Other bytes
+    stay as they are. Raises EncodeError for a tree with MSA that is no valid message.
+    """
     with suppress(msgspec.DecodeError, UnicodeDecodeError):
         value = msgspec.json.Decoder(float_hook=Decimal).decode(reply)
         if isinstance(value, str):
@@ -193,7 +204,9 @@ def _failure(reply: Reply) -> _Failure:
 
 
 def _result(reply: Reply, uid: str) -> tuple[str, list[Problem]]:
-    """The code for a reply that is not HL7. An outcome that is not known yet is no success."""
+    """Returns the acknowledgement code and the problems for a reply that is not HL7. An outcome that is not known yet
+    is no success.
+    """
     failure = _failure(reply)
     if reply.status == 202 and (failure.id, failure.state) == (uid, "open"):
         return "AR", [Problem("D450", f"not delivered in time; the message is {uid}")]

@@ -36,8 +36,9 @@ class SenderOptions(PoolOptions, frozen=True, kw_only=True):
 
 
 class History:
-    """The earlier messages of one connection. `on_result` is called for each late result: with the description of a
-    refusal, or with ""."""
+    """Remembers the messages that one connection has sent, to recognise late acknowledgements. `on_result` is called
+    for each late result: with the description of a refusal, or with "".
+    """
 
     def __init__(self, on_result: Callable[[str], None]) -> None:
         self.may_get_result = False
@@ -55,7 +56,7 @@ class History:
             del self._sent[next(iter(self._sent))]
 
     def read(self, answer: bytes) -> None:
-        """Takes bytes that came while no message was under way."""
+        """Processes the acknowledgements that arrived while no message was in flight."""
         if not answer:
             return
         for piece in split_answers(answer):
@@ -63,7 +64,7 @@ class History:
                 self.take(Acknowledgement.read(piece))
 
     def take(self, found: Acknowledgement) -> None:
-        """Takes an answer that is not for the present message."""
+        """Processes an acknowledgement of an earlier message, and reports it if it is that message's late result."""
         delivery_id, code = self._sent.get(found.control_id, ("an earlier delivery", "CA" if self._sent else ""))
         if not found.is_positive and code in ("AA", "CA"):
             self._on_result(f"{delivery_id} counts as delivered, but the receiver now answers {found.quoted_reason}")
@@ -72,9 +73,11 @@ class History:
 
 
 class Sender:
-    """Follows the answers to one `message`. `receipt` is set when the peer has accepted it. `code` is that of its last
-    answer, `skipped` describes the last answer to another message. Raises Rejected for a body that is not one HL7
-    message."""
+    """Prepares one HL7 message for sending, and interprets its acknowledgements.
+
+    `message` has the bytes to send. `receipt` is set when the peer has accepted it. `code` is that of its last answer,
+    and `skipped` describes the last answer to another message. Raises Rejected for a body that is not one HL7 message.
+    """
 
     def __init__(self, body: bytes, delivery_id: str, options: SenderOptions) -> None:
         self.receipt: Receipt | None = None
@@ -97,7 +100,9 @@ class Sender:
             self.message = bytes(header) + self.message[self.message.index(b"\r") :]
 
     def read(self, answer: bytes, history: History) -> None:
-        """Takes an answer. One for another message goes to `history`. Raises Rejected, Unavailable or MaybeSent."""
+        """Processes the acknowledgements in an answer. One for another message goes to `history`. Raises Rejected,
+        Unavailable or MaybeSent.
+        """
         for piece in split_answers(answer):
             try:
                 found = Acknowledgement.read(piece)

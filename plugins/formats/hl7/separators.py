@@ -39,7 +39,7 @@ class Run(NamedTuple):
 
 
 class SpelledText(str):
-    """A text with its runs, on the way into a writer."""
+    """A string with the `Run`s that tell the writer which original escapes to restore."""
 
     __slots__ = ("runs",)
     runs: list[Run]
@@ -162,7 +162,7 @@ class Separators:
                     yield f"{at}.{number}.{below}", text
 
     def runs_in(self, written: str) -> list[Run]:
-        """The runs of a text as it is written. Their positions count in its value."""
+        """Returns a `Run` for each unusual escape in a written text. The positions count in the unescaped text."""
         runs = []
         start = 0
         end = 0
@@ -185,7 +185,7 @@ class Separators:
         return set(self._any_level.split(field)) - {""}
 
     def outline(self, field: str) -> str:
-        """The field with the usual separators, and with "-" for each text."""
+        """Returns the structure of a field: the usual separators, with "-" for each text, such as `-^-^^`."""
         marks = dict(zip(self._levels, "~^&", strict=False))
         return "".join(marks.get(part, "-") for part in re.split(f"({self._any_level.pattern})", field) if part)
 
@@ -197,7 +197,7 @@ class Separators:
         return mark.join(self.without_ends(part, level + 1) for part in field.split(mark)).rstrip(mark)
 
     def with_ends(self, field: str, outline: str, level: int = 0) -> str:
-        """The field with the empty ends of an `outline`."""
+        """Returns the field with the trailing separators that an `outline` has, as in `DOE^JANE^^`."""
         if level == len(self._levels):
             return field
         parts = field.split(self._levels[level])
@@ -208,7 +208,7 @@ class Separators:
         return self._levels[level].join(self.with_ends(part, model, level + 1) for part, model in pairs)
 
     def write(self, value: Any, place: str) -> str:
-        """The text of a field. Raises EncodeError."""
+        """Writes a value as the text of a field, with separators and escapes. Raises EncodeError."""
         marks = self.component + self.subcomponent
         if not isinstance(value, list):
             return self._write_parts(value, marks, place)
@@ -238,7 +238,9 @@ class Separators:
         return self._reserved.sub(lambda found: self.escape + self._names[found[0]] + self.escape, text)
 
     def _write_spelled(self, text: SpelledText) -> str | None:
-        """The text with its runs. None when it would then be read as another text: runs can come from any sender."""
+        """Writes a text with its original escapes. Returns None if the result would be read as another text, since runs
+        can come from any sender.
+        """
         written = []
         meant = []
         end = 0
@@ -267,7 +269,7 @@ def formatted_pieces(value: Any) -> list[str]:
 
 @lru_cache(64)
 def separators_of(field: str = "|", marks: str = STANDARD_MARKS, encoding: str = "utf-8") -> Separators:
-    """Cached `Separators`."""
+    """Returns the cached `Separators` for MSH-1, MSH-2 and an encoding."""
     return Separators(field, marks, encoding)
 
 
@@ -281,7 +283,9 @@ def _are_marks(text: str) -> bool:
 
 
 def simplest(parts: dict[str, Any]) -> Any:
-    """Numbered parts as a value. `DOE^^` means the same as `DOE`, so both are the text."""
+    """Returns numbered parts in their simplest form: a plain text if there is only a first part, and "" for none.
+    `DOE^^` means the same as `DOE`.
+    """
     if len(parts) == 1 and type(parts.get("1")) is str:
         return parts["1"]
     return parts or ""

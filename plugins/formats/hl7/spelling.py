@@ -30,7 +30,9 @@ _MIN_CHECKED_LENGTH: Final = 8
 
 
 def describe_spelling(line: str, separators: Separators, *, is_header: bool, exact: bool) -> list[str]:
-    """The entries for the text of a segment."""
+    """Returns the entries of the key `spelling` for the line of a segment: its unusual escapes, and with `exact` its
+    trailing separators.
+    """
     entries = []
     fields = line.split(separators.field)
     for number, field in enumerate(fields[2:] if is_header else fields[1:], 3 if is_header else 1):
@@ -46,6 +48,7 @@ def describe_spelling(line: str, separators: Separators, *, is_header: bool, exa
 
 
 def _check_number(text: str) -> int:
+    """Returns a small number that shows whether a text has changed: a checksum, or the length of a short text."""
     return len(text) if len(text) < _MIN_CHECKED_LENGTH else crc32(text.encode(errors="surrogatepass")) % 251
 
 
@@ -89,8 +92,9 @@ def _with_texts(fields: Mapping[str, Any], change: Callable[[str, str, str], str
 
 
 def spelled_fields(fields: Mapping[str, Any]) -> tuple[dict[str, Any], dict[int, str]]:
-    """The segment without its spelling, with a `SpelledText` for each text that has an entry; and the outlines of its
-    fields by number."""
+    """Applies a segment's key `spelling` for writing. Returns the fields without that key, with a `SpelledText` for
+    each text that has an entry, and the outlines of the fields by number.
+    """
     spelled = _with_texts(fields, lambda _, text, pattern: SpelledText.of(text, _runs(pattern)) if pattern else text)
     spelling = str(spelled.pop(SPELLING))
     if end := _END.search(spelling):
@@ -99,8 +103,9 @@ def spelled_fields(fields: Mapping[str, Any]) -> tuple[dict[str, Any], dict[int,
 
 
 class Spellings(NamedTuple):
-    """The texts of a tree that have an entry, by their `id`. A step that copies a text hands on the same object, so
-    the copy is recognised, and an equal text of another origin is not."""
+    """The original escapes of the texts in a tree, by the `id` of each string. A step that copies a text passes on the
+    same object. So the copy is recognised, and an equal text of another origin is not.
+    """
 
     patterns: dict[int, tuple[str, str]]
     has_windows: bool
@@ -121,8 +126,9 @@ class Spellings(NamedTuple):
         return cls(patterns, any(map(is_windows, segments)))
 
     def annotate(self, tree: Any, name: Any = "") -> Any:
-        """The changed tree, with entries for copied texts, and without entries for texts that are gone. A part
-        that needs no change stays the same object."""
+        """Updates the `spelling` keys of a changed tree: adds entries for copied texts, and removes those of texts that
+        are gone. A part that needs no change stays the same object.
+        """
         if type(tree) is list:
             items = [self.annotate(item, name) for item in tree]
             return tree if all(map(is_, items, tree)) else items

@@ -66,15 +66,20 @@ class Slot:
         group.slots.append(self)
 
     def entry(self, name: str) -> Slot | None:
-        """The slot of a segment that fills this slot, or begins its group."""
+        """Returns the slot that a segment `name` takes if it fills this slot or begins its inner group, and else
+        None.
+        """
         if self.inner is None:
             return self if name == self.name else None
         return next(filter(None, (slot.entry(name) for slot in self.inner.slots))) if name in self.inner.first else None
 
 
 class Group:
-    """A message, or a group that can repeat. `slot` is its place in `parent`. `first` are the segments that can begin
-    it, and a second one of its `leaders` begins the next repetition. `lists` are the members that can repeat."""
+    """The definition of a message's structure, or of a repeating group of segments in it.
+
+    `slot` is its place in `parent`. `first` are the segments that can begin it, and a second one of its `leaders`
+    begins the next repetition. `lists` are the members that can repeat.
+    """
 
     def __init__(self, entries: Sequence[Entry], parent: Group | None = None, *, is_prior: bool = False) -> None:
         self.parent = parent
@@ -131,7 +136,9 @@ class Group:
                     slot.host = host
 
     def _choose_head(self) -> Slot:
-        """The first required segment. ORC is optional in some versions, so the detail of its order comes before it."""
+        """Returns the slot that names the group: its first required segment. ORC is optional in some versions, so the
+        detail of its order, such as OBR, is preferred.
+        """
         plain = [slot for slot in self.slots if slot.inner is None]
         required = [slot for slot in plain if slot.required]
         if required and required[0].name == "ORC":

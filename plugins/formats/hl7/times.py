@@ -39,7 +39,10 @@ class Time(NamedTuple):
 
 
 def _parse(value: Any, function: str, pattern: re.Pattern[str] = _HL7_TIME) -> Time:
-    """Raises MissingField for an empty field, and ExpressionError for any other value that is not a time."""
+    """Parses the time in a field.
+
+    Raises MissingField for an empty field, and ExpressionError for any other value that is not a time.
+    """
     text = _first_text(value)
     if text in (None, "", '""'):
         raise MissingField(f"{function}: the time is empty; default({function}(...), ...) gives another value")
@@ -95,7 +98,7 @@ def _bus_zone(scope: Mapping[str, Any]) -> tzinfo:
 
 
 def _time_of_message(scope: Mapping[str, Any]) -> Any:
-    """MSH-7 of the message in sight. After a map it is taken from the received bytes."""
+    """Returns MSH-7 of the message that the expression reads, or None. After a map it comes from the received bytes."""
     body = scope.get("body")
     raw = scope.get("raw")
     first = listed(body.get(MESSAGES))[:1] if isinstance(body, Mapping) else []
@@ -132,7 +135,9 @@ def hl7_time(scope: Mapping[str, Any], value: Any, zone: Any = None) -> datetime
 
 @_wants_scope
 def hl7_iso_time(scope: Mapping[str, Any], value: Any, zone: Any = None) -> str:
-    """`hl7IsoTime(body.PID.7)`: a year, a month or a day as it is precise; a time of day with seconds and offset."""
+    """`hl7IsoTime(body.PID.7)`: converts a time of HL7 to ISO 8601. A year, a month or a day keeps its precision. A
+    time of day gets seconds and an offset.
+    """
     time = _parse(value, "hl7IsoTime")
     if len(time.digits) <= _DAY_DIGITS:
         return "-".join(filter(None, (time.digits[:4], time.digits[4:6], time.digits[6:])))

@@ -60,7 +60,10 @@ def add_segment(tree: dict[str, Any], name: str, fields: dict[str, Any], positio
 
 
 def listed(value: Any) -> list[Any]:
-    """The segments of one name, or the repetitions of a field."""
+    """Returns a value as a list, such as the segments of one name or the repetitions of a field.
+
+    None and "" give [].
+    """
     return value if isinstance(value, list) else [] if value is None or value == "" else [value]
 
 
@@ -139,7 +142,9 @@ def ordered_blocks(tree: Any) -> Iterator[tuple[str, Any, str]]:
 
 
 def _batch_in_order(tree: Mapping[str, Any]) -> Iterator[tuple[str, Any, str]]:
-    """The position of a BHS or a BTS is the number of messages before it. It counts only between two batches."""
+    """Yields the messages and envelope segments of a batch in their order, each with its name and place. The position
+    of a BHS or a BTS is the number of messages before it, and counts only between two batches.
+    """
     segments = {name: _checked_segments(name, tree[name], "body", ENVELOPE) for name in tree if name != MESSAGES}
     messages = listed(tree[MESSAGES])
     placed = [((at, inf, 0), "MSH", item, f"body.{MESSAGES}[{at}]") for at, item in enumerate(messages)]

@@ -29,7 +29,10 @@ _MAX_SEARCHES: Final = 4
 
 
 class Writer:
-    """Writes one body. `newline` replaces all line ends. `originals` are the blocks that the tree was read from."""
+    """Writes one body as ER7.
+
+    `newline` replaces all line ends. `originals` are the blocks that the tree was read from.
+    """
 
     def __init__(self, charsets: Charsets, newline: str | None = None, originals: Iterable[Lines] = ()) -> None:
         self._charsets = charsets
@@ -46,8 +49,11 @@ class Writer:
         return b"".join([*map(_ended, blocks[:-1]), *blocks[-1:]])
 
     def write_among_unread(self, tree: dict[str, Any]) -> bytes | None:
-        """The bytes of a message whose tree lacks segments (`Lines.built`): their lines are copied. None when they
-        need their fields, for another spelling or for the place of a new segment. Raises EncodeError."""
+        """Writes a message of which only some segments were parsed (`Lines.built`), and copies the lines of the others.
+
+        Returns None if their fields are needed, for another spelling or for the place of a new segment. Raises
+        EncodeError.
+        """
         old = self._originals["MSH"][0]
         header = tree.get("MSH")
         if self._newline or type(header) is not dict or header.get(POSITION) != 1:
@@ -146,7 +152,9 @@ def original_lines(blocks: Iterable[Block], charsets: Charsets) -> list[Lines]:
 
 
 class _CopiedFields:
-    """The fields of a message that have empty ends, such as `DOE^JANE^^`. A copy of one is written in the same way."""
+    """Finds the original fields with trailing separators, such as `DOE^JANE^^`, so that a copy is written the same
+    way.
+    """
 
     def __init__(self, lines: Sequence[str], separators: Separators) -> None:
         self._lines = lines

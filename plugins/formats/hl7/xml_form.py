@@ -31,7 +31,7 @@ _NUMBER: Final = re.compile(r".*\.([1-9][0-9]{0,8})")
 
 
 def read_xml(body: bytes, batch: BatchReader, build: TreeBuilder, *, many: bool) -> dict[str, Any]:
-    """The same tree as ER7 gives. Raises DecodeError."""
+    """Reads HL7 v2 in XML into the same tree as ER7 gives. Raises DecodeError."""
     messages: list[list[Segment]] = []
     is_in_message = False
     for element in _segment_elements(Parser().parse(body)):
@@ -82,7 +82,7 @@ def _read_fields(segment: Element) -> dict[str, Any]:
 
 
 def _with_escapes_read(segment: Element, fields: dict[str, Any]) -> dict[str, Any]:
-    """The fields as ER7 gives them: texts with a spelling in place of `FORMATTED` values."""
+    """Converts the `FORMATTED` values of a segment to texts with a `spelling`, as a read of ER7 gives them."""
     try:
         line = write_segment(_name(segment), fields, separators_of(), _name(segment))
     except EncodeError as error:

@@ -65,18 +65,21 @@ class MsgpackCodec:
         self._reader = Reader(options.depth)
 
     def decode(self, body: bytes, /) -> Decoded:
-        """Raises DecodeError with the byte and the field path."""
+        """Reads a document, or with `many` several as `{"rows": [...]}`.
+
+        Raises DecodeError with the byte and the field path.
+        """
         check_size(body, self._options.max_size, offset=0)
         if self._options.many:
             return Decoded({"rows": list(self._reader.read_all(body))})
         return Decoded(_refuse_bytes(self._reader.read(body)))
 
     def decode_part(self, raw: bytes, /) -> Decoded:
-        """The tree of one part."""
+        """Reads a stored part of a split, which is one document."""
         return Decoded(_refuse_bytes(self._reader.read(raw)))
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
-        """Writes whole numbers in the fewest bytes, and keys in the order of the tree."""
+        """Writes a tree as MessagePack, with whole numbers in the fewest bytes and keys in the order of the tree."""
         if self._options.many:
             rows = tree["rows"] if isinstance(tree, dict) and list(tree) == ["rows"] else [tree]
             if not isinstance(rows, list):
@@ -106,13 +109,14 @@ class MsgpackCodec:
             raise DecodeError('bytes behind the document; write many = true and split = "rows"', offset=stream.offset)
 
     def outers(self, content: Callable[[], Iterable[bytes]], path: str, fields: object, /) -> Iterable[Any] | None:
-        """All items have the same document around them."""
+        """Returns the document around each item of a split, which is the same for all. Returns None with `many`."""
         if self._options.many:
             return None
         stream = ValueStream(file_of(content()))
         return repeat(with_location(stream, lambda: self._read_outer(stream, path.split("."))))
 
     def _read_outer(self, stream: ValueStream, keys: list[str]) -> dict[str, Any]:
+        """Reads the document without the items of the list at the path `keys`."""
         outer, count, behind = self._enter_list(stream, keys)
         for _ in range(count):
             stream.read_raw()
@@ -195,6 +199,7 @@ def _with_nanoseconds(moment: datetime) -> msgspec.msgpack.Ext:
 
 
 def _refuse_bytes(tree: Any) -> Any:
+    """Returns the tree, or raises DecodeError if the whole document is one binary value."""
     if isinstance(tree, bytes):
         raise DecodeError("nothing but bytes: there is no tree in it", offset=0)
     return tree

@@ -79,7 +79,9 @@ class ValueStream:
         return not self._ahead
 
     def read_head(self) -> tuple[str, Any]:
-        """The kind and the length of the next value; for a short value "value" and the value itself."""
+        """Reads the beginning of the next value, and returns its kind and length. For a number, a boolean or null it
+        returns "value" and the value itself.
+        """
         tag = self.read_bytes(1)[0]
         if tag < 0x80 or tag >= 0xE0:
             return "value", tag if tag < 0x80 else tag - 256
@@ -96,7 +98,7 @@ class ValueStream:
         return ("value", value) if kind == "number" else (kind, value)
 
     def read_raw(self) -> bytes:
-        """The bytes of the next value, with everything in it."""
+        """Reads the next value with everything in it, and returns its bytes without decoding them."""
         self._recorded = []
         start = self.offset
         pending = 1
@@ -114,7 +116,7 @@ class ValueStream:
 
 
 class Reader:
-    """Reads whole documents. Raises only DecodeError, for any bytes."""
+    """Reads whole MessagePack documents. Raises only DecodeError, for any bytes."""
 
     def __init__(self, depth: int) -> None:
         self._depth = depth
@@ -178,7 +180,7 @@ class Reader:
 
 
 def with_location(stream: ValueStream, read: Callable[[], Any]) -> Any:
-    """The result of `read`. Converts a Fault into a DecodeError with the byte and the field path."""
+    """Calls `read`, and converts a Fault into a DecodeError with the byte and the field path."""
     try:
         return read()
     except Fault as fault:
@@ -204,7 +206,7 @@ def _decode_text(data: bytes) -> str:
 
 
 def _exact_number(value: int | float) -> int | Decimal:
-    """A fraction becomes a Decimal with its shortest digits, a whole number over 63 bits a Decimal."""
+    """Converts a fraction to a Decimal with its shortest digits, and a whole number over 63 bits to a Decimal."""
     if isinstance(value, int):
         return value if value <= _MAX_INT64 else Decimal(value)
     if not isfinite(value):
@@ -213,7 +215,7 @@ def _exact_number(value: int | float) -> int | Decimal:
 
 
 def _read_timestamp(kind: int, data: bytes) -> str:
-    """The text of a timestamp, the same as in JSON. Raises Fault for other extensions."""
+    """Converts a timestamp extension to the text that JSON would have. Raises Fault for other extensions."""
     if kind != 0xFF or len(data) not in (4, 8, 12):
         raise Fault("M210", f"an extension of type {kind - 256 if kind > 127 else kind}, which only its sender knows")
     if len(data) == 12:

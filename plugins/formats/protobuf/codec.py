@@ -21,7 +21,7 @@ _MAX_INDEXES: Final = 32
 
 
 class ProtobufCodec:
-    """Raises OptionError for a schema that cannot be used."""
+    """Reads and writes Protobuf messages. Raises OptionError for a schema that cannot be used."""
 
     wants_types = True
     media_type = "application/x-protobuf"
@@ -67,7 +67,9 @@ class ProtobufCodec:
         return record if self._framing is None else self._framing.write_head() + self._indexes + record
 
     def keeps(self, codec: object) -> bool:
-        """Never: only the options of a write say which schema its bytes have."""
+        """Returns False: original bytes are never reused, because only the options of a write say which schema they
+        need.
+        """
         return False
 
     def decode_part(self, raw: bytes, /) -> Decoded:
@@ -90,6 +92,7 @@ def _has_name(message_type: Any, name: str) -> bool:
 
 
 def _choose_type(file: Any, name: str | None) -> Any:
+    """Returns the message type with this name, or without a name the file's only one. Raises OptionError."""
     outermost = list(file.message_types_by_name.values())
     declared = list(_declared_types(outermost))
     found = outermost if name is None else [one for one in declared if _has_name(one, name)]
@@ -101,8 +104,9 @@ def _choose_type(file: Any, name: str | None) -> Any:
 
 
 def _write_indexes(message_type: Any) -> bytes:
-    """The position of a type in its file, level by level: their count, then each, in zigzag form. The first type of a
-    file has the short form 0."""
+    """Encodes the position of a message type in its file, as a record of a registry has it. The count of levels comes
+    first, then the index at each level, all in zigzag form. The first type of a file has the short form 0.
+    """
     indexes: list[int] = []
     while message_type is not None:
         outer = message_type.containing_type
@@ -113,7 +117,7 @@ def _write_indexes(message_type: Any) -> bytes:
 
 
 def _read_indexes(body: bytes, at: int) -> tuple[list[int], int]:
-    """The indexes, and the offset of the message behind them."""
+    """Reads the indexes that locate a record's message type in its schema. Also returns the offset behind them."""
     numbers: list[int] = []
     while not numbers or len(numbers) <= numbers[0]:
         zigzag, at = read_varint(body, at, len(body))
@@ -124,6 +128,7 @@ def _read_indexes(body: bytes, at: int) -> tuple[list[int], int]:
 
 
 def _type_at(file: Any, indexes: Sequence[int], number: int) -> Any:
+    """Returns the message type at these indexes in the file of schema `number`. Raises DecodeError."""
     found = None
     types = list(file.message_types_by_name.values())
     for index in indexes:

@@ -21,7 +21,7 @@ def _write_decimal(value: Any) -> dict[str, Any]:
 
 
 def _read_date(message: Any) -> str | None:
-    """None for a part of a date, such as a birthday without its year."""
+    """Converts a `google.type.Date` to ISO 8601. None for a part of a date, such as a birthday without its year."""
     parts = message.year, message.month, message.day
     return date(*parts).isoformat() if all(parts) else None
 
@@ -32,7 +32,7 @@ def _write_date(value: Any) -> dict[str, Any]:
 
 
 def _read_time(message: Any) -> str | None:
-    """None for a leap second."""
+    """Converts a `google.type.TimeOfDay` to its text. None for a leap second, or another value out of range."""
     if not (message.hours >= 0 and 0 <= message.minutes < 60 and 0 <= message.seconds < 60):
         return None
     seconds = message.hours * 3600 + message.minutes * 60 + message.seconds
@@ -55,17 +55,23 @@ _BY_NAME: Final[Mapping[str, _Conversions]] = {
 
 
 def _conversions_of(message_type: Any) -> _Conversions | None:
-    """The converter declares Debezium's type within each message that uses it."""
+    """Returns the functions that read and write a message type of Kafka Connect, or None for another type. Debezium's
+    decimal is recognised by its fields, because the converter declares it within each message that uses it.
+    """
     if message_type.name == "VariableScaleDecimal" and set(message_type.fields_by_name) == {"scale", "value"}:
         return _read_number, write_variable_decimal
     return _BY_NAME.get(message_type.full_name)
 
 
 def reader_of(message_type: Any) -> Callable[[Any], Any] | None:
-    """The function that makes one value of such a message. It raises ValueError."""
+    """Returns the function that converts a message of this type to a decimal, date or time, or None for another type.
+    The function raises ValueError.
+    """
     return found[0] if (found := _conversions_of(message_type)) else None
 
 
 def writer_of(message_type: Any) -> Callable[[Any], dict[str, Any]] | None:
-    """The function that makes the fields of such a message. It raises ValueError and TypeError."""
+    """Returns the function that converts a decimal, date or time to the fields of this message type, or None for
+    another type. The function raises ValueError and TypeError.
+    """
     return found[1] if (found := _conversions_of(message_type)) else None

@@ -1,4 +1,4 @@
-"""Makes the tree of a message. It has every field of the schema, by its name in the `.proto` file."""
+"""Reads a Protobuf message into a tree. The tree has every field of the schema, by its name in the `.proto` file."""
 
 from __future__ import annotations
 
@@ -34,7 +34,9 @@ class _BadValue(Exception):
 
 
 class Reading(Struct, frozen=True):
-    """How a step reads. `spare_values` are the values that a tree may have beyond one for each byte of the message."""
+    """The settings with which a step reads Protobuf. `spare_values` is the number of values that a tree may have beyond
+    one for each byte of the message.
+    """
 
     is_strict: bool
     forms: ValueForms
@@ -76,7 +78,7 @@ def _most_fields(message_type: Any) -> int:
 
 
 def _count_values(message: Any, limit: int) -> int:
-    """The fields of all objects in the tree of a message. Stops above `limit`."""
+    """Counts the fields that the tree of a message would have, at all levels. Stops above `limit`."""
     count = len(message.DESCRIPTOR.fields)
     for field, value in message.ListFields():
         inner = field.message_type
@@ -107,6 +109,7 @@ def _has_extensions(file: Any) -> bool:
 
 @lru_cache(maxsize=4096)
 def _message_reader(message_type: Any, reading: Reading) -> Convert:
+    """Returns the function that converts a message of this type to a tree, or to one value for a well-known type."""
     name = message_type.full_name
     if name in (scalars.TIMESTAMP, scalars.DURATION):
         return partial(_read_time, scalars.spell_timestamp if name == scalars.TIMESTAMP else scalars.spell_duration)
@@ -133,7 +136,9 @@ def _message_reader(message_type: Any, reading: Reading) -> Convert:
 
 
 def _is_null_if_absent(field: Any) -> bool:
-    """The default of a member of a `oneof` would look like a second member that was sent."""
+    """Whether a field that was not sent is read as null, and not as its default. In a `oneof`, a default would look
+    like a second member that was sent.
+    """
     return bool(field.has_presence and (not field.has_default_value or field.containing_oneof is not None))
 
 
@@ -176,7 +181,7 @@ def _read_list(convert: Convert, values: Any) -> list[Any]:
 
 
 def _read_map(convert: Convert, entries: Any) -> dict[str, Any]:
-    """The keys are texts, and are sorted: the library has them in an order that changes with each process."""
+    """Converts a map field to an object with sorted string keys. The library's order changes with each process."""
     return {
         str(key).lower() if type(key) in (bool, int) else _read_text(key): convert(entries[key])
         for key in sorted(entries, key=lambda key: (type(key) is bytes, key))
@@ -209,7 +214,10 @@ def _read_time(spell: Callable[[int, int], str], message: Any) -> str:
 
 
 def _read_any_value(reading: Reading, message: Any) -> Any:
-    """A `google.protobuf.Value`. Its numbers are doubles; a whole one is read as such."""
+    """Converts a `google.protobuf.Value` to a plain value.
+
+    Its numbers are doubles, and a whole one becomes an integer.
+    """
     kind = message.WhichOneof("kind")
     if kind in (None, "null_value"):
         return None

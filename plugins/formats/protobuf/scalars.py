@@ -1,4 +1,4 @@
-"""Floats of 32 bits, times and durations, as trees have them."""
+"""The names of Protobuf's well-known types, and the conversion of timestamps and durations from and to texts."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _SECONDS: Final = re.compile(r"(-?)([0-9]{1,12})(?:\.([0-9]{1,9}))?s")
 
 
 def spell_timestamp(seconds: int, nanos: int) -> str:
-    """The time by RFC 3339. Raises ValueError and OverflowError."""
+    """Formats seconds and nanoseconds since 1970 by RFC 3339. Raises ValueError and OverflowError."""
     if not 0 <= nanos < 10**9:
         raise ValueError("its nanos are out of range")
     whole = (_EPOCH + timedelta(seconds=seconds)).replace(tzinfo=None).isoformat()
@@ -47,7 +47,7 @@ def read_timestamp(value: object) -> tuple[int, int]:
 
 
 def spell_duration(seconds: int, nanos: int) -> str:
-    """The duration in seconds: `1.5s`. Raises ValueError."""
+    """Formats a duration in seconds, such as `1.5s`. Raises ValueError."""
     if abs(nanos) >= 10**9 or seconds * nanos < 0 or abs(seconds) > _MAX_DURATION_S:
         raise ValueError("its seconds or nanos are out of range")
     fraction = f".{abs(nanos):09}".rstrip("0") if nanos else ""

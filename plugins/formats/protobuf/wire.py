@@ -23,7 +23,7 @@ _UNSIGNED_LIMITS: Final = {Field.TYPE_BOOL: 2, Field.TYPE_UINT32: 2**32, Field.T
 
 
 def read_varint(data: bytes, at: int, end: int) -> tuple[int, int]:
-    """A number of 7 bits a byte, and the offset behind it. Raises DecodeError."""
+    """Reads the varint at `at`, and returns its value and the offset behind it. Raises DecodeError."""
     value = 0
     for count, byte in enumerate(data[at : min(at + 10, end)]):
         value |= (byte & 127) << 7 * count
@@ -37,7 +37,7 @@ class _TooDeep(Exception):
 
 
 def check_depth(message_type: Any, data: bytes, start: int) -> None:
-    """Raises DecodeError if the levels are the reason why the library has refused these bytes."""
+    """Raises DecodeError if too deep nesting is the reason why the library has refused these bytes."""
     try:
         with suppress(DecodeError):
             LossFinder(data, is_strict=False, refuses_twice=lambda: False).check(message_type, start, len(data), "body")
@@ -46,8 +46,11 @@ def check_depth(message_type: Any, data: bytes, start: int) -> None:
 
 
 class LossFinder:
-    """Checks bytes that the library has parsed. Without `is_strict` a field that the schema lacks may be dropped.
-    `refuses_twice` is asked about a single field that comes again, of which the library keeps the last."""
+    """Finds the values in a message's bytes that the Protobuf library has silently dropped or cut off.
+
+    Without `is_strict`, a field that the schema lacks may be dropped. `refuses_twice` decides about a single field that
+    comes again, of which the library keeps the last value.
+    """
 
     def __init__(self, data: bytes, *, is_strict: bool, refuses_twice: Callable[[], bool]) -> None:
         self._refuses_twice = refuses_twice

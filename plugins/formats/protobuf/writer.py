@@ -29,14 +29,17 @@ _WHOLE_NUMBER: Final = re.compile(r"0|-?[1-9][0-9]{0,19}")
 
 
 class Writing(Struct, frozen=True):
-    """How a step writes. A day begins in `zone`."""
+    """The settings with which a step writes Protobuf. A day that is written as a timestamp begins in `zone`."""
 
     zone: tzinfo
     forms: ValueForms
 
 
 def write_message(message_type: Any, tree: Any, writing: Writing) -> bytes:
-    """The same tree gives the same bytes. Raises EncodeError with the field path."""
+    """Encodes a tree as a Protobuf message.
+
+    The same tree gives the same bytes. Raises EncodeError with the field path.
+    """
     message = message_factory.GetMessageClass(message_type)()
     _fill(message, tree, "body", MAX_DEPTH, writing)
     if not message.IsInitialized():
@@ -47,6 +50,7 @@ def write_message(message_type: Any, tree: Any, writing: Writing) -> bytes:
 
 
 def _fill(message: Any, value: Any, place: str, depth: int, writing: Writing) -> None:
+    """Sets the fields of a message from a value of the tree. Well-known types take a single value."""
     if depth <= 0:
         raise EncodeError(f"over {MAX_DEPTH} levels of messages", place=place)
     message.SetInParent()
@@ -194,7 +198,9 @@ def _to_float(value: Any, place: str, *, is_single: bool) -> float:
 
 
 def _to_enum(enum: Any, value: Any, place: str) -> int:
-    """Takes a name. A number must be one that the enum has, unless its readers keep others."""
+    """Returns the number of an enum's value, given by name or by number. Only an open enum takes a number that it does
+    not declare. Raises EncodeError.
+    """
     if isinstance(value, str) and value.isidentifier() and value in enum.values_by_name:
         return int(enum.values_by_name[value].number)
     if type(value) is int and -(2**31) <= value < 2**31 and (not enum.is_closed or value in enum.values_by_number):

@@ -1,7 +1,7 @@
 """The codec `xlsx`: the table of one sheet of an Excel workbook, as rows by column name.
 
-Begin with `XlsxCodec` in `codec`. `table` makes rows of the cells that `workbook` reads, `cells` gives a number its
-meaning, and `writer` writes.
+Begin with `XlsxCodec` in `codec`. `table` makes rows of the cells that `workbook` reads from the `archive`. `cells`
+gives a number its meaning, and `writer` writes. `table_writer` saves edited tables of the configuration.
 """
 
 from __future__ import annotations

@@ -69,7 +69,7 @@ def damaged(cause: str) -> DecodeError:
 
 
 class Archive:
-    """The files of a workbook by their names, in which capitals do not count."""
+    """The ZIP archive of a workbook. It finds its files by name, in any letter case."""
 
     def __init__(self, file: IO[bytes]) -> None:
         _check_signature(file.read(64))
@@ -100,7 +100,7 @@ class Archive:
                 yield chunk
 
     def parse(self, name: str, handler: Handler) -> Iterator[None]:
-        """Gives a file to the handler, and yields after each chunk."""
+        """Parses an XML file of the archive into the handler, and yields after each chunk."""
         parser = expat.ParserCreate()
         parser.buffer_text = True
         parser.StartElementHandler = handler.start
@@ -139,6 +139,8 @@ class Archive:
 
 
 class _Visitor:
+    """The `Handler` of `Archive.visit`, which calls a function for each start tag."""
+
     def __init__(self, on_element: Callable[[str, str, Attributes], None]) -> None:
         self.count = 0
         self.texts: list[str] = []
@@ -165,7 +167,10 @@ def _has_bytes_behind(file: IO[bytes], comment_bytes: int) -> bool:
 
 
 def _check_signature(start: bytes) -> None:
-    """Raises DecodeError with the name of another format."""
+    """Raises DecodeError unless these first bytes begin a ZIP file.
+
+    The error names the format that they seem to have.
+    """
     if start.startswith(b"\xd0\xcf\x11\xe0"):
         message = "this is an old Excel workbook (.xls), or one with a password: save it as .xlsx without a password"
     elif _OPEN_DOCUMENT in start:

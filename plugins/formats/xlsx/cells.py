@@ -44,7 +44,9 @@ NumberReader = Callable[[str], Any]
 
 
 def read_number(text: str) -> int | Decimal | Fault:
-    """The number with the 15 digits that a spreadsheet shows; further digits are the noise of binary fractions."""
+    """Reads the number of a cell with the 15 digits that a spreadsheet shows. Further digits are the noise of binary
+    fractions. A number with more digits before its point is a Fault.
+    """
     if len(text) <= MAX_DIGITS and text.isdecimal():
         return int(text)
     number = float(text)
@@ -74,7 +76,10 @@ def number_reader(format_id: int, code: str | None, epoch: datetime) -> NumberRe
 
 
 def _section_reader(code: str, epoch: datetime) -> NumberReader:
-    """Programs leave the quotes around a unit out: `0.00 USD` has the letters of seconds and days, but is a number."""
+    """Returns the reader for one section of a number format: of durations, dates, padded codes or plain numbers.
+
+    Programs leave out the quotes around a unit: `0.00 USD` has the letters of seconds and days, but is a number.
+    """
     signs = _LITERAL.sub("", code).partition(";")[0].lower()
     if not _NUMBER_SIGNS.search(signs):
         if is_timedelta_format(code):
@@ -96,6 +101,7 @@ def _digit_mask(code: str) -> list[str | None] | None:
 
 
 def _read_digits(mask: list[str | None], text: str) -> Any:
+    """Formats a whole number by a mask with leading zeros, as the sheet shows it. Other numbers stay numbers."""
     number = read_number(text)
     if type(number) is not int or number < 0:
         return number
@@ -113,7 +119,7 @@ def _read_duration(text: str) -> TimeText | Fault:
 
 
 def _read_date(epoch: datetime, has_date: bool, has_time: bool, text: str) -> TimeText | Fault:
-    """A time that the format hides is kept."""
+    """Converts a cell's number to a date or time in ISO 8601. A time that the format hides is kept."""
     number = float(text)
     if not has_date and (number < 0 or 1 <= number <= _MISSING_DAY + 1):
         return _read_duration(text)
@@ -131,7 +137,7 @@ def _read_date(epoch: datetime, has_date: bool, has_time: bool, text: str) -> Ti
 
 
 def respell_date(text: str, reader: NumberReader | None, epoch: datetime) -> str:
-    """The text of a cell of the type `d`, as `reader` spells the number of the same date, time or duration."""
+    """Gives the ISO text of a date cell (type `d`) the spelling that `reader` gives the same date as a number."""
     try:
         value = None if _OFFSET.search(text) else from_ISO8601(text)
     except (ValueError, OverflowError):
@@ -160,14 +166,16 @@ def cell_text(value: Any) -> str:
 
 
 def read_cell(value: Any, kind: FieldType, options: Options) -> Any:
-    """Like `convert`, by the options of a read. Date cells and stored rows have ISO 8601, whatever `dates` says."""
+    """Converts a cell to the type `kind`, by the options `dates` and `decimal` of a read. Date cells and stored rows
+    have ISO 8601, whatever `dates` says.
+    """
     if kind == "date" and options.dates is not None and not _ISO_DAY.match(cell_text(value)):
         return typed_value(cell_text(value), kind, dates=[options.dates])
     return convert(value, kind, options.decimal)
 
 
 def convert(value: Any, kind: FieldType, mark: Mark, dates: Sequence[str] = ()) -> Any:
-    """A value as the type of its column. An empty cell is null, except for the type text. Raises ValueError."""
+    """Converts a cell to the type of its column. An empty cell is null, except for the type text. Raises ValueError."""
     text = cell_text(value)
     if kind == "text":
         return typed_value(text if isinstance(value, str) or not mark else text.replace(".", mark), kind)

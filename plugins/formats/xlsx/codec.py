@@ -1,4 +1,4 @@
-"""Rows from the bytes of a workbook, and a workbook from rows: `XlsxCodec(Options()).decode(body)` and `encode`."""
+"""The codec that the bus calls for workbooks: `XlsxCodec` reads the rows of a sheet, and writes rows as a workbook."""
 
 from __future__ import annotations
 
@@ -42,8 +42,11 @@ _MARKS: Final[dict[str, Mark]] = {",": ",", ".": "."}
 
 
 class Memory(Struct, frozen=True):
-    """The details of a workbook that its tree lacks. `original` is the workbook, while its rows are still `rows`.
-    `has_types`: the read has declared its days or its texts."""
+    """The details of a workbook that its tree lacks.
+
+    `original` is the workbook, which is written again while its rows still equal `rows`. `has_types` says that the read
+    has declared columns as days or texts.
+    """
 
     columns: tuple[str, ...] = ()
     original: bytes = b""
@@ -79,6 +82,9 @@ class XlsxCodec:
         self.decimal_mark = options.decimal or "?"
 
     def with_columns(self, named: frozenset[str], /) -> XlsxCodec:
+        """Returns a copy of the codec that knows the columns which the configuration names, and finds them in any
+        letter case.
+        """
         codec = copy(self)
         codec._named = type(named)(self._named | named)  # its type tells whether the route needs other columns
         return codec
@@ -118,7 +124,7 @@ class XlsxCodec:
             about["foot"] = table.foot
 
     def decode_part(self, raw: bytes, /) -> Decoded:
-        """The row of one part. An error names line 2, as if the row stood below its header."""
+        """Reads the stored row of one part. An error names line 2, as if the row stood below its header."""
         cells = decode_row(raw)
         names = spell_columns(list(cells), self._named)  # the configuration may have changed since it was stored
         found = found_values(self._options)
@@ -128,28 +134,35 @@ class XlsxCodec:
         return Decoded(with_moments(row.values), memory=self._of_part, refusal=found.refusal)
 
     def typed_value(self, value: Any, kind: FieldType, dates: Sequence[str], /) -> Any:
-        """The value of a cell as the type of a shape. Raises ValueError."""
+        """Converts a cell to the type that a shape declares. Raises ValueError."""
         return convert(value, kind, self._options.decimal, dates) if dates else read_cell(value, kind, self._options)
 
     def is_returned(self, head: bytes, /) -> bool:
+        """Whether a workbook holds rejected rows that have come back. `head` is its `preview`, which is empty for
+        others.
+        """
         return bool(head)
 
     def preview(self, chunks: Iterable[bytes], /) -> bytes:
-        """The first lines of returned rows as text; b"" for any other workbook."""
+        """Returns as text the first lines of a workbook with rejected rows that have come back, and b"" for any
+        other.
+        """
         with open_table(chunks, self._options) as table:
             lines = islice(table.lines(), _PREVIEW_ROWS) if table.is_returned else ()
             return "\n".join(" ".join(map(cell_text, cells.values())) for _, cells in lines).encode()
 
     def keeps(self, codec: object) -> bool:
-        """Never: the bytes of a part are not a workbook. `encode` returns an unchanged workbook itself."""
+        """Returns False, because the original bytes of a part are not a workbook. `encode` itself returns an unchanged
+        workbook as it came.
+        """
         return False
 
     def memory_of(self, origin: Any) -> Memory | None:
-        """The columns of a workbook whose rows a map has changed."""
+        """Returns the memory for writing mapped rows, which has only the columns of the workbook that was read."""
         return Memory(origin.memory.columns) if isinstance(origin.memory, Memory) else None
 
     def head(self, tree: Any, /) -> bytes:
-        """Nothing: a header cannot be cut off a workbook."""
+        """Returns b"", because a workbook has no header bytes that could be cut off."""
         return b""
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
@@ -212,7 +225,9 @@ class XlsxCodec:
 
 
 def limited_rows(table: Table, max_size: int) -> Iterator[Row]:
-    """The rows of a table that is kept in memory. Empty cells and repeated texts count too, which a file leaves out."""
+    """Yields the rows of a table, and raises DecodeError when they need more than `max_size` in memory. Empty cells and
+    repeated texts count too, although a file leaves them out.
+    """
     limit = f"over {max_size:,} bytes (option max_size); split it directly after the read"
     if table.size > max_size:
         raise DecodeError(f"the unpacked sheet has {limit}", code="M215")
@@ -226,7 +241,9 @@ def limited_rows(table: Table, max_size: int) -> Iterator[Row]:
 
 
 def _keep_early_days(rows: Sequence[list[Any]], at: int) -> None:
-    """A cell holds no day before March 1900. Databases use such days for "no date", so they stay texts."""
+    """Turns the days before March 1900 in one column into plain texts. A cell cannot hold such a day, and databases use
+    them for "no date".
+    """
     for row in rows:
         if type(row[at]) is TimeText and row[at][4:5] == "-" and row[at] < "1900-03":
             row[at] = str(row[at])

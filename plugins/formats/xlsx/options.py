@@ -46,8 +46,9 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class Rules(Struct, frozen=True):
-    """The rules of format 2. Each is asked only about a workbook that depends on it. The defaults are for tables of
-    the configuration."""
+    """The rules of the configuration's format 2 that change how a workbook is read. Each is called only for a workbook
+    that depends on it. The defaults are for tables of the configuration.
+    """
 
     respells_times: Callable[[], bool] = lambda: True
     refuses_bytes_behind: Callable[[], bool] = lambda: False

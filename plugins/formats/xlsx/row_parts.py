@@ -43,8 +43,10 @@ def decode_row(raw: bytes) -> dict[str, Any]:
 
 
 def with_moments(values: dict[str, Any]) -> dict[str, Any]:
-    """The values of a part. JSON does not mark dates and times, so each text that is spelled as the reader spells them
-    is one. A row then has the same types before and after it was stored."""
+    """Marks the texts of a row that are spelled like dates or times as `TimeText`, and unmarks all others.
+
+    The JSON of a part does not mark dates and times. This gives a row the same types before and after it was stored.
+    """
     plain = ((name, str(value) if type(value) is TimeText else value) for name, value in values.items())
     return {name: TimeText(value) if _is_moment(value) else value for name, value in plain}
 

@@ -41,8 +41,9 @@ def filled_columns(cells: Cells) -> list[int]:
 
 
 def find_header(first: Sequence[Line], options: Options, named: Collection[str]) -> int:
-    """The index of the header. With declared columns all narrower rows are passed over, with a notice for one that
-    is no title."""
+    """Returns the index of the header among the first rows. With declared columns all narrower rows are skipped, with a
+    notice for one that is no title.
+    """
     used = sorted({column for _, cells in first for column in cells})
     rows = [[cell_text(cells.get(column)) for column in used] for _, cells in first]
     if options.columns:
@@ -59,7 +60,7 @@ def find_header(first: Sequence[Line], options: Options, named: Collection[str])
 
 
 def _declared_names(header: Cells, columns: Sequence[str]) -> Names:
-    """The `columns` by their numbers, if they are those of this header in their order; else none."""
+    """Returns the declared `columns` by column number if the header has them in this order, and else an empty dict."""
     filled = filled_columns(header)
     if not filled:
         return {}
@@ -122,14 +123,16 @@ def check_is_no_title(names: Names, line: int, below: Sequence[Line]) -> None:
 
 
 def _advise_columns(names: Names, unnamed: Sequence[int]) -> str:
-    """The option that names each column of a header with empty or equal cells."""
+    """Returns the text `columns = [...]` for an error, with a distinct name for each empty or repeated header cell."""
     places = range(min(*names, *unnamed), max(*names, *unnamed) + 1)[:_MAX_ADVISED_COLUMNS]
     columns = KnownHeader([names.get(at, "") for at in places]).distinct_names()
     return f"columns = {json.dumps(columns, ensure_ascii=False)}"
 
 
 def _unused_columns(names: Names, below: Sequence[Line]) -> set[int]:
-    """The doubled and the nameless columns. A rare value behind the last name is a sign of shifted cells instead."""
+    """Returns the numbers of the columns whose name is repeated or missing. A column behind the last name counts only
+    if most rows fill it, because a rare value there is a sign of shifted cells.
+    """
     times = Counter(names.values())
     filled = Counter(at for _, cells in below for at in filled_columns(cells))
     usual = [at for at, rows in filled.items() if 2 * rows > len(below)]
@@ -170,7 +173,7 @@ def _error(message: str, line: int) -> DecodeError:
 
 
 class Row(Struct, frozen=True):
-    """One row. With an `error` its values are not converted, and may be faults."""
+    """One row of a sheet, with its line. With an `error` its values are not converted, and may be faults."""
 
     line: int
     values: dict[str, Any]
@@ -277,7 +280,9 @@ class Table:
         return [cell_text(cells.get(column)) for column in self.names]
 
     def _texts_below_header(self, cells: Cells, named: list[str]) -> list[str]:
-        """The texts in the columns of the header, and then all others. `named` are those in the columns of a row."""
+        """Returns the texts of a row in the header's columns, followed by its other texts. `named` are its texts in the
+        columns that are read.
+        """
         if len(self._header) == len(self.names) and cells.keys() <= self.names.keys():
             return named
         others = sorted(cells.keys() - self._header.keys() - self._added)
@@ -323,7 +328,7 @@ def found_values(options: Options) -> FoundValues:
 
 
 def check_row(line: int, values: dict[str, Any], options: Options, found: FoundValues) -> Row:
-    """The row with the types of its columns, or with its first error."""
+    """Converts the values of a row to the declared types. Returns the row, with its first error if it has one."""
     if Fault in map(type, values.values()):
         name, cell = next(item for item in values.items() if type(item[1]) is Fault)
         if name == UNNAMED:

@@ -130,6 +130,7 @@ class _ColumnWriter:
         self._number_style: str | None = None
 
     def learn(self, row: Row, name: str, text: str) -> None:
+        """Remembers the XML of an existing cell and the style of its number, for the cells that are written later."""
         cell = self._cell_at(row.line)
         if cell[1]:
             self._known.setdefault(text, cell)
@@ -166,7 +167,9 @@ def _style_of(cell: _Cell) -> str:
 
 
 def _repack(content: bytes, changed: dict[str, bytes]) -> bytes:
-    """The archive with some files replaced. A spreadsheet calculates the formulas around the table when it opens it."""
+    """Returns the archive with some files replaced. It tells a spreadsheet to calculate all formulas when it opens the
+    file.
+    """
     packed = BytesIO()
     archive = Archive(BytesIO(content))
     main = next(name for kind, name in archive.links_of("").values() if kind == "officeDocument").lower()

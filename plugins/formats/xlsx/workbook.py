@@ -112,13 +112,15 @@ class SharedTexts:
 
 
 class Sheet(Struct, frozen=True):
+    """A sheet of a workbook. `file` is the name of its XML in the archive."""
+
     name: str
     file: str
     is_visible: bool
 
 
 class Workbook:
-    """The sheets of a workbook. `resources` closes its temporary files."""
+    """An opened workbook, which finds its sheets and reads their rows. `resources` closes its temporary files."""
 
     def __init__(self, file: IO[bytes], resources: ExitStack, rules: Rules = Rules()) -> None:
         self.rules = rules
@@ -169,7 +171,7 @@ class Workbook:
         return {str(style): readers[number] for style, number in enumerate(formats)}
 
     def size_of(self, sheet: Sheet) -> int:
-        """The bytes of a sheet and the shared texts."""
+        """Returns the unpacked size of a sheet and the shared texts, in bytes."""
         return self._archive.size_of(sheet.file) + self._archive.size_of(self._files.get("sharedStrings", ""))
 
     def find_sheet(self, name: str) -> Sheet:
@@ -207,7 +209,9 @@ class Workbook:
                 return
 
     def _find_merged(self, sheet: Sheet) -> list[tuple[int, int, int]]:
-        """The first row, the column and the last row of each range that is merged over rows. They follow the cells."""
+        """Returns the first row, the column and the last row of each range that is merged over rows. This needs a pass
+        of its own, because the XML lists these ranges after the cells.
+        """
         found: set[tuple[int, int, int]] = set()
         text = b""
         for chunk in self._archive.chunks(sheet.file):
@@ -290,7 +294,10 @@ class _SheetParser:
             self.is_finished = True
 
     def _add_text(self, *, is_inline: bool) -> None:
-        """A cell may have both a value and an inline text. Its type says which one counts."""
+        """Adds the text of the element that has just ended to the current cell.
+
+        A cell may have both a value and an inline text. Its type says which one counts.
+        """
         if self._text is not None and is_inline == self._is_inline:
             self._text += "".join(self.texts)
         elif self._text is None or is_inline == (self._attributes.get("t") == "inlineStr"):

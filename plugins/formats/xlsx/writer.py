@@ -104,7 +104,9 @@ class SheetWriter:
             _check(self._sheet.write_formula(line, at, f"={error}", None, error))
 
     def _number_cell(self, value: int | float | Decimal) -> tuple[int | float, Any]:
-        """The number, and the format that shows all its digits."""
+        """Returns a number for a cell, and the format that shows all its digits. Raises EncodeError if a cell would
+        round it.
+        """
         if type(value) is int and abs(value) < _FIRST_SCIENTIFIC:
             return value, None
         try:
@@ -120,7 +122,7 @@ class SheetWriter:
         return float(value) or 0.0, self._format(f"0.{'0' * min(len(fraction), 30)}".rstrip("."))
 
     def _moment_cell(self, value: date | time | timedelta) -> tuple[float, str]:
-        """The number of days, and the code of its format."""
+        """Returns a date, time or duration as a spreadsheet's number of days, and the code of its number format."""
         if isinstance(value, timedelta):
             return value / _DAY, "[h]:mm:ss.000" if value.microseconds else "[h]:mm:ss"
         if isinstance(value, time):
@@ -157,6 +159,9 @@ def parse_moment(text: str) -> date | time | timedelta:
 
 
 def _check(result: int) -> None:
-    """The library reports a cell that it has cut or left out only by this number."""
+    """Raises EncodeError if a write of the library returned a failure.
+
+    It reports a cut or omitted cell only that way.
+    """
     if result:
         raise EncodeError("the value does not fit into a sheet", code="M892")

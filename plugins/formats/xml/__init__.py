@@ -38,7 +38,9 @@ MAX_DEPTH = 250
 
 
 class LateXPath:
-    """Returns one text, a list when there are several matches, or the number or boolean that the path computes."""
+    """The function `xpath` of expressions, which loads lxml at its first call. It returns one text, a list when there
+    are several matches, or the number or boolean that the path computes.
+    """
 
     wants_scope = True
     reads_item = False

@@ -70,7 +70,7 @@ Tag = tuple[str, str, Mapping[str, str]]
 
 
 class NotSimple(Exception):
-    """The document needs the whole parser."""
+    """Raised for a document that `SimpleReader` cannot read, so that lxml reads it."""
 
 
 class SimpleReader:

@@ -63,11 +63,16 @@ class YamlCodec:
         self._write_documents = writer.write_documents
 
     def with_texts(self, is_text: Callable[[list[str]], bool], /) -> YamlCodec:
-        """A codec that keeps the letters of declared texts. The bytes of a part have them in quotes."""
+        """Returns a codec that reads the values at the paths of `is_text` as strings, exactly as they are written. The
+        bytes of a part have them in quotes.
+        """
         return YamlCodec(self._options, is_text)
 
     def decode(self, body: bytes, /) -> Decoded:
-        """Raises DecodeError with line and field path."""
+        """Reads a document, or with `many` several as `{"rows": [...]}`.
+
+        Raises DecodeError with line and field path.
+        """
         check_size(body, self._options.max_size, line=1)
         reader = self._open_reader(body, self._options.depth, self._is_text)
         documents = list(self._read_documents(reader, 10**9 if self._options.many else 2))
@@ -116,7 +121,7 @@ class YamlCodec:
             yield Part(tree=tree, raw=raw, line=line, outer=outer)
 
     def outers(self, content: Callable[[], Iterable[bytes]], path: str, fields: object, /) -> Iterable[Any] | None:
-        """All items have the same document around them."""
+        """Returns the document around each item of a split, which is the same for all. Returns None with `many`."""
         if self._options.many:
             return None
         outer: dict[str, Any] = {}
@@ -173,7 +178,7 @@ class YamlCodec:
 
 
 def read_file(content: bytes) -> Any:
-    """The tree of a file of the configuration."""
+    """Parses a YAML file of the configuration, such as a contract."""
     return YamlCodec(Options()).decode(content).tree
 
 

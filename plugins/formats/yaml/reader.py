@@ -51,7 +51,7 @@ def resolve_scalar(text: str) -> Any:
 
 
 def _advise(error: Any) -> str:
-    """The usual cause of an error for which the parser names neither the character nor the cure."""
+    """Returns advice for a syntax error whose usual cause the parser does not name, or ""."""
     if "cannot start any token" in str(error.problem):
         return "; indent with spaces, not with a tab, and put quotes around a string that begins with @, ` or %"
     if "mapping values are not allowed" in str(error.problem):
@@ -60,8 +60,11 @@ def _advise(error: Any) -> str:
 
 
 class Reader:
-    """Reads one stream. Raises only DecodeError, for any bytes. `line` is the line of the last event. `is_text` tells
-    whether the value at a path of names keeps its letters."""
+    """Reads the documents of one YAML stream. Raises only DecodeError, for any bytes.
+
+    `line` is the line of the last event. `is_text` tells whether the value at a path of names stays a string as it is
+    written.
+    """
 
     def __init__(self, file: Any, depth: int, is_text: Callable[[list[str]], bool] | None = None) -> None:
         self._is_text = is_text
