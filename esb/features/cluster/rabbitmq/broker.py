@@ -236,6 +236,7 @@ class RabbitMQBroker:
         self._health = health
         self._publisher: AbstractChannel | None = None
         self._connections: list[AbstractConnection] = []
+        self._closing_reason = ""
         self._up = asyncio.Event()
         self._changed = asyncio.Event()
         self._started_at: float | None = asyncio.get_running_loop().time()
@@ -427,10 +428,10 @@ class RabbitMQBroker:
                 self._has_duplicate = isinstance(error, DuplicateNode)
             await self._close()
             raise_if_cancelled()
-            self._report_failure(reason)
+            self._report_failure(self._closing_reason or reason)
+            self._closing_reason = ""
             if not self._has_duplicate:
                 self._is_checked.set()
-            log.warning("the broker %r is not available: %s", self._server, reason)
             await asyncio.sleep(pause * random.uniform(0.5, 1.0))
             pause = min(pause * 2, MAX_RECONNECT_DELAY_S)
 
@@ -463,7 +464,7 @@ class RabbitMQBroker:
         for name in ("out", "in"):  # each is noted at once, so that it is closed if the next one fails
             connection = await self._connect(name)
             self._connections.append(connection)
-            connection.close_callbacks.add(lambda *_: self._changed.set())
+            connection.close_callbacks.add(lambda _, error: self._note_closure(error))
         publishing, consuming = self._connections
         self.exclusive_locks.on_connected(consuming)
         self.permanent_locks.on_connected(consuming)
@@ -485,6 +486,13 @@ class RabbitMQBroker:
         await self._consumers.start_missing()
         self._health("broker", "up", "")
         log.info("connected to the broker %r", self._server)
+
+    def _note_closure(self, error: BaseException | None) -> None:
+        """Wakes the supervisor, and keeps the reason if the broker gave one, such as its shutdown."""
+        # Without arguments the error comes from this node's own `close`, and would hide the reason for that.
+        if isinstance(error, aiormq.exceptions.ConnectionClosed) and error.args:
+            self._closing_reason = self._server.without_password(str(error.args[-1]))
+        self._changed.set()
 
     async def _has_other_nodes(self, connection: AbstractConnection) -> bool:
         """Whether other nodes are connected. Each node consumes the queue of dead frames, and this one has not begun

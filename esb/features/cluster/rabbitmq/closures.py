@@ -2,17 +2,39 @@
 
 aiormq raises the reason of a closure in every waiting request, and a bare `Exception` if there is none. It has none
 when the stream ends between two frames, as when the broker dies, and when aio-pika closes a channel.
+
+aiormq also logs each loss, with a traceback for each connection. Those records are dropped, because the health of the
+broker reports the loss once, with its reason.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from typing import Any
 
 import aio_pika
 import aiormq
 from aio_pika.abc import UnderlayConnection
 from aiormq.abc import ExceptionType, TimeoutType
+
+_LINES_OF_A_LOSS = (
+    "error when creating transport",
+    "Unexpected connection close",
+    "Server connection %r was stuck",
+    "Closing channel %r",
+)
+
+
+def is_repeated_by_esb(record: logging.LogRecord) -> bool:
+    """Tells whether a log record of aiormq reports only a lost or refused connection."""
+    if record.exc_info and record.name == "aiormq.connection":
+        return isinstance(record.exc_info[1], OSError)
+    return str(record.msg).startswith(_LINES_OF_A_LOSS)
+
+
+for _name in ("aiormq.connection", "aiormq.channel"):
+    logging.getLogger(_name).addFilter(lambda record: not is_repeated_by_esb(record))
 
 
 class _Connection(aiormq.Connection):

@@ -44,6 +44,8 @@ BLOCKED_POLL_S = 1.0
 """Seconds between two checks of whether the broker reads again."""
 MIN_RECONNECT_DELAY_S = 0.2
 MAX_RECONNECT_DELAY_S = 3.0
+LOST = "the connection was lost"
+"""This reason is not logged, because the next attempt either succeeds or has a better one."""
 
 
 class RabbitMQControlChannel:
@@ -118,31 +120,35 @@ class RabbitMQControlChannel:
         except (*CONNECTION_ERRORS, TimeoutError, asyncio.CancelledError) as error:
             raise_if_cancelled()
             self.reconnect()
-            reason = "the connection was lost" if isinstance(error, asyncio.CancelledError) else describe(error)
+            reason = LOST if isinstance(error, asyncio.CancelledError) else describe(error)
             raise Disconnected(reason) from error
 
     async def run(self) -> None:
-        """Connects, and reconnects after every loss, until cancelled."""
+        """Connects, and reconnects after every loss, until cancelled. Logs each reason once for an outage."""
         pause = MIN_RECONNECT_DELAY_S
+        known_reasons = {LOST}
         while True:
             try:
                 await self._connect()
                 pause = MIN_RECONNECT_DELAY_S
+                known_reasons = {LOST}
                 await self.on_connected()
                 raise_if_cancelled()
                 await self._wait_until_lost()
-                reason = "the connection was lost"
+                reason = LOST
             except asyncio.CancelledError:
                 if is_cancelled():
                     await self._shut_down()
                     raise
-                reason = "the connection was lost"
+                reason = LOST
             except aiormq.exceptions.ChannelClosed as error:
                 reason = describe(error)
                 self._health("control", "degraded", f"the broker refuses it: {reason}")
             except (*CONNECTION_ERRORS, Disconnected, TimeoutError) as error:
                 reason = describe(error)
-            log.info("the connection to the other nodes is lost: %s", self._server.without_password(reason))
+            if reason not in known_reasons:
+                known_reasons.add(reason)
+                log.info("the connection to the other nodes is lost: %s", self._server.without_password(reason))
             await self._close()
             raise_if_cancelled()
             await asyncio.sleep(pause * random.uniform(0.5, 1.0))
