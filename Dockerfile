@@ -16,7 +16,7 @@ RUN /opt/esb/bin/esb --version
 
 FROM python:3.11-slim
 # The wheel of pyodbc needs the driver manager, and the OpenPGP steps need gpg. Every other library is in the wheels.
-RUN apt-get update && apt-get install --yes --no-install-recommends gpg gpg-agent unixodbc && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install --yes --no-install-recommends gpg gpg-agent tini unixodbc && rm -rf /var/lib/apt/lists/*
 RUN useradd --no-create-home --home-dir /bus --uid 10001 --user-group esb
 RUN install -d -o esb -g esb -m 0700 /bus/var
 COPY --from=build /opt/esb /opt/esb
@@ -27,4 +27,7 @@ VOLUME /bus/var
 EXPOSE 8080
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=5s --start-period=20s CMD ["esb", "status", "--running", "-f", "/bus/routes.toml"]
+# As process 1, Python would leave the ended helpers of gpg as zombies, and a program without a handler would ignore SIGTERM.
+# With -s, tini also works under `docker run --init`.
+ENTRYPOINT ["tini", "-s", "--"]
 CMD ["esb", "run", "-f", "/bus/routes.toml"]
