@@ -27,6 +27,8 @@ class Shop:
         if request.path in ("/learn", "/forget"):
             self.picky = request.path == "/forget"
             return web.Response(text="learnt")
+        if request.method in ("GET", "HEAD", "OPTIONS"):  # `esb doctor` asks whether the target is there
+            return web.Response(text="ready")
         order = json.loads(await request.read())
         if self.picky and order.get("customer") == "unknown":
             return web.json_response({"error": "no such customer: unknown"}, status=422)
