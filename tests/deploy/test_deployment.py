@@ -535,7 +535,7 @@ def test_the_page_copies_the_whole_project_without_its_store_and_secrets(tmp_pat
         (tmp_path / "shop" / name).touch(mode=0o600)
     copy = tmp_path / "etc"
     copy.mkdir()
-    (line,) = re.findall(r"(?m)^tar .*", (ROOT / "docs/tasks/deployment.md").read_text())
+    (line,) = re.findall(r"(?m)^tar .* /etc/esb$", (ROOT / "docs/tasks/deployment.md").read_text())
     subprocess.run(line.replace("/etc/esb", "etc"), shell=True, cwd=tmp_path, check=True, umask=0o022)
     modes = {str(path.relative_to(copy)): path.stat().st_mode & 0o777 for path in copy.rglob("*") if path.is_file()}
     assert modes == dict.fromkeys(wanted, 0o640)
