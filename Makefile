@@ -15,7 +15,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: demo demo-rabbit test test-page test-slow test-servers test-all test-rest test-rabbitmq-4 test-newest-python
 .PHONY: test-odbc test-engine test-lowest servers server-packages check lint layout types rules fix bench docs docs-adapters site
-.PHONY: soak soak-tests soak-versions soak-rabbitmq-4 wheel wheelhouse sbom lock clean
+.PHONY: test-shipping soak soak-tests soak-versions soak-rabbitmq-4 wheel wheelhouse sbom lock clean
 
 demo: $(RUN)
 	@$(PY) examples/demo/demo.py $(if $(KEEP),--keep)
@@ -83,7 +83,13 @@ test-lowest:
 	$(MAKE) --no-print-directory test TIERS=quick OF="$(OF)" VENV=.build/lowest-venv DEV_LOCK=.ci/requirements-lowest.lock \
 		PROGRESS="$(call progress_of,lowest)"
 
-# The only step that needs root.
+# The unit, the image and the Compose file under real systemd and Docker. KEEP=FOLDER keeps the system for the next run.
+test-shipping: AS_ROOT = $(if $(filter 0,$(shell id -u)),,sudo)
+test-shipping: $(RUN)
+	.ci/packages mmdebstrap debian-archive-keyring systemd-container
+	$(AS_ROOT) tests/shipping/run $(if $(KEEP),--keep $(KEEP)) $(PY) $(PYTEST_ARGS) $(notdir $(OF))
+
+# The only step of `make servers` that needs root.
 server-packages:
 	packages=$$($(PACKAGES) $(NEEDS)) && .ci/packages $$packages
 
@@ -153,7 +159,7 @@ progress_of = --passed=.build/soak/$(1) $(if $(RESUME),--resume)
 
 soak:
 	$(if $(RESUME),,rm -rf .build/soak)
-	@$(MAKE) --no-print-directory --keep-going soak-tests soak-versions soak-rabbitmq-4
+	@$(MAKE) --no-print-directory --keep-going soak-tests soak-versions soak-rabbitmq-4 test-shipping
 
 soak-tests: PROCESSES := 3
 soak-tests: PROGRESS = $(call progress_of,tests)

@@ -42,12 +42,16 @@ def test_long():
 """
 
 
-def tiers_of(*targets: str) -> list[list[str]]:
-    """The tiers of each run of pytest that these targets of the Makefile start."""
+def commands_of(*targets: str) -> str:
+    """The commands that these targets of the Makefile would run."""
     command = ["make", "--dry-run", "--old-file=.venv/.dev", *targets]
     environment = {"PATH": os.environ["PATH"]}
-    lines = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True).stdout
-    return [tiers for line in lines.splitlines() if (tiers := re.findall(r"--tier (\w+)", line))]
+    return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True).stdout
+
+
+def tiers_of(*targets: str) -> list[list[str]]:
+    """The tiers of each run of pytest that these targets of the Makefile start."""
+    return [tiers for line in commands_of(*targets).splitlines() if (tiers := re.findall(r"--tier (\w+)", line))]
 
 
 @pytest.mark.slow
@@ -64,6 +68,13 @@ def test_the_tests_of_a_named_folder_include_its_slow_ones() -> None:
 
 def test_soak_has_the_tests_that_ci_leaves_out() -> None:
     assert tiers_of("soak") == [["soak"], ["quick"]]
+
+
+def test_only_soak_boots_a_system_with_systemd_and_docker(pytestconfig: pytest.Config) -> None:
+    assert "tests/shipping/run" in commands_of("soak")
+    assert "shipping" not in commands_of("test-all") + (ROOT / ".ci" / "run").read_text()
+    patterns = pytestconfig.getini("python_files")
+    assert [file for pattern in patterns for file in (ROOT / "tests" / "shipping").glob(pattern)] == []
 
 
 def test_ci_checks_then_runs_the_quick_tier_then_the_rest() -> None:
