@@ -1,2 +1,4 @@
-"""Sources and targets: files, HTTP, AMQP, timers, external programs. Begin with `memory.py`, which has a source and a
-target in a few lines."""
+"""The sources and targets: files, HTTP, SQL, brokers, timers, external programs and others.
+
+Begin with `memory.py`, which has a source and a target in a few lines. Then read `file/` and `amqp/`.
+"""

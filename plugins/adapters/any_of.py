@@ -17,8 +17,11 @@ SELECTION_MODES = ("order", "round-robin", "weight", "sticky:{CEL}", "share:{CEL
 
 
 class AnyOfOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`weights` need `by = "weight"`, `shares` need `by = "share:{CEL}"`. `share_ids`: all members recognise the same
-    delivery ids. `compare`: members with a share get copies, the others get all deliveries."""
+    """The options of the target `any_of`: its `members`, and `by` which rule a member is chosen.
+
+    `weights` need `by = "weight"`, `shares` need `by = "share:{CEL}"`. `share_ids`: all members recognise the same
+    delivery ids. `compare`: members with a share get copies, the others get all deliveries.
+    """
 
     members: tuple[str, ...]
     by: ChoiceTemplate = ChoiceTemplate("order")
@@ -78,6 +81,9 @@ def compared_members(options: AnyOfOptions, values: Mapping[str, str]) -> Sequen
 
 
 def check_options(options: AnyOfOptions) -> None:
+    """Raises OptionError unless there are several different members, and `by` fits `weights`, `shares` and
+    `compare`.
+    """
     by = options.by
     if len(set(options.members)) < max(2, len(options.members)):
         raise OptionError(

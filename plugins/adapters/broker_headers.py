@@ -26,12 +26,18 @@ TIME_PROPERTY: Final = "source-timestamp"
 
 
 def source_properties(*fields: str) -> dict[str, str]:
-    """The `Incoming.properties` for fields of `source` that describe the first sending, and pass only by name."""
+    """Maps the property `source-NAME` to each of these fields of `source`, for `Incoming.properties`.
+
+    The fields describe the first sending of a message. A target passes them on only if they are asked for by name.
+    """
     return {f"source-{field.replace('_', '-')}": field for field in fields}
 
 
 def passed_time_ms(properties: Mapping[str, str]) -> int:
-    """The time of the first sending among the passed properties; 0 without one."""
+    """Returns the property `source-timestamp` in milliseconds since the epoch, or 0 if it is missing or invalid.
+
+    It is the time at which the message was first sent.
+    """
     try:
         return max(0, round(datetime.fromisoformat(properties.get(TIME_PROPERTY, "")).timestamp() * 1000))
     except ValueError:
@@ -39,12 +45,15 @@ def passed_time_ms(properties: Mapping[str, str]) -> int:
 
 
 def as_bytes(data: bytes, native: str = "") -> HeaderType:
-    """The type of a header that is no line of text, with its spelling for `pass_headers`."""
+    """Returns the type of a binary header, with its value in base64 for `pass_headers`."""
     return HeaderType("bytes", native, f"base64:{b64encode(data).decode()}")
 
 
 def packing_headers(delivery: Delivery, body: bytes, context: Context) -> dict[str, str]:
-    """The content encoding of a body that is still packed as it came. Format 1 only notes that it has none."""
+    """Returns the header `content-encoding` to send with a body that is still compressed as it arrived.
+
+    With format 1 of the configuration, the header is left out, and the difference is only noted.
+    """
     if ENCODING_HEADER not in delivery.headers:
         return {}
     coding = delivery.headers[ENCODING_HEADER]
@@ -61,8 +70,11 @@ def valid_media_type(text: str) -> str:
 
 
 def media_type_of_text(declared: str, body: bytes) -> str:
-    """The media type of a message that the broker has held as characters. Its bytes are UTF-8, also when its XML
-    declaration still names the encoding of the sender."""
+    """Returns the media type for a message that the broker has stored as text.
+
+    Its bytes are UTF-8, also when its XML declaration still names the encoding of the sender. The media type then gets
+    `charset=utf-8`.
+    """
     media_type = valid_media_type(declared)
     if not body.startswith(b"<?xml"):
         return media_type

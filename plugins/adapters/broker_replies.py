@@ -1,4 +1,4 @@
-"""Request and reply, as the adapters for brokers share it."""
+"""Sends a route's replies to requests that came through a broker. The adapters for brokers share this code."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _REPLY_ADDRESS: Final = re.compile(r"""\{\s*source(\.|\[["'])(reply_to|response_
 
 
 class ReplyRefused(Exception):
-    """The broker does not take this reply. A repeat would only hold up the other requests."""
+    """The broker has refused a reply. It is not repeated, because that would only hold up the other requests."""
 
 
 def is_reply_address(template: str | None) -> bool:
@@ -29,11 +29,12 @@ def is_reply_address(template: str | None) -> bool:
 
 
 def sends_replies(context: Context) -> bool:
+    """Whether the source must send replies: its route has a `reply` that is more than the confirmation of storing."""
     return context.reply is not None and not context.reply.endswith(" after stored")
 
 
 def _reply_for(request: Incoming, outcome: Accepted | Exception) -> Reply | None:
-    """None for a request that the source submits again."""
+    """Returns the reply for the outcome of a request, or None if the source submits the request again."""
     if isinstance(outcome, Accepted):
         return outcome.reply or Reply(status=422, body=msgspec.json.encode({"id": outcome.id, "state": "refused"}))
     if isinstance(outcome, MessageError) and request.can_reject:
@@ -67,9 +68,12 @@ class ReplyingAccept:
         return result_or_raise(outcome)
 
     async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
-        """The replies go one by one, so that a refusal of one does not hide the outcome of the others. When the source
+        """Accepts the messages, sends a reply for each request among them, and returns their outcomes.
+
+        The replies go one by one, so that a refusal of one does not hide the outcome of the others. When the source
         stops meanwhile, the requests without a reply have an error as their result. They come again as duplicates, and
-        get their stored replies."""
+        get their stored replies.
+        """
         outcomes = list(await self._accept.many(messages))
         failure: Closing | None = None
         for place, (message, outcome) in enumerate(zip(messages, outcomes, strict=True)):
@@ -92,7 +96,10 @@ class ReplyingAccept:
         return outcomes
 
     async def send(self, request: Incoming, reply: Reply) -> None:
-        """Returns when the broker has the reply. Raises ReplyRefused, and Closing when the source stops first."""
+        """Sends a reply, and tries again until the broker has it.
+
+        Raises ReplyRefused, and Closing when the source stops first.
+        """
         self._obstacle = "the broker does not confirm it, as during an alarm for memory or disk"
         is_reported = False
         sending = asyncio.ensure_future(self._send_until_taken(request, reply))

@@ -10,7 +10,10 @@ Saved = TypeVar("Saved")
 
 
 def read_checkpoint(checkpoint: bytes | None, kind: type[Saved]) -> Saved:
-    """Returns an empty value if there is no checkpoint, or if it is that of another kind of source."""
+    """Decodes the JSON checkpoint of a source as `kind`.
+
+    Returns an empty value if there is no checkpoint, or if it is that of another kind of source.
+    """
     try:
         return msgspec.json.decode(checkpoint or b"", type=kind)
     except msgspec.DecodeError:

@@ -12,14 +12,17 @@ from esb import Component, Context, Delivery, Receipt, Reply, Template, hook
 
 
 class CounterOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """Requests with the same `per` get the same number of the counter `name`."""
+    """The options of the target `counter`.
+
+    Requests with the same `per` get the same number of the counter `name`.
+    """
 
     name: Template
     per: Template = Template("{message.id} {message.accepted}")
 
 
 class CounterTarget:
-    """Responds with a number in JSON. A test message gets 0."""
+    """Responds with the next number of a counter, as JSON. A test message gets 0."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

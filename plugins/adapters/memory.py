@@ -19,7 +19,10 @@ acceptors: dict[str, Accept] = {}
 
 
 class MemoryOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`keep` is the number of deliveries that are kept. `note` is stored with each, like the note of a real target."""
+    """The options of the source and the target `memory`.
+
+    `keep` is the number of deliveries that are kept. `note` is stored with each, like the note of a real target.
+    """
 
     name: str
     keep: int = 10_000
@@ -39,7 +42,7 @@ class MemoryTarget:
 
 
 class MemorySource:
-    """Publishes its `accept` call in `acceptors` while it runs."""
+    """A source that tests feed directly: while it runs, its `accept` call is in `acceptors`."""
 
     def __init__(self, options: MemoryOptions) -> None:
         self._name = options.name

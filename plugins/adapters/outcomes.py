@@ -1,4 +1,4 @@
-"""Work on several items gives a result or an error for each. A caller that waits for one item raises its error."""
+"""Unwraps the outcome of one item from a batch, in which each item has a result or an error."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ T = TypeVar("T")
 
 
 def result_or_raise(outcome: T | BaseException) -> T:
-    """Returns a result, and raises an error."""
+    """Raises the outcome if it is an exception, and otherwise returns it."""
     if isinstance(outcome, BaseException):
         raise outcome
     return outcome

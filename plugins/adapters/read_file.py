@@ -41,7 +41,10 @@ _UTF_16_MARKS: Final = (b"\xff\xfe", b"\xfe\xff")
 
 
 class ReadFileOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`name` is the path of the file below `folder`. `newest` has patterns in its place."""
+    """The options of the target `read_file`.
+
+    `name` is the path of the file below `folder`. `newest` has patterns in its place.
+    """
 
     folder: str
     name: Template | None = None
@@ -52,7 +55,10 @@ class ReadFileOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class FileReader:
-    """A file that is not there gives the status 404, but only when the folder is there."""
+    """Answers each delivery with the content of a file below the folder.
+
+    A missing file gives the status 404. A missing folder raises Unavailable.
+    """
 
     def __init__(self, options: ReadFileOptions, context: Context) -> None:
         self._options = options
@@ -76,7 +82,10 @@ class FileReader:
         return Receipt(note=f"{len(found[1])} bytes of {found[0]}", reply=self._reply(*found))
 
     def _read(self, name: str | None) -> tuple[str, bytes] | None:
-        """The name and the content; None when there is no such file. Blocks."""
+        """Returns the name and the content of the named file, or without `name` of the newest matching file.
+
+        Returns None when there is no such file. Blocks.
+        """
         self._context.mounts.require(self._context.folder / self._options.folder / dirname(name or ""))
         folder = (self._context.folder / self._options.folder).resolve(strict=True)
         os.scandir(folder).close()
@@ -92,12 +101,14 @@ class FileReader:
         return None
 
     def _newest(self, folder: Path) -> list[str]:
+        """Returns the name of the newest file that matches `newest`, as a list of one name or none."""
         with os.scandir(folder) as entries:
             matching = [item for item in entries if file_names.matches(item.name, self._options.newest)]
             ages = [(item.stat().st_mtime_ns, item.name) for item in matching if item.is_file()]
         return [max(ages)[1]] if ages else []
 
     def _read_whole(self, path: Path) -> bytes:
+        """Reads a regular file of at most `max_size`. Raises Unavailable if it changes meanwhile."""
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW)  # a pipe would wait for its writer
         try:
             before = os.fstat(descriptor)
@@ -114,6 +125,7 @@ class FileReader:
             os.close(descriptor)
 
     def _reply(self, name: str, content: bytes) -> Reply:
+        """Builds the reply for a file, with the media type that its name and its byte order mark suggest."""
         headers = {"esb-file": name} if name.isprintable() else {}
         if self._options.base64:
             return Reply(body=b64encode(content), media_type="text/plain", headers=headers)

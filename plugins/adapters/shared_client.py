@@ -13,8 +13,10 @@ Client = TypeVar("Client")
 
 
 class SharedClient(Generic[Client]):
-    """Is opened on first use, and again after it has ended. Senders that wait while it is opened share the failure, so
-    that a wrong password is tried once."""
+    """A connection that concurrent deliveries share. It is opened on first use, and again after it has ended.
+
+    Senders that wait while it is opened share the failure, so that a wrong password is tried once.
+    """
 
     def __init__(
         self, connect: Callable[[], AbstractAsyncContextManager[Client]], is_alive: Callable[[Client], bool]
@@ -27,7 +29,10 @@ class SharedClient(Generic[Client]):
         self._failure: DeliveryError | None = None
 
     async def get(self) -> Client:
-        """Raises Unauthorized or Unavailable; then nothing was sent."""
+        """Returns the open client, and connects first if necessary.
+
+        Raises Unauthorized or Unavailable; then nothing was sent.
+        """
         if self._client is not None and self._is_alive(self._client):
             return self._client
         earlier = self._failure

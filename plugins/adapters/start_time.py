@@ -12,13 +12,13 @@ from esb import OptionError, read_moment
 
 
 def read_start_time(text: str) -> datetime:
-    """A time without an offset is in UTC. Raises ValueError."""
+    """Parses the time in the option `start`. A time without an offset is in UTC. Raises ValueError."""
     moment = read_moment(text)
     return moment.replace(tzinfo=moment.tzinfo or UTC)
 
 
 def start_warnings(options: Any, zone: ZoneInfo) -> Iterator[OptionError]:
-    """Asks for the offset that `start` lacks."""
+    """Warns when `start` is a time without an offset, which is read in UTC and not in the zone of the bus."""
     with suppress(ValueError):  # a word such as "earliest"
         if (moment := read_moment(options.start or "")).tzinfo is None:
             hint = f'write "{moment.replace(tzinfo=zone).isoformat()}", or "{moment.isoformat()}Z" for UTC'

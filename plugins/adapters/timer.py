@@ -19,9 +19,12 @@ RETRY_DELAY_S = 1.0
 
 
 class TimerOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """A timer has `every` (a key of every source) or `cron` with five fields, in the time zone `zone` (default: the
-    bus's zone). `missed`: whether the message is made once after a start when runs were missed, or not at all. `body`
-    is the text of the message."""
+    """The options of the source `timer`.
+
+    A timer has `every` (a key of every source) or `cron` with five fields, in the time zone `zone` (default: the bus's
+    zone). `missed`: whether the message is made once after a start when runs were missed, or not at all. `body` is the
+    text of the message.
+    """
 
     name: str
     cron: str | None = None

@@ -16,9 +16,12 @@ RETRY_DELAY_S = 1.0
 
 
 class TopicOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`topic` is a name or a pattern: `*` stands for one word, `#` for any number of words. `start` says where a new
+    """The options of the source `topic`.
+
+    `topic` is a name or a pattern: `*` stands for one word, `#` for any number of words. `start` says where a new
     subscription begins: with "new" events, with the "earliest" stored one, or at a time such as "2025-06-15T08:00:00Z".
-    `bus` names another bus on the same RabbitMQ; its topics are meant then."""
+    `bus` names another bus on the same RabbitMQ; its topics are meant then.
+    """
 
     topic: str
     start: str = "new"

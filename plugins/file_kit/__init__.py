@@ -1,6 +1,9 @@
 """The rules that all sources and targets of files share, wherever the files are.
 
-`file_names` selects the files to read, `markers` has the option `trigger`, `new_names` makes and checks the names of
-written files, `rejected_files` formats the rejected rows of a file, and `source_rules` has the common constants. These
-are pure functions. `unpacking` has the option `unpack`, for which `archives` extracts files.
+For a source, begin with `source_rules`, which has the common constants. Then `file_names` selects the files to read,
+`file_order` sorts them, `markers` has the option `trigger`, and `rejected_files` formats the rejected rows of a file.
+`unpacking` has the option `unpack`, for which `archives` extracts files.
+
+For a target, begin with `target_rules`. Then `new_names` makes and checks the names of written files, and
+`numbered_names` finds a free name.
 """

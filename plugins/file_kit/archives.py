@@ -57,11 +57,17 @@ _READ_ERRORS: Final = (
 
 
 class Readable(Protocol):
+    """A stream of bytes that can be read in chunks."""
+
     def read(self, size: int, /) -> bytes: ...
 
 
 class Unpack(Struct, frozen=True, forbid_unknown_fields=True):
-    """The limits of one archive: members, bytes unpacked, and how many times larger than packed (from 1 MB on)."""
+    """The limits for unpacking one archive.
+
+    `files` limits the number of members, and `size` the unpacked bytes. `ratio` limits how many times larger the
+    unpacked content is than the archive; it applies from 1 MB on.
+    """
 
     files: int = 10_000
     size: Size = Size(1_000_000_000)
@@ -78,7 +84,7 @@ class Member(Struct, frozen=True):
 
     @property
     def base_name(self) -> str:
-        """The last part of the name."""
+        """The name of the member without its folders."""
         return _name_parts(self.name)[-1]
 
 
@@ -111,6 +117,7 @@ def _archive_error(why: str) -> MessageError:
 
 
 def _extract(path: Path, name: str, scratch: Path, extraction: _Extraction) -> Iterator[Member]:
+    """Extracts the members with the reader that the ending of `name` calls for."""
     match archive_kind(name):
         case "zip":
             yield from _extract_zip(path, scratch, extraction)
@@ -162,6 +169,7 @@ class _Extraction:
         return Member(name, target, size, digest)
 
     def check_directory_size(self, size: int) -> None:
+        """Raises MessageError if the directory of a zip file is too large for the allowed number of members."""
         if size > _ZIP_ENTRY_BYTES * (self._limits.files + 100):
             raise _archive_error(
                 f"a directory of {size} bytes, for over {self._limits.files} members (option unpack: files)"
@@ -184,6 +192,7 @@ class _Extraction:
         self._check_size(self._size)
 
     def _check_size(self, size: int) -> None:
+        """Raises MessageError if so many unpacked bytes exceed the limit `size` or `ratio`."""
         if size > self._limits.size:
             raise _archive_error(f"over {self._limits.size} unpacked (option unpack: size)")
         if size > _RATIO_FREE_BYTES and size > self._packed * self._limits.ratio:
@@ -238,6 +247,9 @@ def _check_directory(path: Path, extraction: _Extraction) -> None:
 
 
 def _check_entry(info: zipfile.ZipInfo) -> None:
+    """Raises MessageError for a zip member that is encrypted, is a link or a device, or has an unsupported
+    compression.
+    """
     kind = stat.S_IFMT(info.external_attr >> 16)
     if info.flag_bits & 0x2041:
         raise _archive_error(f"the member {_display_name(info.filename)} is encrypted")

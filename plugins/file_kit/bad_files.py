@@ -21,7 +21,10 @@ _TITLE: Final = "has rejected a file"
 
 
 class BadFiles:
-    """A file has its `path` in `bad`, and the `origin` at which its sender had put it."""
+    """Keeps a problem in the status of a source for each rejected file, until the file has left `bad`.
+
+    A file is known by its `path` in `bad`, and by the `origin` at which its sender had put it.
+    """
 
     def __init__(self, context: Context) -> None:
         self._problems = context.problems
@@ -30,14 +33,19 @@ class BadFiles:
         self._is_loaded = False
 
     async def add(self, origin: str, path: str) -> None:
-        """Call it before the file moves, so that a crash cannot hide the file. Raises StoreError."""
+        """Reports a rejected file as a problem. Raises StoreError.
+
+        Call it before the file moves, so that a crash cannot hide the file.
+        """
         reason = f"{display_name(path)}; the reason is in the file beside it. Correct it, or take it away"
         await self._problems.report(json.dumps([origin, path]), "degraded", _TITLE, reason)
         self._remember(origin, path)
 
     async def note_accepted(self, origin: str) -> None:
-        """Takes a file of the same name as the correction. It may have other data, so the information stays. Raises
-        StoreError."""
+        """Marks the rejected files from `origin` as corrected, because a later file of that name was accepted.
+
+        The later file may have other data, so the problem stays as information. Raises StoreError.
+        """
         await self._load()
         for path in list(self._uncorrected.get(origin, ())):
             await self._note_corrected(origin, path)
@@ -71,6 +79,7 @@ class BadFiles:
                     self._uncorrected.get(origin, set()).discard(path)
 
     async def _load(self) -> None:
+        """Reads the rejected files of earlier runs from the stored problems, once."""
         if not self._is_loaded:
             for key in await self._problems.list_keys():
                 if key != WAIT_KEY:

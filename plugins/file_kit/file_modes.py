@@ -12,7 +12,10 @@ _OCTAL: Final = re.compile(r"(?:0o?)?[0-7]{3}")
 
 
 def parse_mode(text: str | None) -> int | None:
-    """The option is a text, because the numbers 644 and 0o644 differ in TOML. Raises OptionError."""
+    """Returns the permission bits that the option `mode` gives in octal digits, or None if it is not set.
+
+    The option is a text, because the numbers 644 and 0o644 differ in TOML. Raises OptionError.
+    """
     if text is None:
         return None
     if not _OCTAL.fullmatch(text):
@@ -24,6 +27,9 @@ def parse_mode(text: str | None) -> int | None:
 
 
 def folder_mode(file_mode: int, present: int) -> int:
-    """The mode for a new folder: the readers of its files may enter it. It keeps the bit that passes its group on."""
+    """Returns the mode for a new folder, so that the readers of its files may enter it.
+
+    The set-group-ID bit of the `present` mode is kept.
+    """
     may_enter = (file_mode & 0o444) >> 2
     return file_mode | may_enter | stat.S_IRWXU | (present & stat.S_ISGID)

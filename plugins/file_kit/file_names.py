@@ -42,7 +42,7 @@ def as_patterns(match: str | Sequence[str]) -> Sequence[str]:
 
 
 def matches(name: str, match: str | Sequence[str]) -> bool:
-    """Whether a source with these patterns reads a file of this name. Capitals do not count."""
+    """Whether a source with these patterns reads a file of this name. Upper and lower case count as equal."""
     return any(fits(name, pattern) and not is_ignored(name, pattern) for pattern in as_patterns(match))
 
 

@@ -26,7 +26,10 @@ def runs_in_order(
     order: Order,
     name_and_time: Callable[[File], tuple[str, float]] = _NAME_AND_TIME,
 ) -> list[tuple[Folder, list[File]]]:
-    """Sorts the files of all folders, which come sorted by name. Returns the runs of files that have one folder."""
+    """Sorts the files of all folders by `order`, and groups consecutive files of the same folder.
+
+    The files of each folder must already be sorted by name.
+    """
     files = [(folder, file) for folder, listed in folders.items() for file in listed]
     if order in ("filename", "mtime"):
         sort_key = itemgetter(1, 0) if order == "mtime" else itemgetter(0)
@@ -35,12 +38,15 @@ def runs_in_order(
 
 
 def latest_readable(unsettled_times: Iterable[float], order: Order) -> float:
-    """The latest modification time that may be read now. A newer file would overtake one that has not settled."""
+    """Returns the latest modification time that a file may have to be read now.
+
+    With `order = "mtime"`, a newer file would overtake a file that has not settled. Other orders set no limit.
+    """
     return min(unsettled_times, default=inf) if order == "mtime" else inf
 
 
 def order_warnings(options: Any) -> Iterator[OptionError]:
-    """Warns of the one order that has two meanings."""
+    """Warns of `order = "name"` with `recursive`, which could mean the path or only the file name."""
     if options.recursive and options.order == "name":
         message = 'with recursive, order = "name" reads one subfolder after the other'
         hint = 'write order = "path" for that, or "filename" to sort the files of all subfolders by their names'

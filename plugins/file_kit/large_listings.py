@@ -29,7 +29,10 @@ async def share_loop(count: int) -> None:
 
 
 def sort_in_parts(items: Sequence[T], key: Callable[[T], Any]) -> list[T]:
-    """Sorts like `sorted`, which would keep the interpreter lock until its end, also in a thread."""
+    """Sorts a long list in parts and merges them, so that other threads can run in between.
+
+    The result is that of `sorted`, which would keep the interpreter lock until its end, also in a thread.
+    """
     starts = range(0, len(items), _MAX_SORTED_AT_ONCE)
     parts = [sorted(items[start : start + _MAX_SORTED_AT_ONCE], key=key) for start in starts]
     return list(heapq.merge(*parts, key=key))

@@ -11,8 +11,11 @@ STEM_PLACEHOLDER = "STEM"
 
 
 class Trigger:
-    """The marker pattern. `all.ok` releases all files of its folder, `NAME.ok` the file called NAME, and `STEM.ok` the
-    files with this name without its ending: `a.ok` releases `a.csv`. The marker may be written in capitals."""
+    """The option `trigger`: the pattern for the marker files that declare data files complete.
+
+    `all.ok` releases all files of its folder, `NAME.ok` the file called NAME, and `STEM.ok` the files with this name
+    without its ending: `a.ok` releases `a.csv`. The marker may be written in capitals.
+    """
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -35,7 +38,7 @@ class Trigger:
         return self._text.replace(self._placeholder, self.key(name), 1) if self._placeholder else self._text
 
     def key(self, name: str) -> str:
-        """The part of a name that its marker has too."""
+        """Returns the part of a data file's name that is also in the name of its marker; "" for a shared marker."""
         if self._placeholder == STEM_PLACEHOLDER:
             return name.rpartition(".")[0] or name
         return name if self._placeholder else ""

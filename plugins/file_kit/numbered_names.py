@@ -1,4 +1,7 @@
-"""Numbers a file whose name is in use. Senders use one name for years, so the names are not tried one by one."""
+"""Finds a numbered name for a file whose name is in use.
+
+Senders use one name for years, so the numbers are not tried one by one.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ Earlier = Literal["none", "last", "recent", "all"]
 
 
 class TooManyFiles(OSError):
-    """Every number seems to be in use."""
+    """No free name was found for a file, because every number seems to be in use."""
 
 
 class _Search:
@@ -30,26 +33,31 @@ class _Search:
         self._free: int | None = None
 
     def questions(self) -> Iterator[int]:
+        """Yields the numbers to test. The caller must give each result to `answer`. Raises TooManyFiles."""
         while self._free != self.used + 1:
             if self.used >= MAX_NUMBER:
                 raise TooManyFiles("the folder has too many files of this name")
             yield 2 * self.used if self._free is None else (self.used + self._free) // 2
 
     def answer(self, number: int, *, is_used: bool) -> None:
+        """Records whether a file with this number exists."""
         if is_used:
             self.used = number
         else:
             self._free = number
 
     def skipped(self, earlier: Earlier) -> range:
+        """Returns the numbers below the free one that the caller still wants to see, as `earlier` selects them."""
         numbers = range(FIRST_NUMBERS.stop, self.used + 1)
         choices = {"none": range(0), "last": numbers[-1:], "recent": numbers[-MAX_RECENT_FILES:], "all": numbers[::-1]}
         return choices[earlier]
 
 
 def names_to_try(name: str, is_used: Callable[[str], bool], *, earlier: Earlier = "none") -> Iterator[str]:
-    """Yields the name, and then numbered ones without end. The caller stops at the first free one. Raises
-    TooManyFiles."""
+    """Yields the names to try for a new file: `name` itself, and then numbered names without end.
+
+    The caller stops at the first free name. Raises TooManyFiles.
+    """
     for number in FIRST_NUMBERS:
         yield _numbered(name, number)
     search = _Search()
@@ -65,7 +73,10 @@ def names_to_try(name: str, is_used: Callable[[str], bool], *, earlier: Earlier 
 async def remote_names_to_try(
     name: str, is_used: Callable[[str], Awaitable[bool]], *, earlier: Earlier = "none", may_number: bool = True
 ) -> AsyncIterator[str]:
-    """Like `names_to_try`, for a server. Without `may_number` it yields only the name."""
+    """Yields the names to try for a new file on a server, as `names_to_try` does for a local folder.
+
+    Without `may_number` it yields only `name`.
+    """
     for number in FIRST_NUMBERS:
         yield _numbered(name, number)
         if not may_number:

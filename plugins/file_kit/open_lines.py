@@ -1,4 +1,7 @@
-"""With `strict`, a text file that ends within a line settles longer: its upload may have stalled."""
+"""Delays the reading of a text file that ends within a line, because its upload may have stalled.
+
+The rule applies only with `strict`.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,10 @@ _TRAILERS: Final = {
 
 
 class OpenLineWait:
-    """The longer wait of one source. `seconds` is 0 where the rule does not apply."""
+    """The time for which a source lets files wait that end within a line, and the report of these files.
+
+    `seconds` is 0 where the rule does not apply.
+    """
 
     def __init__(self, context: Context, settled: float, *, has_marker: bool) -> None:
         self._context = context
@@ -46,11 +52,11 @@ class OpenLineWait:
         self.seconds = 0.0
 
     def begin_poll(self) -> None:
-        """Follows the running configuration: a reload may change `strict` and leave the source open."""
+        """Sets `seconds` by the running configuration. A reload may change `strict` and leave the source open."""
         self.seconds = self._strict_s if self._context.accepted_format().is_strict else 0.0
 
     async def report(self, names: Sequence[str]) -> None:
-        """Shows the waiting files as information in the status. They need nobody."""
+        """Shows the waiting files as information in the status. Nobody needs to act on them."""
         reason = self._describe(names) if names else ""
         if reason == self._shown:
             return
@@ -71,7 +77,10 @@ class OpenLineWait:
 
 
 def ends_within_line(content: bytes | Path) -> bool:
-    """Whether this is a text without a last line end, and nothing else shows its end. Blocks, and raises OSError."""
+    """Whether a file may be cut off: it is text without a last line end, and nothing else shows its end.
+
+    Blocks, and raises OSError.
+    """
     if isinstance(content, bytes):
         return _ends_within_line(BytesIO(content))
     with os.fdopen(os.open(content, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
@@ -105,12 +114,18 @@ def _detect_encoding(start: bytes) -> str:
 
 
 def _decode(content: bytes, encoding: str) -> str:
-    """Leaves out the NULs at the end, with which some senders reserve the room for a file."""
+    """Decodes a part of a file, without the byte order mark and the NULs at its end.
+
+    Some senders reserve the room for a file with NULs.
+    """
     return content.decode(encoding, "replace").removeprefix("\ufeff").rstrip("\0")
 
 
 def _is_binary(head: str) -> bool:
-    """Other control characters than NUL prove nothing by themselves: some exports separate cells with them."""
+    """Whether the beginning of a file shows that it is not text.
+
+    Other control characters than NUL prove nothing by themselves: some exports separate cells with them.
+    """
     has_odd_bytes = "\ufffd" in head and _CONTROL.search(head) is not None
     return has_odd_bytes or "\0" in head or head.startswith("%PDF-")
 

@@ -129,7 +129,10 @@ def is_json_lines(name: str) -> bool:
 
 
 def _join_parts(raws: Sequence[bytes], format: str) -> bytes:
-    """One document of this format with the parts as they came. In JSON a line break is only a space."""
+    """Joins the rejected parts, as they came, to one document of this format.
+
+    In JSON and text, line breaks within a part become spaces.
+    """
     if format == "xml":
         return b"<rejected>\n%b\n</rejected>\n" % b"\n".join(raws)
     if format == "yaml":
@@ -159,7 +162,10 @@ def _is_made_by_step(line: int | None, raw: bytes) -> bool:
 
 
 def rejected_files(name: str, rejected: Sequence[tuple[int | None, bytes, str]], format: str = "") -> dict[str, bytes]:
-    """The content of each file by its name. `format` is that of the read: only rows with cells become CSV."""
+    """Returns the files to write into `bad` for the rejected parts of the file `name`, as content by file name.
+
+    `format` is the format in which the file was read. Only rows with cells become CSV.
+    """
     line, raw, reason = rejected[0]
     if len(rejected) == 1 and line is None and not raw:  # the note that stands for encrypted rows
         return {fit_name(name, ".bad.reason.txt"): f"{reason}\n".encode()}

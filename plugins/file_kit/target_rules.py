@@ -27,6 +27,8 @@ _OPEN_BEGINNING: Final = re.compile(r"[./]*\{(?!today\}|\{).*\}.*/")
 
 
 class WritingOptions(Protocol):
+    """The options that every target which writes files has."""
+
     @property
     def name(self) -> NameTemplate: ...
     @property
@@ -44,29 +46,36 @@ def fixed_folder(folder: str) -> str:
 
 
 def way_up(folder: str) -> Path:
-    """The levels `..` with which a local path begins."""
+    """Returns the leading `..` levels of a local path."""
     return Path(*takewhile(lambda level: level == "..", Path(folder).parts))
 
 
 def _server(folder: str) -> str:
+    """Returns the beginning of a URL that names the server, for SMB with the share; "" for a local path."""
     found = _SERVER.match(folder)
     return found[0] if found else ""
 
 
 def path_pattern(folder: str, name: str) -> str:
-    """The files of a target below its fixed folder, for a `Location`."""
+    """Returns the pattern for the paths that a target writes below its fixed folder, for a `Location`."""
     return join(folder.removeprefix(fixed_folder(folder)).replace("{source.folder}", "**"), name)
 
 
 def overwritten_key(folder: str, options: WritingOptions) -> list[Template] | None:
-    """The value for `Component.overwrites`."""
+    """Returns the templates that name the file which a delivery replaces, for `Component.overwrites`.
+
+    Returns None unless `exists` is "replace".
+    """
     if options.exists != "replace":
         return None
     return [text for text in (folder, options.name) if isinstance(text, Template)]
 
 
 def waiting_order(folder: str, options: WritingOptions) -> str | None:
-    """The value for `Component.order_by`: the deliveries that wait for one name keep their order."""
+    """Returns the template of the file's path as the key for `Component.order_by`.
+
+    So the deliveries that wait for one name keep their order. Returns None unless `exists` is "wait".
+    """
     if options.exists != "wait":
         return None
     return join(folder.removeprefix(fixed_folder(folder)), options.name)
@@ -89,7 +98,10 @@ class FilePaths:
         self._trigger = None if trigger is None else Trigger(trigger)
 
     def data_file(self, delivery: Delivery) -> str:
-        """Raises Rejected for a level that cannot be the name of a file."""
+        """Returns the path of a delivery's file, relative to the fixed folder.
+
+        Raises Rejected for a level that cannot be the name of a file.
+        """
         levels = delivery.values["name"].split("/")
         if self._fixed_levels is not None:
             levels = [*filter(None, delivery.values[self._main].split("/")[self._fixed_levels :]), *levels]
@@ -98,7 +110,10 @@ class FilePaths:
         return "/".join(levels)
 
     def marker_file(self, data_file: str) -> str | None:
-        """None without `trigger`. Raises Rejected, so call it before the data file is written."""
+        """Returns the path of the marker file for a data file, or None without `trigger`.
+
+        Raises Rejected, so call it before the data file is written.
+        """
         if self._trigger is None:
             return None
         folder, name = split(data_file)
@@ -110,7 +125,7 @@ class FilePaths:
 
 
 def compressed(delivery: Delivery, compression: Compression, context: Context) -> Delivery:
-    """The delivery with the content of its file. `size` stays that of the unpacked body."""
+    """Returns the delivery with its body compressed as `compression` says. `size` stays that of the original body."""
     if compression == "none":
         return delivery
     stream = partial(_gzip_chunks, delivery, context)
@@ -122,7 +137,10 @@ def compressed(delivery: Delivery, compression: Compression, context: Context) -
 
 
 async def _gzip_chunks(delivery: Delivery, context: Context) -> AsyncIterator[bytes]:
-    """The header has no time, so that a repeated delivery recognises its file by the content."""
+    """Yields the body of a delivery, compressed with gzip.
+
+    The header has no time, so that a repeated delivery recognises its file by the content.
+    """
     packer = zlib.compressobj(wbits=_GZIP_WINDOW)
     async for chunk in delivery.chunks():
         yield await context.thread(packer.compress, chunk)
@@ -143,7 +161,7 @@ def check_marker(options: WritingOptions) -> None:
 
 
 def path_warnings(folder: str, options: WritingOptions) -> Iterator[OptionError]:
-    """The warnings about the folder and the name."""
+    """Warns of a placeholder in the server or the first folder, and of a compressed file whose name hides that."""
     if isinstance(folder, FolderTemplate) and "{" in _server(folder):
         text = "a placeholder in the user, the server or the share is not filled"
         yield OptionError("", text, "write one target for each", code="W962")

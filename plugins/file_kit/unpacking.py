@@ -27,7 +27,7 @@ def file_fields(unpack: bool | Unpack) -> list[str]:
 
 
 def check_unpack(option: bool | Unpack) -> None:
-    """Raises OptionError for a limit that no archive can keep."""
+    """Raises OptionError for a limit of `unpack` that is below 1."""
     if isinstance(option, Unpack) and min(option.files, option.size, option.ratio) < 1:
         raise OptionError("unpack", "a limit must be 1 or more", "leave out a limit to keep its default")
 

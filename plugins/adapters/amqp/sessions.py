@@ -137,7 +137,10 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         return count_returns(message)
 
     def may_have_returned(self, message: ReceivedMessage, times: int, /) -> bool:
-        """A classic queue tells only whether a message has returned, not how often."""
+        """Whether a message may have gone back to its queue at least `times` times.
+
+        A classic queue tells only whether a message has returned, not how often.
+        """
         return message.redelivered and not 0 < count_returns(message) < times
 
     @property

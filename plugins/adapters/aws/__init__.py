@@ -1,7 +1,7 @@
 """The sources and targets `sqs`, `eventbridge` and `s3`.
 
-components.py declares them. client.py is the only module that imports the library; all others call it through `Service`
-(service.py).
+Begin with components.py, which declares them. client.py makes the requests with the library; the other modules call it
+through `Service` (service.py). Then read the `*_source.py` and `*_target.py` of one service.
 """
 
 from __future__ import annotations

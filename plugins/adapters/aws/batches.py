@@ -32,7 +32,10 @@ Result = Receipt | Exception
 
 
 class Entry(Struct, frozen=True):
-    """`size` is the bytes that the service counts. The entries of one `group` must arrive in order."""
+    """One delivery as an entry of a batch request.
+
+    `size` is the bytes that the service counts. The entries of one `group` must arrive in order.
+    """
 
     fields: Mapping[str, Any]
     size: int
@@ -49,11 +52,11 @@ class Batches(Protocol):
         ...
 
     def to_entry(self, delivery: Delivery, body: bytes, /) -> Entry:
-        """Raises Rejected for a delivery that the service cannot take."""
+        """Converts a delivery to an entry of the request. Raises Rejected if the service cannot take it."""
         ...
 
     async def send(self, entries: Sequence[Entry], /) -> Sequence[Result]:
-        """The result of each entry. Raises DeliveryError for the whole request."""
+        """Sends one batch request, and returns the result of each entry. Raises DeliveryError for the whole request."""
         ...
 
 
@@ -75,6 +78,7 @@ def next_batch(entries: Mapping[int, Entry], max_count: int, max_bytes: int) -> 
 
 
 def is_about_content(error: Exception) -> bool:
+    """Whether the service has refused the content of a request, so that a repeat would fail too."""
     return isinstance(error, ServiceError) and (error.name in _ABOUT_CONTENT or error.status == 413)
 
 
@@ -83,7 +87,10 @@ def too_large(size: int, limit: int) -> Rejected:
 
 
 class EntryTarget:
-    """A request that is refused for its content is repeated entry by entry, so that only the cause is a dead letter."""
+    """A target that sends deliveries in batch requests, and gives each delivery its own result.
+
+    A request that is refused for its content is repeated entry by entry, so that only the cause is a dead letter.
+    """
 
     def __init__(self, batches: Batches) -> None:
         self._batches = batches
@@ -125,6 +132,7 @@ class EntryTarget:
                 _settle(key, outcome, waiting, results)
 
     async def _entries(self, deliveries: Mapping[int, Delivery], results: dict[int, Result]) -> dict[int, Entry]:
+        """Converts deliveries to entries. A delivery that the service cannot take gets its error in `results`."""
         entries = {}
         limit = self._batches.max_bytes
         for key, delivery in deliveries.items():

@@ -71,7 +71,10 @@ class Transport:
     _proxy: str | None
 
     async def send(self, request: Any, **_: Any) -> Any:
-        """Raises Unavailable for a redirect, unless it names the region of a bucket: then the library signs again."""
+        """Sends a signed request, and checks that the answer comes from the service.
+
+        Raises Unavailable for a redirect, unless it names the region of a bucket: then the library signs again.
+        """
         for remote in (Remote.of_url(request.url), *Remote.of_proxy(self._proxy)):
             check_egress(remote.host, remote.port)
         body = request.body.read() if isinstance(request.body, io.IOBase) else request.body
@@ -101,7 +104,7 @@ class Transport:
 
 @asynccontextmanager
 async def open_transport(place: Place, options: AwsOptions, context: Context) -> AsyncIterator[Transport]:
-    """Raises Unavailable when the files of `tls` cannot be used."""
+    """Opens the HTTP session for a service. Raises Unavailable when the files of `tls` cannot be used."""
     tls = await context.thread((options.tls or Tls()).client, context.folder)
     async with aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(ssl=tls, limit=MAX_CONNECTIONS, keepalive_timeout=KEEP_ALIVE_S),
@@ -113,7 +116,11 @@ async def open_transport(place: Place, options: AwsOptions, context: Context) ->
 
 
 class ConfiguredKeys(AioCredentials):  # type: ignore[misc]
-    """Reads the secrets for each request, so that a renewed one is used at once. Is its own credential provider."""
+    """The AWS credentials from the configured secrets.
+
+    The secrets are read for each request, so that a renewed one is used at once. The object is its own credential
+    provider.
+    """
 
     def __init__(self, options: AwsOptions, context: Context) -> None:
         super().__init__("", "")
@@ -134,7 +141,10 @@ class ConfiguredKeys(AioCredentials):  # type: ignore[misc]
 
 
 class RoleKeys(AioCredentials):  # type: ignore[misc]
-    """Asks the metadata service at the first request, and again before the keys expire."""
+    """The AWS credentials of the role of this instance or container.
+
+    The metadata service is asked at the first request, and again before the keys expire.
+    """
 
     def __init__(self, kind: str) -> None:
         super().__init__("", "")
@@ -159,7 +169,7 @@ class RoleKeys(AioCredentials):  # type: ignore[misc]
 
 @dataclass(eq=False, repr=False)
 class Client:
-    """See `Service`."""
+    """Implements `Service` with an aiobotocore client, and raises its errors as delivery errors."""
 
     _client: Any
     place: Place
@@ -182,6 +192,7 @@ class Client:
 
     @contextmanager
     def _translating(self) -> Iterator[None]:
+        """Raises the errors of the library within the block as delivery errors."""
         try:
             yield
         except ClientError as error:
@@ -198,7 +209,10 @@ class Client:
             raise MaybeSent(f"the answer of {self.place} cannot be read: {type(error).__name__}") from error
 
     def _connection_error(self, cause: BaseException | None) -> DeliveryError:
-        """The library has one class for a connection that was refused and one that was reset, so its cause decides."""
+        """Returns the delivery error for a failed connection: MaybeSent if the request may have been sent.
+
+        The library has one class for a connection that was refused and one that was reset, so its cause decides.
+        """
         name = str(self.place)
         options = self._options
         match cause:
@@ -216,7 +230,10 @@ class Client:
 
 
 def new_session(place: Place, options: AwsOptions, context: Context) -> Any:
-    """Blocks while it reads the model of the service."""
+    """Creates an aiobotocore session that uses only the configured login, and no files of the user.
+
+    Blocks while it reads the model of the service.
+    """
     defaults = {name: (None, None, default, None) for name, (_, _, default, _) in AioSession.SESSION_VARIABLES.items()}
     no_file = (None, None, os.devnull, None)
     session = AioSession({**defaults, "config_file": no_file, "credentials_file": no_file})

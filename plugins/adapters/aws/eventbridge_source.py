@@ -20,7 +20,7 @@ _XRAY: Final = re.compile(r"Root=1-([0-9a-f]{8})-([0-9a-f]{24});Parent=([0-9a-f]
 
 
 class Event(Struct, frozen=True, rename="kebab"):
-    """`detail` keeps its bytes, so that no number is rounded."""
+    """An event of EventBridge. `detail` keeps its bytes, so that no number is rounded."""
 
     id: str
     source: str
@@ -33,12 +33,16 @@ class Event(Struct, frozen=True, rename="kebab"):
     replay_name: str = ""
 
     def resource(self, prefix: str) -> str:
+        """Returns the rest of the first printable resource with this prefix, or "". esb carries its headers there."""
         found = (name.removeprefix(prefix) for name in self.resources if name.startswith(prefix))
         return next(filter(str.isprintable, found), "")
 
 
 def to_incoming(queue: str, message: SqsMessage) -> Incoming:
-    """A rule may deliver an event twice, as two messages of the queue. A replay from an archive is a new message."""
+    """Converts an SQS message with an event to an `Incoming` whose body is the event's `detail`.
+
+    A rule may deliver an event twice, as two messages of the queue. A replay from an archive is a new message.
+    """
     plain = sqs_source.to_incoming(queue, message)
     assert isinstance(plain.body, bytes)
     try:

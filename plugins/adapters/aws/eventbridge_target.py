@@ -32,7 +32,11 @@ _TRACEPARENT: Final = re.compile(r"00-([0-9a-f]{8})([0-9a-f]{24})-([0-9a-f]{16})
 
 
 class EventBridgeOptions(AwsOptions, frozen=True, kw_only=True):
-    """`check_bus`: AWS confirms the events for a bus that does not exist, and drops them."""
+    """The options of the target `eventbridge`.
+
+    With `check_bus` the target checks that the bus exists, because AWS confirms the events for a missing bus, and drops
+    them.
+    """
 
     bus: str
     source: Template
@@ -41,7 +45,7 @@ class EventBridgeOptions(AwsOptions, frozen=True, kw_only=True):
 
 
 def check_options(options: EventBridgeOptions) -> None:
-    """Raises OptionError."""
+    """Raises OptionError for an invalid bus, login, region, `source` or `detail_type`."""
     if not _BUS.fullmatch(options.bus):
         raise OptionError("bus", "this is not the name or ARN of an event bus", 'write for example "default"')
     check_access(options)
@@ -55,13 +59,14 @@ def check_options(options: EventBridgeOptions) -> None:
 
 
 def _fault(option: str, text: str) -> str:
+    """Returns why EventBridge would refuse this `source` or `detail_type`, or "" if it is valid."""
     if not 0 < len(text) <= MAX_CHARS[option] or not text.isprintable():
         return f"{option} must have 1 to {MAX_CHARS[option]} printable characters"
     return 'source must not begin with "aws."' if option == "source" and text.startswith("aws.") else ""
 
 
 class PutBatches:
-    """PutEvents: see `Batches`."""
+    """Implements `Batches` for EventBridge, with the request PutEvents."""
 
     max_bytes = MAX_BYTES
 
@@ -98,7 +103,10 @@ class PutBatches:
         return Entry(fields, len(body) + sum(len(text.encode()) for text in (*texts.values(), *resources)))
 
     async def send(self, entries: Sequence[Entry], /) -> Sequence[Result]:
-        """The results have the order of the entries, and no ids of them."""
+        """Sends the entries with PutEvents, and returns the result of each.
+
+        The answer has no ids of entries, so the results are matched by their order.
+        """
         response = await self._service.call("put_events", Entries=[entry.fields for entry in entries])
         results = response.get("Entries", ())
         where = f'the event bus "{self._options.bus}"'
@@ -117,7 +125,9 @@ def _result(where: str, result: Any) -> Result:
 
 
 def _detail(body: bytes) -> str:
-    """Raises Rejected unless the body is a JSON object that EventBridge can hold."""
+    """Returns the body as the `detail` of an event. Raises Rejected unless it is a JSON object that EventBridge can
+    hold.
+    """
     try:
         text = body.decode()
         detail = json.loads(text, parse_int=_long, parse_constant=_long)
@@ -144,6 +154,7 @@ def _depth(tree: Any) -> int:
 
 
 def _long(text: str) -> int:
+    """Parses an integer. Raises OverflowError if it does not fit into 64 bits."""
     if not -(2**63) <= (number := int(text)) < 2**63:
         raise OverflowError
     return number

@@ -12,7 +12,10 @@ _ERROR_NAMES: Final = frozenset({"error", "errors", "message", "__type"})
 
 
 def is_foreign_page(headers: Mapping[str, str], body: bytes | None) -> bool:
-    """`body` is None for an object. One that is HTML itself has an ETag or a header of the service."""
+    """Whether a response is a web page that does not come from the service.
+
+    `body` is None for an object. An object that is HTML itself has an ETag or a header of the service.
+    """
     if not headers.get("content-type", "").lower().startswith("text/html"):
         return False
     if body is None:

@@ -13,7 +13,10 @@ from esb import Context
 
 @asynccontextmanager
 async def open_service(place: Place, options: AwsOptions, context: Context) -> AsyncIterator[Service]:
-    """Opens no connection yet. Raises Unavailable when the files of `tls` cannot be used."""
+    """Opens the client for an AWS service, without connecting yet.
+
+    Raises Unavailable when the files of `tls` cannot be used.
+    """
     opening = await context.thread(_prepare, place, options, context)  # import and models would block the event loop
     async with opening as service:
         yield service

@@ -19,7 +19,10 @@ _KEYS_HINT: Final = 'write access_key = "secret:NAME" and secret_key = "secret:N
 
 
 class AwsOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`connect` limits connecting, `answer_timeout` each later wait for the server."""
+    """The options that all adapters for AWS have: region or endpoint, login, and connection.
+
+    `connect` limits connecting, `answer_timeout` each later wait for the server.
+    """
 
     region: str | None = None
     endpoint: str | None = None
@@ -45,7 +48,10 @@ class Place(Struct, frozen=True):
 
 
 def place_of(service: Literal["sqs", "events", "s3"], options: AwsOptions, endpoint: str | None = None) -> Place:
-    """`endpoint` is used when the options have none. Raises OptionError."""
+    """Returns the region and the endpoint at which the options reach a service.
+
+    `endpoint` is used when the options have none. Raises OptionError.
+    """
     endpoint = options.endpoint or endpoint
     if options.region is not None:
         return Place(service, options.region, endpoint)
@@ -57,7 +63,10 @@ def place_of(service: Literal["sqs", "events", "s3"], options: AwsOptions, endpo
 
 
 def remotes_of(place: Place, options: AwsOptions) -> list[Remote]:
-    """The library chooses the host of a bucket, and the domain of a separate cloud such as that in China."""
+    """Returns the hosts that a client connects to: that of the service, and the proxy.
+
+    The host is "" where the library chooses it: for a bucket, and for a separate cloud such as that in China.
+    """
     if place.endpoint is not None:
         server = Remote.of_url(place.endpoint, "endpoint" if options.endpoint else "")
     else:
@@ -67,7 +76,10 @@ def remotes_of(place: Place, options: AwsOptions) -> list[Remote]:
 
 
 def check_url(option: str, url: str, hint: str) -> None:
-    """Raises OptionError, which never repeats the URL: it could contain a password."""
+    """Raises OptionError unless this is an HTTP or HTTPS URL without a login and a query.
+
+    The error never repeats the URL, because it could contain a password.
+    """
     try:
         parts = urlsplit(url)
         is_valid = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
@@ -78,7 +90,7 @@ def check_url(option: str, url: str, hint: str) -> None:
 
 
 def check_access(options: AwsOptions) -> None:
-    """Raises OptionError."""
+    """Raises OptionError for an invalid endpoint, proxy, region, login or `tls`."""
     if options.endpoint is not None:
         check_url("endpoint", options.endpoint, 'write endpoint = "https://HOST:PORT"')
     if options.proxy is not None:

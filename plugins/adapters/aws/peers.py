@@ -21,6 +21,8 @@ WAIT_S: Final = 0.02
 
 
 class Request(Struct, frozen=True):
+    """An HTTP request that a stand-in has received."""
+
     method: str
     target: str
     headers: Mapping[str, str]
@@ -32,6 +34,8 @@ class Request(Struct, frozen=True):
 
 
 class Answer(Struct, frozen=True):
+    """The HTTP response of a stand-in."""
+
     status: int = 200
     body: bytes = b""
     headers: Mapping[str, str] = {}
@@ -46,7 +50,7 @@ Respond = Callable[[Request], Awaitable[Answer | None]]
 
 
 def serve_requests(answer: Respond) -> AbstractAsyncContextManager[PeerServer]:
-    """An HTTP server."""
+    """Runs a small HTTP server that responds to each request with the result of `answer`."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while True:
@@ -73,7 +77,7 @@ def options_for(server: PeerServer) -> dict[str, Any]:
 
 
 def with_login(answer: Respond) -> Respond:
-    """Checks the access key of a request, and not its signature."""
+    """Wraps a responder, so that a request without the sample access key gets 403. The signature is not checked."""
 
     async def checked(request: Request) -> Answer | None:
         if f"Credential={SECRET}/" not in request.headers.get("authorization", ""):
@@ -90,7 +94,7 @@ async def serve_script(script: Script, answer: Respond) -> AsyncIterator[Mapping
 
 
 async def play(script: Script, message: bytes) -> Move:
-    """The move for a message, when it is time to answer."""
+    """Returns the script's answer to a message when it is due. For "silence" it never returns."""
     move = await next_move(script, message)
     if move == "silence":
         await asyncio.Event().wait()
@@ -137,7 +141,10 @@ def as_event(number: int, detail: str) -> str:
 
 
 class MemoryQueue:
-    """The id and the receipt handle of a message are its place in `bodies`."""
+    """A stand-in for an SQS queue.
+
+    The id and the receipt handle of a message are its position among the sent bodies.
+    """
 
     def __init__(self, wrap: Callable[[int, str], str]) -> None:
         self._wrap = wrap

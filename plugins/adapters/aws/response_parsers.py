@@ -20,5 +20,7 @@ class S3Parser(AioRestXMLParser):  # type: ignore[misc]
 
 
 class ParserFactory(AioResponseParserFactory):  # type: ignore[misc]
+    """Creates the response parsers of aiobotocore, with `S3Parser` for S3."""
+
     def create_parser(self, protocol_name: str) -> Any:
         return S3Parser() if protocol_name == "rest-xml" else super().create_parser(protocol_name)

@@ -27,7 +27,10 @@ _PACKED_NAMES: Final = (".gz", ".gzip", ".tgz", ".svgz")
 
 
 def metadata_text(value: str) -> str:
-    """S3 returns a value beyond ASCII as encoded words. Before that, it has read each byte of UTF-8 as a letter."""
+    """Decodes a value of an object's metadata.
+
+    S3 returns a value beyond ASCII as encoded words. Before that, it has read each byte of UTF-8 as a letter.
+    """
     if "=?" not in value:
         return value
     text = decode_words(value)
@@ -53,7 +56,10 @@ def described(message: Incoming, path: str, response: Response) -> Incoming:
 
 
 class DescribingAccept(Struct, frozen=True):
-    """An `Accept` for the messages of the objects that `session` has read."""
+    """Wraps an `Accept`, and adds the metadata of its S3 object to each message.
+
+    It also undoes the object's `Content-Encoding`. `session` has read the objects.
+    """
 
     accept: Accept
     session: S3Session
@@ -69,7 +75,10 @@ class DescribingAccept(Struct, frozen=True):
             return await self.accept.many([await self._prepared(message, spools) for message in messages])
 
     async def _prepared(self, message: Incoming, spools: ExitStack) -> Incoming:
-        """Raises OSError when the disk fails."""
+        """Returns the message with the metadata of its object, and unpacked if necessary.
+
+        Raises OSError when the disk fails.
+        """
         path = message.about.get("path", "")
         response = self.session.read.get(path)
         if response is None:
@@ -86,7 +95,11 @@ class DescribingAccept(Struct, frozen=True):
         return unpacked
 
     def _unpacks(self, path: str) -> bool:
-        """A name such as `a.csv.gz` would be wrong for the unpacked content."""
+        """Whether the `Content-Encoding` of this object is to be undone.
+
+        Unless the route expects a media type, an object such as `a.csv.gz` stays packed: its name would be wrong for
+        the unpacked content.
+        """
         accepted = self.context.accepted_format()
         format = self.context.config_format
         if accepted.has_own_reader:
@@ -100,7 +113,10 @@ class DescribingAccept(Struct, frozen=True):
 
 
 def _unpacked(message: Incoming, spool: IO[bytes], max_size: Size) -> Incoming:
-    """Writes the content into `spool`. A body that is called gzip and is not packed stays as it is."""
+    """Returns the message with its body decompressed into `spool`, or with a problem if that fails.
+
+    A body that is called gzip and is not packed stays as it is.
+    """
     body = message.body
     coding = message.about["content_encoding"]
     digest = hashlib.sha256()

@@ -69,7 +69,7 @@ _OTHER_EVENTS: Final = frozenset(
 
 
 class UnknownEvent(ValueError):
-    """An event that may or may not announce an object."""
+    """A notification has an unknown kind of event, so it is not clear whether it announces a new object."""
 
     def __init__(self, kind: str) -> None:
         super().__init__(f'the kind of event "{one_line(kind)}" is not known')
@@ -113,8 +113,11 @@ def _is_creation(event: str) -> bool:
 
 
 class NotifiedSource:
-    """A notification is deleted when its objects are stored. One with a problem comes again after its visibility
-    timeout, and holds up no other."""
+    """Reads the S3 objects that the notifications in an SQS queue announce.
+
+    A notification is deleted when its objects are stored. One with a problem comes again after its visibility timeout,
+    and holds up no other.
+    """
 
     def __init__(
         self,
@@ -154,6 +157,7 @@ class NotifiedSource:
             await self._context.clock.sleep(RECONNECT_DELAY_S)
 
     def _report(self, wait: str) -> None:
+        """Sets the health of the source from the reason for a wait, and the first problem that has not expired."""
         oldest = self._context.clock.now() - PROBLEM_LIFETIME_S
         self._problems = {name: problem for name, problem in self._problems.items() if problem[0] > oldest}
         first = next((text for _, text in self._problems.values()), "")
@@ -174,9 +178,12 @@ class NotifiedSource:
     async def _store_when_possible(
         self, leases: Leases, message: SqsMessage, finished: list[SqsMessage], accept: Accept
     ) -> list[str]:
-        """Keeps the notifications while the bus is full or the bucket fails, because the queue counts each return.
-        The `finished` ones are deleted before a wait. One that has returned before passes a full backlog, and at its
-        second return also the `limit` of the source."""
+        """Stores the objects of a notification, and retries while the bus is full or the bucket fails.
+
+        Returns the problems. The notification is kept meanwhile, because the queue counts each return. The `finished`
+        notifications are deleted before a wait. A notification that has returned before passes a full backlog, and at
+        its second return also the `limit` of the source.
+        """
         is_urgent = leases.returns_of(message) > bool(self._context.accepted_format().limit_policies)
         while True:
             try:
@@ -193,8 +200,10 @@ class NotifiedSource:
             await self._context.clock.sleep(pause_s)
 
     async def _store(self, queue: str, message: SqsMessage, accept: Accept, is_urgent: bool) -> list[str]:
-        """Returns the problems. A message that is not understood is quarantined. Raises DeliveryError while the whole
-        bucket fails."""
+        """Stores the objects that one notification announces, and returns the problems.
+
+        A message that is not understood is quarantined. Raises DeliveryError while the whole bucket fails.
+        """
         try:
             paths = announced_paths(message["Body"])
         except ValueError as error:
@@ -226,7 +235,10 @@ class NotifiedSource:
         return ""
 
     def _count_gone(self, paths: list[str]) -> None:
-        """An object that this source has just stored is not missed. The two spellings of a key count once."""
+        """Counts and reports announced objects that no longer exist.
+
+        An object that this source has just stored is not missed. The two spellings of a key count once.
+        """
         for path in paths:
             decoded = unquote_plus(path)
             if path in self._stored or decoded in self._stored or (decoded != path and decoded in paths):
@@ -237,6 +249,7 @@ class NotifiedSource:
             self._problems[""] = (self._context.clock.now(), text)
 
     def _reads(self, path: str) -> bool:
+        """Whether the folder, `recursive` and `match` of the source include this object."""
         options = self._options
         folder, _, name = path.rpartition("/")
         if not f"{folder}/".startswith(f"{self._root}/") or "//" in path or not name:
@@ -249,7 +262,10 @@ class NotifiedSource:
         return matches(name, options.match)
 
     async def _store_object(self, path: str, problems: Problems, accept: Accept, is_urgent: bool) -> bool:
-        """Returns whether the object is there. The id of its message recognises a second notification."""
+        """Downloads and stores one object. Returns False if it does not exist.
+
+        The id of its message recognises a second notification.
+        """
         options = self._options
         session = self._session
         session.forget()
@@ -271,7 +287,10 @@ class NotifiedSource:
 
 
 async def _quarantine(queue: str, message: SqsMessage, reason: str, accept: Accept) -> list[str]:
-    """Returns the problems. Raises Refusal or StoreError."""
+    """Stores a message of the queue as invalid, with this reason. Returns a problem if it was not stored.
+
+    Raises Refusal or StoreError.
+    """
     invalid = replace(to_incoming(queue, message), can_reject=False, problem=Problem("M960", reason))
     [outcome] = await accept.many([invalid])
     if isinstance(outcome, Refusal | StoreError):

@@ -28,11 +28,13 @@ _ENDPOINT: Final = re.compile(r"https?://([^/]+)((?:/[^/]+)*)/?")
 
 
 class BucketOptions(AwsOptions, frozen=True, kw_only=True):
+    """The options that the source and the target `s3` share. `url` names a folder in a bucket."""
+
     url: str
 
 
 def folder_of(options: BucketOptions) -> str:
-    """The path `/BUCKET/PREFIX`. Raises OptionError."""
+    """Returns the folder that `url` names, as `/BUCKET/PREFIX`. Raises OptionError."""
     found = _URL.fullmatch(fixed_folder(options.url))
     if found is None or not options.url.isprintable():
         hint = 'write "s3://BUCKET/FOLDER", and the address of the server in endpoint'
@@ -43,14 +45,17 @@ def folder_of(options: BucketOptions) -> str:
 
 
 def check_bucket(options: BucketOptions) -> None:
-    """Raises OptionError."""
+    """Raises OptionError for an invalid URL, login, region or endpoint."""
     folder_of(options)
     check_access(options)
     place_of("s3", options)
 
 
 def bucket_warnings(options: BucketOptions) -> Iterator[OptionError]:
-    """With the bucket in `endpoint`, the server takes its name in the path for the first folder of each key."""
+    """Warns when `endpoint` contains the name of the bucket.
+
+    The server then takes the bucket's name in the path for the first folder of each key.
+    """
     found = _URL.fullmatch(fixed_folder(options.url))
     endpoint = _ENDPOINT.fullmatch(options.endpoint or "")
     if found and endpoint:
@@ -61,7 +66,7 @@ def bucket_warnings(options: BucketOptions) -> Iterator[OptionError]:
 
 
 def located(path: str) -> dict[str, str]:
-    """The parameters for the path `/BUCKET/KEY`."""
+    """Splits the path `/BUCKET/KEY` into the request parameters `Bucket` and `Key`."""
     bucket, _, key = path[1:].partition("/")
     return {"Bucket": bucket, "Key": key}
 
@@ -71,18 +76,22 @@ def has_status(error: BaseException, *statuses: int) -> bool:
 
 
 def part_bytes(size: int) -> int:
+    """Returns the size of the parts in which an object of this size is uploaded."""
     return max(PART_BYTES, -(-size // MAX_PARTS))
 
 
 class Objects:
-    """Each method raises DeliveryError."""
+    """The requests to S3 that look up, write and copy objects. Each method raises DeliveryError."""
 
     def __init__(self, service: Service, context: Context) -> None:
         self.service = service
         self._context = context
 
     async def head(self, path: str) -> Response | None:
-        """None for the status 404. That answer has no body, so it may also mean a missing bucket or another server."""
+        """Returns the headers of an object, or None for the status 404.
+
+        That answer has no body, so it may also mean a missing bucket or another server.
+        """
         try:
             return await self.service.call("head_object", **located(path))
         except ServiceError as error:
@@ -91,7 +100,10 @@ class Objects:
             return None
 
     async def first_key(self, path: str) -> str | None:
-        """The first key that begins with this one. A return shows that the bucket is there."""
+        """Returns the first key that begins with the key in `path`, or None if there is none.
+
+        Raises Unavailable if the bucket is not found, so a return shows that it exists.
+        """
         place = located(path)
         failure = f"the bucket {place['Bucket']} is not found at {self.service.place}; check endpoint"
         try:
@@ -105,7 +117,10 @@ class Objects:
         return next((str(item.get("Key")) for item in page.get("Contents", ())), None)
 
     async def conditionally(self, operation: str, condition: Mapping[str, str], /, **parameters: Any) -> Response:
-        """Leaves out the condition for a server that refuses it. Some ignore it, so the caller checks it first."""
+        """Makes a request with a condition, and repeats it without the condition if the server does not support that.
+
+        Some servers ignore the condition, so the caller checks it first.
+        """
         try:
             return await self.service.call(operation, **parameters, **condition)
         except ServiceError as error:
@@ -139,7 +154,10 @@ class Objects:
             self._check_written(await finish("complete_multipart_upload", **upload, MultipartUpload={"Parts": parts}))
 
     def _check_written(self, response: Response) -> None:
-        """A web server at the wrong address may answer any request with the status 200."""
+        """Raises MaybeSent if the answer to a write has neither an ETag nor a key.
+
+        A web server at the wrong address may answer any request with the status 200.
+        """
         if not (response.get("ETag") or response.get("Key")):
             raise MaybeSent(f"{self.service.place} has answered without the ETag of the object; check endpoint")
 
@@ -174,7 +192,10 @@ class Objects:
 
     @asynccontextmanager
     async def _upload(self, path: str, fields: Mapping[str, Any]) -> AsyncIterator[Mapping[str, Any]]:
-        """An upload that does not end is aborted, also at a cancellation: its parts are invisible and cost money."""
+        """Begins a multipart upload, and yields the parameters that identify it.
+
+        An upload that does not end is aborted, also at a cancellation: its parts are invisible and cost money.
+        """
         begun = await self.service.call("create_multipart_upload", **located(path), **fields)
         upload = {**located(path), "UploadId": begun.get("UploadId")}
         try:
@@ -186,7 +207,7 @@ class Objects:
             raise
 
     async def _checked(self, content: bytes) -> dict[str, Any]:
-        """A body with the digest by which the server refuses a damaged one."""
+        """Returns the request parameters for a body with its MD5 digest, by which the server detects damage."""
         digest = _md5(content) if len(content) < 1 << 20 else await self._context.thread(_md5, content)
         return {"Body": content, "ContentMD5": digest}
 
@@ -213,7 +234,7 @@ async def open_objects(options: BucketOptions, context: Context) -> AsyncIterato
 
 
 async def probe_bucket(options: BucketOptions, context: Context) -> str:
-    """Lists one key. Raises DeliveryError."""
+    """Tests the access to the bucket by listing one key, and describes the result. Raises DeliveryError."""
     async with open_objects(options, context) as objects:
         await objects.first_key(f"{folder_of(options)}/")
         return f"{options.url} can be listed at {objects.service.place}"

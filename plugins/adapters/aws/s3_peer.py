@@ -22,6 +22,8 @@ CHECK_INTERVAL_S: Final = 0.01
 
 
 class StoredObject(Struct, frozen=True):
+    """An object in the stand-in bucket."""
+
     content: bytes
     metadata: Mapping[str, str] = {}
     modified: str = field(default_factory=lambda: formatdate(time.time(), usegmt=True))
@@ -36,7 +38,10 @@ def s3_error(name: str, status: int) -> Answer:
 
 
 class MemoryBucket:
-    """`objects` are by `/BUCKET/KEY`. Like some servers, it ignores all conditions and lists two keys on a page."""
+    """A stand-in for S3 that keeps its objects in memory.
+
+    `objects` are by `/BUCKET/KEY`. Like some servers, it ignores all conditions and lists two keys on a page.
+    """
 
     def __init__(self) -> None:
         self.objects: dict[str, StoredObject] = {}
@@ -62,7 +67,7 @@ class MemoryBucket:
         return Answer(200, found.content, {**found.metadata, "etag": found.etag, "last-modified": found.modified})
 
     def _page(self, bucket: str, prefix: str, after: str) -> Answer:
-        """Leaves out subfolders."""
+        """Answers a listing with the next two keys behind `after`. Subfolders are left out."""
         keys = sorted(path.removeprefix(bucket) for path in self.objects if path.startswith(bucket + prefix))
         keys = [key for key in keys if "/" not in key.removeprefix(prefix) and key > unquote(after)]
         text = f"<EncodingType>url</EncodingType><IsTruncated>{str(len(keys) > 2).lower()}</IsTruncated>"

@@ -21,8 +21,11 @@ class Changed(InUse):
 
 
 class S3Session:
-    """Reads, moves and deletes only the version of an object that it has listed, so that a newer one of the same key is
-    never lost. `read` has the response to the download of each listed object."""
+    """Presents a bucket as a `Session`, so that the source for remote files can read it.
+
+    Reads, moves and deletes only the version of an object that it has listed, so that a newer one of the same key is
+    never lost. `read` has the response to the download of each listed object.
+    """
 
     def __init__(self, objects: Objects, root: str) -> None:
         self.home = f"/{located(root)['Bucket']}"
@@ -32,11 +35,12 @@ class S3Session:
         self._listed: dict[str, Entry] = {}
 
     def forget(self) -> None:
+        """Forgets the listed versions and the responses of earlier downloads."""
         self._listed.clear()
         self.read.clear()
 
     async def entries(self, folder: str, is_dated: Callable[[str], bool], /) -> list[Entry]:
-        """Raises DeliveryError."""
+        """Lists a folder, and remembers the version of each object. Raises DeliveryError."""
         if folder == self._root:
             self.forget()
         place = located(f"{folder}/")
@@ -48,12 +52,12 @@ class S3Session:
         return found
 
     async def check_bucket(self) -> None:
-        """Raises DeliveryError unless the bucket is there, or the keys may not list it."""
+        """Raises DeliveryError if the bucket is missing or unreachable. A missing right to list it is no error."""
         with suppress(Unauthorized):
             await self._objects.first_key(f"{self._root}/")
 
     async def entry(self, path: str) -> Entry | None:
-        """Lists one object. None when the listing of the bucket shows that there is none."""
+        """Looks up one object, and remembers its version. Returns None when the listing confirms that it is missing."""
         with _refusing():
             found = await self._objects.head(path)
             if found is None and await self._objects.first_key(path) == located(path)["Key"]:
@@ -93,15 +97,18 @@ class S3Session:
     replace = rename
 
     async def remove(self, path: str, /) -> None:
-        """Follows a call of `size`, which protects a newer version on a server that ignores the condition."""
+        """Deletes an object, on the condition that it still has the listed version.
+
+        Call `size` first, which protects a newer version on a server that ignores the condition.
+        """
         with _refusing():
             await self._objects.conditionally("delete_object", self._condition(path), **located(path))
 
     async def make_folder(self, path: str, /) -> None:
-        """A folder exists by the keys that begin with it."""
+        """Does nothing: a folder exists by the keys that begin with it."""
 
     async def _pages(self, bucket: str, prefix: str) -> AsyncIterator[Response]:
-        """A page may be short or empty and still not be the last one."""
+        """Yields the pages of a folder's listing. A page may be short or empty and still not be the last one."""
         following: dict[str, str] = {}
         while True:
             page = await self._objects.service.call(
@@ -117,6 +124,7 @@ class S3Session:
             following = {"ContinuationToken": str(token)}
 
     def _condition(self, path: str) -> dict[str, str]:
+        """Returns the request parameter that restricts a request to the listed version of an object."""
         listed = self._listed.get(path)
         return {"IfMatch": f'"{listed.version}"'} if listed is not None and listed.version else {}
 
@@ -148,13 +156,16 @@ def _etag(response: Response) -> str:
 
 
 def _entry(name: str, size: int, response: Response) -> Entry:
-    """The time has whole seconds, as in the header that has it for a single object."""
+    """Builds the entry for an object. Its time has whole seconds, like the header of a single object."""
     modified: Any = response.get("LastModified")
     return Entry(name, size, int(modified.timestamp()) if modified else 0, version=_etag(response))
 
 
 def _entries(page: Response, prefix: str) -> Iterator[Entry]:
-    """The key that is the prefix itself only stands for the folder."""
+    """Yields the objects and subfolders in one page of a listing.
+
+    The key that is the prefix itself only stands for the folder.
+    """
     for item in page.get("Contents", ()):
         name = item.get("Key", "").removeprefix(prefix)
         if name and "/" not in name:

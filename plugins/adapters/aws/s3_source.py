@@ -32,7 +32,10 @@ from esb import Accept, Context, Duration, Location, OptionError, Remote, Size, 
 
 
 class S3SourceOptions(BucketOptions, frozen=True, kw_only=True):
-    """The time of an object has whole seconds. So after `settled`, a later upload of the same content has another."""
+    """The options of the source `s3`.
+
+    The time of an object has whole seconds. So after `settled`, a later upload of the same content has another time.
+    """
 
     match: str | tuple[str, ...] = "*"
     settled: Duration = Duration(1)
@@ -54,12 +57,15 @@ def _as_file_options(options: S3SourceOptions) -> file_options.ObjectSourceOptio
 
 
 def _queue_options(options: S3SourceOptions) -> AwsOptions:
-    """`endpoint` is that of the bucket; a queue with a URL has its own."""
+    """Returns the options for reaching the queue of `notifications`.
+
+    `endpoint` is that of the bucket, so it is dropped for a queue that is given as a URL.
+    """
     return replace(options, endpoint=None) if "/" in (options.notifications or "") else options
 
 
 def check_options(options: S3SourceOptions) -> None:
-    """Raises OptionError."""
+    """Raises OptionError for invalid options, and for a `trigger` or `order` that the source cannot follow."""
     check_bucket(options)
     file_options.check_options(_as_file_options(options))
     if options.trigger is not None and (options.after != "leave" or options.notifications is not None):
@@ -72,6 +78,7 @@ def check_options(options: S3SourceOptions) -> None:
 
 
 def calls(options: S3SourceOptions, context: Context) -> list[Remote]:
+    """Returns the hosts that the source connects to: the bucket, the proxy, and the queue of `notifications`."""
     found = remotes_of(place_of("s3", options), options)
     if options.notifications is not None:
         queue = remotes_of(queue_place(options.notifications, _queue_options(options)), options)[0]
@@ -96,6 +103,8 @@ async def real_location(options: S3SourceOptions, context: Context) -> Location:
 
 
 class S3Source(Struct, frozen=True):
+    """Runs the source `files`, which lists or is notified, and adds the metadata of each object to its message."""
+
     files: Source
     session: S3Session
     max_size: Size

@@ -33,7 +33,7 @@ _ABOUT_OBJECT: Final = ("EntityTooLarge", "InvalidObjectName", "KeyTooLongError"
 
 
 class S3TargetOptions(BucketOptions, frozen=True, kw_only=True):
-    """`exists` decides about a key that is in use."""
+    """The options of the target `s3`. `exists` decides about a key that is in use."""
 
     url: FolderTemplate
     name: NameTemplate = NameTemplate("{message.id}")
@@ -43,13 +43,16 @@ class S3TargetOptions(BucketOptions, frozen=True, kw_only=True):
 
 
 def check_options(options: S3TargetOptions) -> None:
-    """Raises OptionError."""
+    """Raises OptionError for an invalid bucket, login or `trigger`."""
     check_bucket(options)
     check_marker(options)
 
 
 class S3Target:
-    """An object has the id of its delivery in its metadata, by which a repeated delivery finds it."""
+    """Writes each delivery as an object.
+
+    An object has the id of its delivery in its metadata, by which a repeated delivery finds it.
+    """
 
     def __init__(self, objects: Objects, options: S3TargetOptions, context: Context) -> None:
         self._objects = objects
@@ -86,7 +89,10 @@ class S3Target:
             raise
 
     async def _require_no_lone_marker(self, delivery: Delivery, name: str, marker: str) -> None:
-        """Raises Occupied. The receiver would remove the old marker, and never see one for the next object."""
+        """Raises Occupied while the marker of an earlier delivery exists.
+
+        The receiver would remove the old marker, and never see one for the next object.
+        """
         if await self._existing(delivery, f"{self._folder}/{marker}") is None:
             return
         found = await self._existing(delivery, f"{self._folder}/{name}")
@@ -94,6 +100,8 @@ class S3Target:
             raise name_in_use(marker if found is None else name, self._exists)
 
     async def _write_named(self, delivery: Delivery, wanted: str) -> Receipt:
+        """Writes the object under the first key that `exists` allows, unless an earlier attempt has written it."""
+
         async def is_used(path: str) -> bool:
             return await self._existing(delivery, path) is not None
 
@@ -114,7 +122,10 @@ class S3Target:
         raise name_in_use(located(wanted)["Key"], self._exists)
 
     async def _write_marker(self, delivery: Delivery, path: str) -> None:
-        """With `replace` it is written again, because a receiver may wait for its notification."""
+        """Writes the empty marker object, unless it exists.
+
+        With `replace` it is written again, because a receiver may wait for its notification.
+        """
         if self._exists != "replace" and await self._existing(delivery, path) is not None:
             return
         is_written = await self._write(replace(delivery, content=b"", size=0, media_type=""), path)
@@ -128,13 +139,18 @@ class S3Target:
         return Receipt(note=f"{key}; the receiver may have taken an earlier upload")
 
     async def _existing(self, delivery: Delivery, path: str) -> Response | None:
-        """Keys that may only write get no answer here; then the condition of the write protects the object."""
+        """Returns the headers of the object at this path, or None if there is none or it cannot be seen.
+
+        A login that may only write gets no answer here; then the condition of the write protects the object. With
+        `replace` it asks only for a delivery that may have been sent.
+        """
         if self._exists != "replace" or delivery.maybe_sent:
             with suppress(Unauthorized):
                 return await self._objects.head(path)
         return None
 
     async def _in_the_way(self, path: str) -> Response | None:
+        """Returns the headers of the object that has made a conditional write fail, or None if it is gone."""
         try:
             return await self._objects.head(path)
         except Unauthorized:
@@ -144,7 +160,7 @@ class S3Target:
             raise Rejected(text, code="D471") from None
 
     async def _write(self, delivery: Delivery, path: str) -> bool:
-        """Returns whether the key was free."""
+        """Writes the object. Returns False if the server refuses that because the key is in use."""
 
         async def finish(operation: str, **parameters: Any) -> Response:
             delivery.exchange.is_unsent = False
@@ -162,8 +178,11 @@ class S3Target:
         return True
 
     async def _is_delivered(self, delivery: Delivery, path: str, found: Response) -> bool:
-        """The content is compared also where the id is the same: a released dead letter may have an edited body, and a
-        `once` key may be used again."""
+        """Whether an existing object already is this delivery.
+
+        The content is compared also where the id is the same: a released dead letter may have an edited body, and a
+        `once` key may be used again.
+        """
         if self._exists != "error" and not _is_own(delivery, found):
             return False
         size, sha256 = await measure_body(delivery)
@@ -179,7 +198,7 @@ class S3Target:
 
 
 def _key_of(path: str) -> str:
-    """Raises Rejected for a key that is too long."""
+    """Returns the key in the path `/BUCKET/KEY`. Raises Rejected for a key that is too long."""
     key = located(path)["Key"]
     if len(key.encode()) > MAX_KEY_BYTES:
         raise Rejected(f"the key has more than {MAX_KEY_BYTES} bytes", code="D961")
@@ -191,12 +210,16 @@ def _own_id(delivery: Delivery) -> str:
 
 
 def _is_own(delivery: Delivery, found: Response) -> bool:
+    """Whether the metadata of an object has the id of this delivery."""
     metadata = {name.lower(): value for name, value in found.get("Metadata", {}).items()}
     return metadata.get(ID_ATTRIBUTE) == _own_id(delivery)
 
 
 def _fields(delivery: Delivery) -> dict[str, Any]:
-    """The metadata and the type. They are headers, which carry only ASCII."""
+    """Returns the request parameters with the metadata and the content type of a delivery's object.
+
+    They are sent as headers, so values that are not ASCII are left out.
+    """
     marks = {"esb-hops": str(delivery.hops + 1), "esb-probe": delivery.probe, **delivery.trace_headers}
     metadata = {ID_ATTRIBUTE: _own_id(delivery)} | {name: text for name, text in marks.items() if _is_header(text)}
     return {"Metadata": metadata} | ({"ContentType": delivery.media_type} if _is_header(delivery.media_type) else {})

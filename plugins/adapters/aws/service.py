@@ -64,13 +64,16 @@ class ServiceError(Unavailable):
 
 
 class Service(Protocol):
-    """Each method raises Unavailable when nothing was sent, MaybeSent when no answer came, or the result of
-    `answered_error`."""
+    """The client of one AWS service.
+
+    Each method raises Unavailable when nothing was sent, MaybeSent when no answer came, or the result of
+    `answered_error`.
+    """
 
     place: Place
 
     async def call(self, operation: str, /, **parameters: Any) -> Response:
-        """Makes one request."""
+        """Makes one request, and returns its response. `operation` is named as in botocore, such as "head_object"."""
         ...
 
     async def download(self, sink: Callable[[bytes], Awaitable[None]], /, **parameters: Any) -> Response:

@@ -31,15 +31,21 @@ SqsMessage = Mapping[str, Any]
 
 
 class Lease(Struct):
-    """`handle` is the newest receipt handle of a message. `since` is the time of the last extension."""
+    """The hold on a received message, which keeps it invisible to other receivers.
+
+    `handle` is the newest receipt handle of a message. `since` is the time of the last extension.
+    """
 
     handle: str
     since: float
 
 
 class Leases:
-    """`lost` is the error that has ended the extensions. `unfetched` has the messages of a `receive` that has not
-    returned. `redrive` is the redrive policy of the queue. Each method raises DeliveryError."""
+    """Receives and deletes the messages of an SQS queue, and extends their visibility timeout in between.
+
+    `lost` is the error that has ended the extensions. `unfetched` has the messages of a `receive` that has not
+    returned. `redrive` is the redrive policy of the queue. Each method raises DeliveryError.
+    """
 
     def __init__(self, queue: Queue, visibility_s: int, wait_s: int, redrive: str, context: Context) -> None:
         self.queue = queue
@@ -64,7 +70,10 @@ class Leases:
         return lack and f"the source takes no messages until there is room: {lack}"
 
     def returns_of(self, message: SqsMessage) -> int:
-        """A queue that allows only one receive gives up a message at its first return, so each counts as returned."""
+        """Returns how often a message has gone back to its queue.
+
+        A queue that allows only one receive gives up a message at its first return, so each counts as returned.
+        """
         count = message.get("Attributes", {}).get("ApproximateReceiveCount", "")
         return max(int(count) - 1 if re.fullmatch(r"\d{1,9}", count) else 0, self._least_returns)
 
@@ -80,7 +89,10 @@ class Leases:
         return messages
 
     async def delete(self, messages: Iterable[SqsMessage]) -> None:
-        """An entry that fails is tried once more. A message whose receipt handle has expired comes again."""
+        """Deletes stored messages from the queue.
+
+        An entry that fails is tried once more. A message whose receipt handle has expired comes again.
+        """
         leases = [lease for message in messages if (lease := self._held.pop(message["MessageId"], None))]
         if leases:
             self._deleted_at = self._clock.now()
@@ -93,7 +105,7 @@ class Leases:
             self._log.warning("%d stored messages will come again, as duplicates: %s", len(failed), failed[0][1])
 
     def abandon(self, message: SqsMessage) -> None:
-        """The message comes again when its visibility timeout ends."""
+        """Stops extending the lease of a message. The message comes again when its visibility timeout ends."""
         self._held.pop(message["MessageId"], None)
 
     async def keep_invisible(self) -> None:
@@ -112,7 +124,10 @@ class Leases:
                 await self._change("change_message_visibility_batch", list(self._held.values()), VisibilityTimeout=0)
 
     def _next_wait_s(self) -> int:
-        """Some servers do not end a wait when a deletion frees a FIFO group, so it is short around deletions."""
+        """Returns how long the next request may wait for messages.
+
+        Some servers do not end a wait when a deletion frees a FIFO group, so it is short around deletions.
+        """
         is_deleting = self._held or self._clock.now() - self._deleted_at < MAX_WAIT_S
         return 1 if is_deleting else self._wait_s
 
@@ -167,14 +182,17 @@ class Leases:
 
 
 async def _all(requests: Iterable[Any]) -> list[Any]:
-    """Like `gather`, but no request goes on after the call."""
+    """Awaits all requests, and returns their results. Unlike `gather`, it raises an error only after all have ended."""
     answers = await asyncio.gather(*requests, return_exceptions=True)
     return [result_or_raise(answer) for answer in answers]
 
 
 @asynccontextmanager
 async def open_leases(name: str, options: AwsOptions, context: Context) -> AsyncIterator[Leases]:
-    """Asks the queue for its visibility timeout and its redrive policy. Raises DeliveryError."""
+    """Opens a queue for receiving, and keeps the received messages invisible during the block.
+
+    It asks the queue for its visibility timeout and its redrive policy. Raises DeliveryError.
+    """
     async with open_queue(name, options, context) as queue:
         [visibility_s] = await queue.numbers("VisibilityTimeout")
         wait_s = max(1, min(MAX_WAIT_S, int(options.answer_timeout / 2)))

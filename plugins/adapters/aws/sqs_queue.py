@@ -1,4 +1,4 @@
-"""The name or URL of a queue, and the questions to it that do not concern a message."""
+"""Checks the name or URL of an SQS queue, and asks for its URL, attributes and length."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ def is_fifo(queue: str) -> bool:
 
 
 def queue_place(queue: str, options: AwsOptions) -> Place:
-    """Raises OptionError."""
+    """Returns the region and the endpoint of a queue that is given by name or URL. Raises OptionError."""
     parts = urlsplit(queue)
     return place_of("sqs", options, f"{parts.scheme}://{parts.netloc}" if parts.netloc else None)
 
 
 def check_queue(option: str, queue: str, options: AwsOptions) -> None:
-    """Raises OptionError."""
+    """Raises OptionError for an invalid name or URL of a queue, and for an invalid login or region."""
     if "/" in queue:
         check_url(option, queue, _HINT)
     if not _NAME.fullmatch(queue_name(queue)) or queue.count("/") == 2:
@@ -45,7 +45,7 @@ def check_queue(option: str, queue: str, options: AwsOptions) -> None:
 
 
 class Queue:
-    """Each method raises DeliveryError."""
+    """An SQS queue, whose URL and attributes can be asked for. Each method raises DeliveryError."""
 
     def __init__(self, service: Service, queue: str) -> None:
         self.service = service
@@ -53,7 +53,7 @@ class Queue:
         self.url = queue if "/" in queue else ""
 
     async def find(self) -> None:
-        """Sets `url`."""
+        """Asks the service for the URL of the queue, unless `url` is known already."""
         if not self.url:
             self.url = (await self.service.call("get_queue_url", QueueName=self.name)).get("QueueUrl", "")
         if not self.url:

@@ -34,16 +34,23 @@ Convert = Callable[[str, SqsMessage], Incoming]
 
 
 class QueueOptions(AwsOptions, frozen=True, kw_only=True):
+    """The options of a source that reads an SQS queue, such as `eventbridge`."""
+
     queue: str
 
 
 class SqsSourceOptions(QueueOptions, frozen=True, kw_only=True):
-    """`take_pointers`: the route itself deals with the pointers of the extended client."""
+    """The options of the source `sqs`.
+
+    With `take_pointers` the route itself deals with the pointers to S3 that the extended client sends.
+    """
 
     take_pointers: bool = False
 
 
 class SqsSession(BrokerSession[SqsMessage]):
+    """Gives the messages of an SQS queue to the `Consumer`, and deletes them when they are stored."""
+
     expects_items = False  # the lag includes the messages that others hold; each request has a time limit
     counts_returns = True
 
@@ -87,8 +94,11 @@ class SqsSession(BrokerSession[SqsMessage]):
 
 
 def to_incoming(queue: str, message: SqsMessage) -> Incoming:
-    """A message that another esb has sent is known by its delivery id, so that a repeated send is a duplicate too.
-    An attribute with a line break is no header, because other protocols could not carry it."""
+    """Converts an SQS message to an `Incoming`.
+
+    A message that another esb has sent is known by its delivery id, so that a repeated send is a duplicate too. An
+    attribute with a line break is no header, because other protocols could not carry it.
+    """
     body = message["Body"].encode(errors="surrogatepass")
     system = message.get("Attributes", {})
     attributes = {name: _text(value) for name, value in message.get("MessageAttributes", {}).items()}
@@ -122,7 +132,10 @@ def to_incoming(queue: str, message: SqsMessage) -> Incoming:
 
 
 def refusing_pointers(queue: str, message: SqsMessage) -> Incoming:
-    """The extended client puts a large content into a bucket, and sends only its key."""
+    """Converts an SQS message to an `Incoming`, and marks it as invalid if its body is only a pointer to S3.
+
+    The extended client puts a large content into a bucket, and sends only its key.
+    """
     incoming = to_incoming(queue, message)
     if any(name in incoming.headers for name in _POINTER_ATTRIBUTES) or _POINTER.match(message["Body"]):
         return replace(incoming, problem=Problem("M590", "the body is only a pointer to an object in S3"))
@@ -130,7 +143,7 @@ def refusing_pointers(queue: str, message: SqsMessage) -> Incoming:
 
 
 def _types(attributes: SqsMessage, headers: Mapping[str, str]) -> dict[str, HeaderType]:
-    """The types of the attributes that `headers` do not have exactly."""
+    """Returns the header types for the attributes whose name, type or value `headers` does not keep exactly."""
     types = {}
     for name, attribute in attributes.items():
         own = attribute.get("DataType", "String")

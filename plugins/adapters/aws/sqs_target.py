@@ -45,6 +45,8 @@ _NAME_HINT: Final = 'use letters, digits, "_", "-" and single dots inside, and d
 
 
 class SqsTargetOptions(AwsOptions, frozen=True, kw_only=True):
+    """The options of the target `sqs`."""
+
     queue: str
     headers: dict[str, HeaderTemplate] = {}
     pass_headers: list[str] = []
@@ -54,7 +56,7 @@ class SqsTargetOptions(AwsOptions, frozen=True, kw_only=True):
 
 
 def check_options(options: SqsTargetOptions) -> None:
-    """Raises OptionError."""
+    """Raises OptionError for an invalid queue or header, and for options that this kind of queue does not take."""
     check_queue("queue", options.queue, options)
     if is_fifo(options.queue) and not options.group:
         raise OptionError("queue", "a FIFO queue needs a group", 'write group = "{body.customer}", or a fixed string')
@@ -78,7 +80,7 @@ def _check_attribute_name(option: str, name: str) -> None:
 
 @dataclass(eq=False, repr=False)
 class SendBatches:
-    """SendMessageBatch: see `Batches`."""
+    """Implements `Batches` for SQS, with the request SendMessageBatch."""
 
     max_bytes = MAX_BYTES
 
@@ -141,14 +143,17 @@ class SendBatches:
         return dict(islice(((name, value) for name, value in attributes.items() if value), MAX_ATTRIBUTES))
 
     def _deduplication_id(self, delivery: Delivery, body: bytes) -> str:
-        """The body counts too: an edited dead letter keeps its id, and so does a `once` key that is used again."""
+        """Returns the configured deduplication id, or else a digest of the delivery id and the body.
+
+        The body counts too: an edited dead letter keeps its id, and so does a `once` key that is used again.
+        """
         if (given := self._options.deduplication_id) is not None:
             return _valid_id("deduplication_id", delivery.values.get("deduplication_id", given))
         return hashlib.sha256(b"%b\0%b" % (delivery.id.encode(), body)).hexdigest()
 
 
 def refusal(header: PassedHeader) -> str:
-    """The reason why SQS takes no such attribute; "" when it does."""
+    """Returns why SQS would refuse this header as an attribute, or "" if it takes it."""
     if not _ATTRIBUTE_NAME.fullmatch(header.name):
         return "SQS takes no such name"
     if not header.data:
@@ -161,7 +166,7 @@ def refusal(header: PassedHeader) -> str:
 
 
 def _typed_attribute(header: PassedHeader) -> dict[str, Any]:
-    """An attribute of SQS keeps its whole type, such as `Number.int`."""
+    """Converts a passed header to an SQS attribute. A header from SQS keeps its whole type, such as `Number.int`."""
     own = header.native.removeprefix("sqs:") if header.native.startswith("sqs:") else ""
     is_number = header.kind == "number" and (own or _NUMBER.fullmatch(header.text))
     if own.startswith("String"):  # a text with a line break has come as bytes

@@ -38,9 +38,12 @@ ExitMeaning = Literal["done", "bad", "drop", "transient"]
 
 
 class RunStep(Struct, frozen=True, forbid_unknown_fields=True):
-    """`run` is the program with its arguments. It reads the body from its standard input, and its output is the new
-    body. `exit` gives exit codes a meaning; `transient` is tried again within `timeout`. The environment has only `env`
-    and `secrets`."""
+    """The options of the step `run`.
+
+    `run` is the program with its arguments. It reads the body from its standard input, and its output is the new body.
+    `exit` gives exit codes a meaning; `transient` is tried again within `timeout`. The environment has only `env` and
+    `secrets`.
+    """
 
     run: tuple[Template, ...]
     timeout: Duration = Duration(10)

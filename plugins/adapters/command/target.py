@@ -80,8 +80,11 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
 
 
 class RunTarget(Struct, frozen=True, forbid_unknown_fields=True):
-    """`run` is the program with its arguments. It reads the body from its standard input. `exit` gives exit codes a
-    meaning. The environment has only `env` and `secrets`. `max_output` limits the size of the output."""
+    """The options of the target `run`.
+
+    `run` is the program with its arguments. It reads the body from its standard input. `exit` gives exit codes a
+    meaning. The environment has only `env` and `secrets`. `max_output` limits the size of the output.
+    """
 
     run: tuple[Template, ...]
     exit: dict[str, OutcomeClass] = {}
@@ -151,7 +154,10 @@ def open_target(options: RunTarget, context: Context) -> AbstractAsyncContextMan
 
 
 def _read_output(media: str, reply: Reply, delivery: Delivery) -> Receipt:
-    """The answer of a test is the output of the program."""
+    """Treats the response that a test gives for this target as the output of the program.
+
+    Raises Rejected for a status of 400 or more.
+    """
     if reply.status >= 400:
         raise Rejected(f"status {reply.status}", evidence=reply.body)
     return Receipt(reply=Reply(status=reply.status, body=reply.body, media_type=media))

@@ -95,7 +95,7 @@ def _link_free_name(path: Path, folder: Path, name: str, *, number: bool = True)
 
 
 def _try_link(path: Path, new_path: Path) -> bool:
-    """Moves the file to `wanted`. Returns false if another file has that name."""
+    """Moves the file to `new_path`. Returns false if another file has that name."""
     try:
         os.link(path, new_path, follow_symlinks=False)
     except FileExistsError:

@@ -19,7 +19,10 @@ REPORT_AFTER_S = 60.0
 
 
 class FolderLock:
-    """The lock of one source. It ends with the process that holds it."""
+    """A file lock that lets only one node at a time run a source in its folder.
+
+    It ends with the process that holds it.
+    """
 
     def __init__(self, work: Path, context: Context) -> None:
         self._path = work / f".{context.name}.lock"

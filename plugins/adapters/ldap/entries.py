@@ -24,14 +24,20 @@ _SID_HEAD_BYTES = 8
 
 
 def with_binary_guids(query: str) -> str:
-    """Active Directory finds nothing for the text of a GUID: it compares bytes, in the order of Windows."""
+    """Replaces the text of each `objectGUID` in a filter by its escaped bytes.
+
+    Active Directory finds nothing for the text of a GUID: it compares bytes, in the order of Windows.
+    """
     return _GUID_IN_FILTER.sub(
         lambda found: found[1] + "".join(f"\\{byte:02x}" for byte in UUID(found[2]).bytes_le) + ")", query
     )
 
 
 def entry_tree(dn: str, values: Values, options: LdapOptions) -> dict[str, Any]:
-    """An entry with the same fields whatever values it has. Raises Rejected for a value that would be lost."""
+    """Converts a directory entry to a map with its `dn` and one field for each requested attribute.
+
+    The fields are the same whatever values the entry has. Raises Rejected for a value that would be lost.
+    """
     tree: dict[str, Any] = {"dn": dn}
     binary = _BINARY | {name.lower() for name in options.binary}
     for asked in (*options.attributes, *options.lists):
@@ -45,6 +51,7 @@ def entry_tree(dn: str, values: Values, options: LdapOptions) -> dict[str, Any]:
 
 
 def _text(name: str, value: bytes, is_binary: bool) -> str:
+    """Converts a value to text: a binary one to base64, and a GUID or a SID to its usual spelling. Raises Rejected."""
     if is_binary:
         return b64encode(value).decode()
     if name.lower() in _GUIDS and len(value) == _GUID_BYTES:

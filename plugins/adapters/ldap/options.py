@@ -13,7 +13,10 @@ _ATTRIBUTE: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]*(;binary)?")
 
 
 class LdapOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`attributes` have one value or none, `lists` any number. `rows` is "one", or the limit of a list of entries."""
+    """The options of the target `ldap`.
+
+    `attributes` have one value or none, `lists` any number. `rows` is "one", or the limit of a list of entries.
+    """
 
     ldap: str
     base: str

@@ -26,7 +26,10 @@ _RANGE: Final = re.compile(r";range=[0-9]+-([0-9]+|\*)", re.IGNORECASE)
 
 
 class DirectorySearch:
-    """Each request has a connection of its own, because directories and firewalls end idle ones without a word."""
+    """Answers each delivery with the entries that its filter finds in the directory, as JSON.
+
+    Each request has a connection of its own, because directories and firewalls end idle connections without notice.
+    """
 
     def __init__(self, options: LdapOptions, context: Context) -> None:
         self._options = options
@@ -100,7 +103,10 @@ class DirectorySearch:
             return [entry_tree(item["dn"], self._values(connection, item), options) for item in entries], others
 
     def _values(self, connection: Any, entry: Mapping[str, Any]) -> Values:
-        """Active Directory sends 1,500 values of an attribute, as `member;range=0-1499`. The rest is asked for."""
+        """Returns all values of an entry by attribute, and fetches further ranges of a long attribute.
+
+        Active Directory sends 1,500 values of an attribute, as `member;range=0-1499`. The rest is asked for.
+        """
         values: dict[str, list[bytes]] = {}
         waiting = list(entry["raw_attributes"].items())
         while waiting:
@@ -120,6 +126,7 @@ class DirectorySearch:
         return (*self._options.attributes, *self._options.lists)
 
     def _next_range(self, connection: Any, dn: str, name: str, first: int) -> list[tuple[str, Sequence[bytes]]]:
+        """Fetches the values of an attribute from the position `first` on. Raises Unavailable if none come."""
         page = self._search(connection, dn, "(objectClass=*)", "BASE", [f"{name};range={first}-*"])
         attributes = (pair for item in page for pair in item.get("raw_attributes", {}).items())
         found = [(key, values) for key, values in attributes if values and f";range={first}-" in key.lower()]
@@ -141,7 +148,10 @@ class DirectorySearch:
 
 
 def _check_result(result: Mapping[str, Any], request: str) -> None:
-    """A base that the server lacks is an outage: as "not found" it would hide a wrong address."""
+    """Raises the delivery error for an LDAP result that is not a success.
+
+    A base that the server lacks is an outage: as "not found" it would hide a wrong address.
+    """
     if result["result"] == 0:
         return
     reason = f"{request} has the result {result['description']}"

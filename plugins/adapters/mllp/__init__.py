@@ -1,5 +1,7 @@
-"""The source and the target `mllp`, HL7 v2 over TCP, and the step `hl7_ack`. The format `hl7` has the rules of
-acknowledgements."""
+"""The source and the target `mllp`, HL7 v2 over TCP, and the step `hl7_ack`.
+
+The source is in this module. Then read target.py and options.py. The format `hl7` has the rules of acknowledgements.
+"""
 
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
@@ -15,6 +17,8 @@ import esb
 
 
 def open_source(options: SourceOptions, context: esb.Context) -> AbstractAsyncContextManager[esb.Source]:
+    """Opens the source, which stores each HL7 message and then answers it with an acknowledgement."""
+
     async def store(incoming: esb.Incoming, connection: esb.Connection, accept: esb.Accept) -> esb.Accepted:
         if incoming.can_reject:
             return await accept(incoming)

@@ -17,7 +17,7 @@ MAX_MESSAGE_BYTES: Final = Size(64_000_000)
 
 
 class Marks(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The bytes around a message."""
+    """The option `frame`: the bytes before and after each message."""
 
     start: str = "<VT>"
     end: str = "<FS><CR>"
@@ -34,6 +34,8 @@ def frames_of(marks: Marks | None) -> Frames:
 
 
 class SourceOptions(ReceiverOptions, frozen=True, kw_only=True):
+    """The options of the source `mllp`."""
+
     frame: Marks | None = None
     max_body: Size = MAX_MESSAGE_BYTES
 
@@ -43,6 +45,8 @@ class SourceOptions(ReceiverOptions, frozen=True, kw_only=True):
 
 
 class TargetOptions(SenderOptions, frozen=True, kw_only=True):
+    """The options of the target `mllp`."""
+
     frame: Marks | None = None
     max_reply: Size = MAX_MESSAGE_BYTES
 

@@ -24,7 +24,10 @@ LATE_REFUSAL_S: Final = 24 * 3600
 
 
 class MllpTarget:
-    """Open `pool` before the first delivery."""
+    """Sends each delivery as an HL7 message, and waits for its acknowledgement.
+
+    Open `pool` before the first delivery.
+    """
 
     def __init__(self, options: TargetOptions, context: Context) -> None:
         self.pool = ConnectionPool(options, frames_of(options.frame), context, on_unasked=self._read_unasked)
@@ -56,6 +59,10 @@ class MllpTarget:
         return sender.receipt
 
     async def _exchange(self, sender: Sender, history: History, connection: Connection, delivery: Delivery) -> None:
+        """Sends a message and reads its answers.
+
+        After a commit acknowledgement (CA) it may wait for the final result.
+        """
         await connection.send(sender.message)
         while sender.receipt is None:
             for answer in await _receive(connection):
@@ -78,6 +85,7 @@ class MllpTarget:
                 self._wait.sends_results = True
 
     def _read_unasked(self, connection: Connection) -> None:
+        """Reads the answers that arrived on a connection while no delivery was waiting for them."""
         if (history := self._histories.get(connection)) is not None:
             for answer in (*connection.take_arrived(MAX_ARRIVED), connection.outside, connection.unfinished):
                 history.read(answer)
@@ -113,6 +121,7 @@ async def _receive(connection: Connection) -> list[bytes]:
 
 
 def _is_whole(outside: bytes) -> bool:
+    """Whether bytes that came outside of a frame are a complete acknowledgement."""
     return len(outside) <= MAX_UNFRAMED_BYTES and is_acknowledgement(outside)
 
 

@@ -54,8 +54,10 @@ Answer = asyncio.Future[Sequence[Reason] | DeliveryError]
 
 
 class HandshakingContext(ssl.SSLContext):
-    """Wraps sockets with `inner`, and shakes hands at once: paho knows no `server_name`, and leaves its socket open
-    when its own handshake fails."""
+    """A TLS context for paho that wraps sockets with `inner`, and makes the handshake at once.
+
+    paho knows no `server_name`, and leaves its socket open when its own handshake fails.
+    """
 
     inner: ssl.SSLContext
     server_name: str
@@ -82,7 +84,10 @@ class TolerantClient(paho.Client):
 
 
 def new_client(options: BrokerOptions, context: Context, request: ConnectRequest) -> TolerantClient:
-    """Reads the password and the certificates anew, so that a changed one is used from the next connection on."""
+    """Creates a paho client with the login, TLS and will of the options.
+
+    It reads the password and the certificates anew, so that a changed one is used from the next connection on.
+    """
     is_5 = options.version == "5"
     client = TolerantClient(
         CallbackAPIVersion.VERSION2,
@@ -195,7 +200,10 @@ def _has_room(connection: socket.socket) -> bool:
 
 
 class Client:
-    """`ended` gets the error that ends the connection. `on_message` gets each message; none is acknowledged unasked."""
+    """One MQTT connection, whose socket the event loop serves.
+
+    `ended` gets the error that ends the connection. `on_message` gets each message; none is acknowledged unasked.
+    """
 
     def __init__(self, options: BrokerOptions, library: TolerantClient, on_message: Callable[[Received], None]) -> None:
         self._options = options
@@ -233,7 +241,10 @@ class Client:
             raise self.ended.result()
 
     async def subscribe(self, filters: Sequence[str]) -> Sequence[Reason]:
-        """Returns the granted QoS or the refusal of each filter. With QoS 2 paho would acknowledge on arrival."""
+        """Subscribes with QoS 1, and returns the granted QoS or the refusal of each filter.
+
+        With QoS 2 paho would acknowledge on arrival.
+        """
         wish = SubscribeOptions(qos=1, retainHandling=SubscribeOptions.RETAIN_SEND_IF_NEW_SUB)
         wishes: Any = [(name, wish if self._options.version == "5" else 1) for name in filters]
         return await self._ask(self._paho.subscribe(wishes)[1])
@@ -242,7 +253,10 @@ class Client:
         return await self._ask(self._paho.unsubscribe(list(filters))[1])
 
     def publish(self, message: Publication, on_sent: Callable[[], None] = lambda: None) -> Answer:
-        """Sends a message as soon as the broker's window has room. One whose answer is cancelled before is not sent."""
+        """Sends a message as soon as the broker's window has room, and returns the future of the broker's answer.
+
+        The message is not sent if that future is cancelled before.
+        """
         answer: Answer = self._loop.create_future()
         if self.ended.done():
             answer.set_result(self.ended.result())
@@ -267,8 +281,10 @@ class Client:
                 self._loop.remove_reader(self._descriptor)
 
     async def disconnect(self) -> None:
-        """Says goodbye, and waits until the broker closes its side. A socket that is closed with unread bytes is reset,
-        and the broker may then miss the last acknowledgements."""
+        """Sends DISCONNECT, and waits until the broker closes its side.
+
+        A socket that is closed with unread bytes is reset, and the broker may then miss the last acknowledgements.
+        """
         if self._descriptor is None or not self._welcomed.done():
             return
         with socket.socket(fileno=os.dup(self._descriptor)) as copy, suppress(OSError):
@@ -296,6 +312,7 @@ class Client:
         self._unsent.clear()
 
     async def _ask(self, packet_id: int | None) -> Sequence[Reason]:
+        """Sends the pending request with this packet id, and waits for the broker's answer. Raises DeliveryError."""
         if self.ended.done() or packet_id is None:
             raise await self.ended
         answer: Answer = self._loop.create_future()
@@ -308,6 +325,7 @@ class Client:
             self._asked_at_s = None
 
     def _attach(self) -> None:
+        """Registers paho's callbacks and its socket with the event loop, and starts the keep-alive."""
         library = self._paho
         connection: Any = library.socket()
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -336,6 +354,7 @@ class Client:
         return descriptor is not None
 
     def _close_late(self, dialing: asyncio.Future[Any]) -> None:
+        """Closes the socket of a connection that was made after its caller was cancelled."""
         if not dialing.cancelled() and dialing.exception() is None:
             self._close_socket()
 
@@ -344,8 +363,11 @@ class Client:
             connection.close()
 
     def _keep_alive(self) -> None:
-        """Time counts against the broker only while the socket is read, because an answer may wait behind messages.
-        paho's own keep-alive cannot be paused, and is not used."""
+        """Pings the broker regularly, and aborts the connection when the broker stays silent.
+
+        Time counts against the broker only while the socket is read, because an answer may wait behind messages. paho's
+        own keep-alive cannot be paused, and is not used.
+        """
         url = self._options.url
         seconds = self.welcome.keep_alive_s or self._options.keep_alive
         tick_s = min(1.0, seconds / 4)
@@ -359,7 +381,10 @@ class Client:
             self._ping()
 
     def _ping(self) -> None:
-        """paho has no call for a ping. While it has bytes to write, a packet may be half sent."""
+        """Writes a PINGREQ directly to the socket, because paho has no call for that.
+
+        It does nothing while paho has bytes to write, because a packet may be half sent.
+        """
         connection: Any = self._paho.socket()
         if self._paho.want_write() or not _has_room(connection):
             return
@@ -370,7 +395,10 @@ class Client:
             self.abort(ClosedByBroker(f"{self._options.url} has closed the connection"))
 
     def _read(self) -> None:
-        """TLS may hold whole packets that the socket no longer shows, so those are read without a further event."""
+        """Reads the packets that have arrived, at most MAX_READS in one turn.
+
+        TLS may hold whole packets that the socket no longer shows, so those are read without a further event.
+        """
         connection = self._paho.socket()
         self._received_at_s = self._listened_s
         for _ in range(MAX_READS):
@@ -399,6 +427,7 @@ class Client:
             self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
+        """Sends the waiting messages that fit into the broker's window, and lets paho write its bytes."""
         self._is_flush_due = False
         while self._unsent and len(self._answers) < self.welcome.window and self._descriptor is not None:
             self._send(*self._unsent.popleft())

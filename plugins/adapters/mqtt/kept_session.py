@@ -40,7 +40,10 @@ def publisher_id(message: Received) -> str:
 
 
 class Losses(Struct, frozen=True, kw_only=True):
-    """The losses at the broker. Gaps are added up until a day has passed without one. A time is 0 without a loss."""
+    """The record of the messages that the broker has lost, by gaps in the packet ids or with the session.
+
+    Gaps are added up until a day has passed without one. A time is 0 without a loss.
+    """
 
     skipped_ids: int = 0
     last_gap_at: float = 0.0
@@ -81,7 +84,7 @@ class Record(Struct, kw_only=True):
 
     @classmethod
     def of(cls, checkpoint: bytes | None, client: str) -> Record | None:
-        """None when the checkpoint is not of this client."""
+        """Decodes the record from a checkpoint. Returns None if the checkpoint does not belong to this client."""
         try:
             record = msgspec.json.decode(checkpoint or b"", type=cls)
         except msgspec.DecodeError:
@@ -104,7 +107,10 @@ class Identifier:
         self.skipped_ids = 0
 
     def identify(self, message: Received) -> str | None:
-        """None for a retained message that the session has got before, and that is not to be stored."""
+        """Returns the source message id of a message.
+
+        Returns None for a retained message that the session has got before, and that is not to be stored.
+        """
         record = self._record
         place = self._place(message) if message.packet_id else _token()
         if message.is_retained and message.packet_id and not message.is_redelivered and self._is_old(message.topic):
@@ -121,7 +127,10 @@ class Identifier:
         return any(matches(name, topic) for name in self._old_filters)
 
     def _place(self, message: Received) -> str:
-        """The series and the number of a packet. Only a repeat gets a place that was given before."""
+        """Returns the position of a packet as `SERIES/NUMBER`, and advances the record.
+
+        Only a repeat gets a position that was given before.
+        """
         record = self._record
         number = record.number - (record.packet_id - message.packet_id) % PACKET_IDS
         if self._may_repeat and message.is_redelivered and self._is_repeat(number, message.packet_id):
@@ -144,14 +153,20 @@ class Identifier:
         return f"{record.series}/{record.number}"
 
     def _is_long_gap(self, message: Received) -> bool:
-        """A gap of over half of all ids looks like a step back. A broker that reuses ids goes back to low ones."""
+        """Whether a packet id that seems to go back really follows a long gap of dropped messages.
+
+        A gap of over half of all ids looks like a step back. A broker that reuses ids goes back to low ones.
+        """
         record = self._record
         counts_up = bool(record.series) and record.gapless >= MIN_GAPLESS
         return counts_up and not message.is_redelivered and message.packet_id > MAX_REPEATS
 
     def _is_repeat(self, number: int, packet_id: int) -> bool:
-        """Repeats come first, and in their old order. A broker that takes the lowest free id, or that begins again with
-        each connection, would give a new message the first id of the series, or 1."""
+        """Whether a redelivered packet is certainly one that was received before.
+
+        Repeats come first, and in their old order. A broker that takes the lowest free id, or that begins again with
+        each connection, would give a new message the first id of the series, or 1.
+        """
         record = self._record
         if self._last_repeat is not None:
             return number > self._last_repeat

@@ -19,7 +19,7 @@ _USER_PROPERTY: Final = 0x26
 
 
 class _Fields:
-    """The fields of a packet, one after the other. Raises ValueError for a field that is cut off."""
+    """Reads the fields of a packet, one after the other. Raises ValueError for a field that is cut off."""
 
     def __init__(self, packet: bytes) -> None:
         self._stream = BytesIO(packet)

@@ -25,6 +25,8 @@ class Will(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class BrokerOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """The options for the connection to an MQTT broker."""
+
     url: str
     version: Literal["5", "3.1.1"] = "5"
     user: str | None = None

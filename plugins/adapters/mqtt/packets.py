@@ -37,7 +37,7 @@ class Publication(Struct, frozen=True, kw_only=True):
     correlation_data: bytes = b""
 
     def size(self) -> int:
-        """The bytes of the packet in version 5."""
+        """Returns the size of the packet in bytes, as version 5 encodes it."""
         extra = sum(5 + len(name.encode()) + len(value.encode()) for name, value in self.properties)
         extra += 3 + len(self.content_type.encode()) if self.content_type else 0
         extra += 3 + len(self.response_topic.encode()) if self.response_topic else 0

@@ -95,7 +95,7 @@ def to_incoming(message: Received, source_id: str, doubt: str = "") -> Incoming:
 
 
 def _header_types(message: Received) -> dict[str, HeaderType]:
-    """The user properties that `_headers` does not have exactly."""
+    """Returns the header types for the user properties whose name or value `_headers` does not keep exactly."""
     types = {name: TEXT for name, _ in message.properties if not name.islower()}
     for name, value in message.properties:
         if LINE_BREAKS.search(name + value):
@@ -104,8 +104,11 @@ def _header_types(message: Received) -> dict[str, HeaderType]:
 
 
 def _headers(message: Received) -> dict[str, str]:
-    """The user properties. The values of a repeated name are joined, as in HTTP. A property with a line break is left
-    behind, because other protocols could not carry it."""
+    """Returns the user properties as headers, with names in lower case.
+
+    The values of a repeated name are joined, as in HTTP. A property with a line break is left out, because other
+    protocols could not carry it.
+    """
     headers: dict[str, str] = {}
     for name, value in message.properties:
         if LINE_BREAKS.search(name + value):
@@ -135,7 +138,7 @@ class MqttSource(BrokerOptions, frozen=True, kw_only=True):
 
 
 class Item(Struct):
-    """A message with its source message id; without one it is only acknowledged."""
+    """A fetched message with its source message id. A message without an id is only acknowledged, not stored."""
 
     message: Received
     source_id: str | None
@@ -169,8 +172,11 @@ class Inbox:
 
 
 class Session(BrokerSession[Item]):
-    """One connection. The subscriptions are renewed while its first messages are stored: a broker may send its whole
-    backlog before it answers."""
+    """Gives the messages of one MQTT connection to the `Consumer`, and acknowledges them in their order.
+
+    The subscriptions are renewed while its first messages are stored: a broker may send its whole backlog before it
+    answers.
+    """
 
     in_order = True
 
@@ -250,6 +256,7 @@ class Session(BrokerSession[Item]):
                 await store(self.to_incoming(item))
 
     async def save_record(self) -> None:
+        """Saves the record as the checkpoint if it has changed, and retries while the store fails."""
         async with self._saving:
             while (checkpoint := self._record.encode()) != self._saved:
                 try:
@@ -287,7 +294,10 @@ class Session(BrokerSession[Item]):
             await asyncio.wait([self._client.ended], timeout=10.0)
 
     async def _subscribe(self) -> None:
-        """Subscribes before it removes old filters, so that a topic of both has no gap."""
+        """Subscribes to the configured filters, and ends the subscriptions that are no longer configured.
+
+        It subscribes first, so that a topic of both an old and a new filter has no gap.
+        """
         record = self._record
         wanted = self._options.filters
         granted = dict(zip(wanted, await self._client.subscribe(wanted), strict=False))
@@ -371,7 +381,10 @@ class Connector:
 
 
 def _abort_after_fault(client: Client, task: asyncio.Future[None]) -> None:
-    """A connection without its subscriptions would look healthy, and bring nothing."""
+    """Aborts the connection if the task that subscribes has failed.
+
+    A connection without its subscriptions would look healthy, and bring nothing.
+    """
     if task.cancelled():
         return
     error = task.exception()
@@ -399,7 +412,7 @@ async def _open(options: MqttSource, context: Context) -> AsyncIterator[Consumer
 
 
 async def _probe(options: MqttSource, context: Context) -> str:
-    """Logs in under another client id, because the source's own would end its connection."""
+    """Tests the login, under another client id: the source's own id would end its connection."""
     from esb_plugins.adapters.mqtt.client import open_client
 
     request = ConnectRequest(client_id=options.client_id + uuid4().hex[:12])
@@ -428,6 +441,7 @@ def _locations(options: MqttSource) -> list[Location]:
 
 
 def _leftovers(options: MqttSource) -> list[Leftover]:
+    """Describes the session and the subscriptions that stay at the broker when the source no longer uses them."""
     host, port = split_url(options.url)
     server = f"{host.lower()}:{port}"
     session = f'the session of the client id "{options.client_id}"'

@@ -61,8 +61,11 @@ _NONE_PASSED: Final = PassedHeaders()
 
 
 class MqttTarget(BrokerOptions, frozen=True, kw_only=True):
-    """A value in `topic` is one level at most. `subtopic` is appended to it, and its values may have several levels.
-    Each connection adds a random end to `client_id`, so that workers and nodes do not displace each other."""
+    """The options of the target `mqtt`.
+
+    A value in `topic` is one level at most. `subtopic` is appended to it, and its values may have several levels. Each
+    connection adds a random end to `client_id`, so that workers and nodes do not displace each other.
+    """
 
     topic: TopicTemplate | None = None
     subtopic: Template | None = None
@@ -136,7 +139,10 @@ class Publisher:
                     results[key] = to_outcome(answer.result(), topic, is_sent=not deliveries[key].exchange.is_unsent)
 
     async def _publish_singly(self, delivery: Delivery, message: Publication) -> Sequence[Reason] | DeliveryError:
-        """Raises Rejected when the broker takes connections, and closes each after this message."""
+        """Publishes a message on the second connection, and again if the broker closes that connection.
+
+        Raises Rejected when the broker takes connections, and closes each after this message.
+        """
         client = await self._single.get()
         for _ in range(CLOSINGS):
             answer = await self._publish(client, delivery, message)
@@ -210,7 +216,10 @@ class Publisher:
 
 
 async def _wait(client: Client, answers: Sequence[Answer]) -> None:
-    """A cancellation ends the connection: a message without an answer would keep its place in the broker's window."""
+    """Waits for the broker's answers.
+
+    A cancellation ends the connection: a message without an answer would keep its place in the broker's window.
+    """
     try:
         for answer in answers:
             await answer
@@ -222,13 +231,13 @@ async def _wait(client: Client, answers: Sequence[Answer]) -> None:
 
 
 def refusal(header: PassedHeader) -> str:
-    """The reason why MQTT takes no such user property; "" when it does."""
+    """Returns why MQTT cannot carry this header as a user property, or "" if it can."""
     fault = text_fault(header.name) or text_fault(header.text)
     return fault and f"it {fault}"
 
 
 def _response_topic(text: str) -> str:
-    """Raises Rejected for a topic because of which the broker would close the connection."""
+    """Returns the response topic unchanged. Raises Rejected if it would make the broker close the connection."""
     if text:
         fault = topic_fault(text)
         if fault:
@@ -237,7 +246,7 @@ def _response_topic(text: str) -> str:
 
 
 def _correlation_data(text: str) -> bytes:
-    """Raises Rejected."""
+    """Decodes correlation data from hexadecimal digits. Raises Rejected."""
     try:
         return bytes.fromhex(text)
     except ValueError:
@@ -256,7 +265,7 @@ def check_message(message: Publication, limits: Welcome) -> None:
 
 
 def to_outcome(answer: Sequence[Reason] | DeliveryError, topic: str, *, is_sent: bool) -> Receipt | DeliveryError:
-    """The meaning of the broker's answer, or of the end of the connection."""
+    """Returns the receipt or the delivery error for the broker's answer, or for the end of the connection."""
     if isinstance(answer, DeliveryError):
         if is_sent:
             return MaybeSent(f"{answer}, before the acknowledgement", code="D484")

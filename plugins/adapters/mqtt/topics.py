@@ -21,7 +21,7 @@ def text_fault(text: str) -> str:
 
 
 def topic_fault(topic: str) -> str:
-    """The reason why nothing can be published to a topic; "" when there is none."""
+    """Returns why nothing can be published to a topic, or "" if it is valid."""
     if "+" in topic or "#" in topic:
         return "has a wildcard"
     return text_fault(topic) if topic else "is empty"

@@ -1,7 +1,11 @@
 """The sources and targets `sftp`, `ftp` and `smb`: files on a server.
 
-source.py and target.py hold the logic for all protocols. They use a `Session` (session.py), which sftp.py, ftp.py and
-smb.py implement.
+Read the modules in this order:
+
+1. `session.py`: the operations on a server. `sftp.py`, `ftp.py` and `smb.py` implement them.
+2. `source.py`: polls a folder, for all protocols. `handover.py` stores the files, and `disposal.py` moves them away.
+3. `target.py`: writes a file for each delivery, with `upload.py`.
+4. `options.py` and `components.py`: declare the sources and targets to the bus.
 """
 
 from __future__ import annotations

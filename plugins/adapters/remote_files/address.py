@@ -16,8 +16,11 @@ SMB_HINT: Final = """write "smb://SERVER/SHARE/FOLDER", and user = 'DOMAIN\\NAME
 
 
 class Address(Struct, frozen=True):
-    """`folder` is absolute, or begins with `~`, the folder in which the user is after the login. A local
-    folder has the scheme "file", and its path in place of a host."""
+    """The parsed URL of a folder on a server.
+
+    `folder` is absolute, or begins with `~`, the folder in which the user is after the login. A local folder has the
+    scheme "file", and its path in place of a host.
+    """
 
     scheme: str
     user: str
@@ -35,7 +38,7 @@ class Address(Struct, frozen=True):
         return self.folder.partition("/")[2].partition("/")[0]
 
     def folded(self, path: str) -> str:
-        """A path as the server compares it: SMB ignores case."""
+        """Returns a path in the form in which the server compares it: in lower case for SMB, else unchanged."""
         return path.lower() if self.scheme == "smb" else path
 
     def __str__(self) -> str:
@@ -47,8 +50,10 @@ class Address(Struct, frozen=True):
 
 
 def parse_address(url: str, schemes: tuple[str, ...], *, implicit: bool = False, user: str = "") -> Address:
-    """`user` is used when the URL has none. Raises OptionError, which never repeats the URL: it could contain a
-    password."""
+    """Parses and checks the URL of a folder on a server.
+
+    `user` is used when the URL has none. Raises OptionError, which never repeats the URL: it could contain a password.
+    """
     hint = SMB_HINT if schemes == ("smb",) else f'write "{schemes[0]}://USER@HOST/FOLDER"'
     try:
         parts = urlsplit(url, allow_fragments=False)

@@ -84,6 +84,9 @@ def target_peer(protocol: str, script: Script) -> AbstractAsyncContextManager[Ma
 
 @asynccontextmanager
 async def source_peer(protocol: str, folder: Path) -> AsyncIterator[SourcePeer]:
+    """Plays the server and the sender for `esb plugin check`: drops a file, and waits until it is in `done` or
+    `bad`.
+    """
     numbers = count(1)
 
     async def send(message: bytes) -> Verdict:
@@ -101,7 +104,10 @@ async def source_peer(protocol: str, folder: Path) -> AsyncIterator[SourcePeer]:
 
 
 async def log_in(options: ServerOptions, context: Context) -> Login:
-    """Raises Unavailable or Unauthorized."""
+    """Checks that the host is allowed, and logs in with the protocol of the options.
+
+    Raises Unavailable or Unauthorized.
+    """
     address = address_of(options)
     check_egress(address.host, address.port)
     protocol_login = await context.thread(_import_login, options, context)  # the import would block the event loop
@@ -110,6 +116,7 @@ async def log_in(options: ServerOptions, context: Context) -> Login:
 
 
 def _import_login(options: ServerOptions, context: Context) -> Callable[[], Awaitable[Login]]:
+    """Imports the module of the protocol, and returns its login call."""
     if isinstance(options, SftpOptions):
         from esb_plugins.adapters.remote_files import sftp
 
@@ -154,7 +161,10 @@ async def probe(options: ServerOptions, context: Context) -> str:
 
 
 async def real_location(options: SourceOptions, context: Context) -> Location:
-    """Logs in, because only the server knows its links and the user's folder. Raises DeliveryError."""
+    """Returns the server and the real path of a source's folder.
+
+    It logs in, because only the server knows its links and the user's folder. SMB needs no login. Raises DeliveryError.
+    """
     address = address_of(options)
     if isinstance(options, SmbOptions):
         return Location(address.server, address.folded(address.folder))
@@ -166,6 +176,7 @@ async def real_location(options: SourceOptions, context: Context) -> Location:
 
 
 def _calls(options: ServerOptions, context: Context) -> list[Remote]:
+    """Returns the server that the component connects to, and whether the connection is encrypted."""
     address = address_of(options)
     is_encrypted = options.encrypt if isinstance(options, SmbOptions) else address.scheme != "ftp"
     return [Remote(address.host, address.port, is_encrypted)]
@@ -202,6 +213,7 @@ def _sample(protocol: str) -> Sample:
 
 
 def _source(name: str, about: str, options: type[Any], library: str, server: str) -> Component[Any]:
+    """Declares the source of one protocol. `server` has the TOML lines of its example."""
     keys = ", ".join([*server.splitlines(), 'match = "*.edi"'])
     return Component(
         kind="source",
@@ -231,6 +243,7 @@ def _source(name: str, about: str, options: type[Any], library: str, server: str
 
 
 def _target(name: str, about: str, options: type[Any], library: str, server: str) -> Component[Any]:
+    """Declares the target of one protocol. `server` has the TOML lines of its example."""
     return Component(
         kind="target",
         name=name,

@@ -40,9 +40,11 @@ class Moved(Struct, frozen=True):
 
 
 class Disposal:
-    """Never replaces a file in `done` or `bad`. `grown` has the paths of files in `bad` that were read too early, with
-    the reason. `pending` counts the files that wait to be deleted. Each method raises Refused, OSError or
-    StoreError."""
+    """Moves read files to `done` or `bad` on the server, or deletes them, and checks later whether they have grown.
+
+    It never replaces a file in `done` or `bad`. `grown` has the paths of files in `bad` that were read too early, with
+    the reason. `pending` counts the files that wait to be deleted. Each method raises Refused, OSError or StoreError.
+    """
 
     def __init__(self, options: SourceOptions, context: Context) -> None:
         self._options = options
@@ -146,7 +148,7 @@ class Disposal:
             await session.upload(path, chunks_of(content))
 
     async def _write_reason(self, session: Session, file: RemoteFile, name: str, reason: str, is_held: bool) -> str:
-        """Returns the path in `bad` that the reason belongs to."""
+        """Writes the reason for a refused file into `bad`, and returns the path that the file is to get there."""
         folder = await self._folder(session, self._options.bad, file)
         _, path = await _last_paths(session, folder, name)
         await session.upload(join(folder, fit_name(basename(path), ".reason.txt")), chunks_of(f"{reason}\n".encode()))
@@ -183,6 +185,7 @@ class Disposal:
     async def _refuse_grown(
         self, session: Session, file: RemoteFile, path: str, size: int, message: str = "its message"
     ) -> None:
+        """Moves a file that has grown since it was read to `bad`, and records it in `grown`."""
         reason = (
             f"the upload was not finished: {message} has only {file.size} of {size} bytes;"
             " raise settled, or use trigger"
@@ -193,6 +196,7 @@ class Disposal:
         self.grown[new_path] = self.grown.pop(path)
 
     async def _folder(self, session: Session, name: str, file: RemoteFile) -> str:
+        """Returns the path of `done` or `bad` for a file, and creates the folder if necessary."""
         today = datetime.fromtimestamp(self._clock.now(), self._zone).date().isoformat()
         folder = resolve(name.replace(TODAY_PLACEHOLDER, today), session.home, file.folder)
         if folder not in self._existing:
@@ -222,7 +226,10 @@ async def _is_included(session: Session, path: str, content: bytes) -> bool:
 
 
 async def _last_paths(session: Session, folder: str, name: str) -> tuple[str, str]:
-    """The newest path of this name in the folder or "", and the next one, which no file has."""
+    """Returns the last used path and the next free path for a name that is numbered in a folder.
+
+    The first is "" if the name is not in use. Raises Refused when no number is free.
+    """
 
     async def is_used(path: str) -> bool:
         return await session.size(path) is not None

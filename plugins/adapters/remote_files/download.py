@@ -28,7 +28,7 @@ class TooLarge(OSError):
 
 
 class Fetched(Struct, frozen=True):
-    """A file as it was listed, and the message of its content."""
+    """A downloaded file: its entry from the listing, and the message with its content."""
 
     file: RemoteFile
     message: Incoming
@@ -37,7 +37,7 @@ class Fetched(Struct, frozen=True):
     sha256: str
 
     def claimed_as(self, file: RemoteFile) -> Fetched:
-        """The same message as a download of the renamed file gives."""
+        """Returns this download as if the file had been read after its claim, with the claim id in its source ID."""
         message = replace(self.message, source_id=f"{file.claim}/{self.name}/{self.sha256}", can_reject=True)
         return replace(self, file=file, message=message)
 
@@ -58,7 +58,10 @@ class Download:
         self._spool: IO[bytes] | None = None
 
     async def fetch(self, session: Session, root: str, identity: str) -> Fetched:
-        """Reads to the end. `identity` begins the source ID. Raises Refused when the file is shorter than listed."""
+        """Downloads the whole file, and returns it with its message.
+
+        `identity` begins the source ID. Raises Refused when the file is shorter than listed.
+        """
         file = self._file
         await session.download(file.path, self._add)
         if self._size < file.size:
@@ -85,6 +88,7 @@ class Download:
         return Fetched(file, message, name, self._size, sha256)
 
     async def _add(self, chunk: bytes) -> None:
+        """Appends a chunk in memory, or to the temporary file once the content is large. Raises TooLarge."""
         self._size += len(chunk)
         if self._size > self._max_size:
             raise TooLarge("it is larger than max_size")

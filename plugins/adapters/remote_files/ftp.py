@@ -55,6 +55,8 @@ _LINE_END: Final = re.compile(rb"\r?\n")
 
 
 class NegativeReply(Refused):
+    """An FTP reply with an error code, 4xx or 5xx."""
+
     def __init__(self, code: str, text: str) -> None:
         super().__init__(f"{code} {one_line(text, 200)}")
         self.code = code
@@ -74,7 +76,7 @@ class NegativeReply(Refused):
 
 
 class _Client(aioftp.Client):
-    """Limits the lines of a reply."""
+    """An aioftp client that refuses a reply with too many lines."""
 
     _lines = 0
 
@@ -90,8 +92,11 @@ class _Client(aioftp.Client):
 
 
 class FtpSession:
-    """Transfers are passive. Data connections go to the host of the control connection, whatever address the server
-    names. `server_name` is the name that its certificate must have."""
+    """A `Session` on an FTP or FTPS server.
+
+    Transfers are passive. Data connections go to the host of the control connection, whatever address the server names.
+    `server_name` is the name that its certificate must have.
+    """
 
     def __init__(self, client: aioftp.Client, server_name: str, options: FtpOptions) -> None:
         self.home = "/"
@@ -150,7 +155,10 @@ class FtpSession:
         return await process_listing(len(found), _without_sizes, found) if self._options.ascii else found
 
     async def real_folder(self, folder: str, /) -> str:
-        """Most servers name the folder without its links after they have entered it."""
+        """Enters a folder, and returns the path that the server reports for it, usually without links.
+
+        Returns `folder` itself if the server refuses.
+        """
         with suppress(Refused):
             await self._enter(folder)
             return await self._present_folder()
@@ -245,14 +253,17 @@ class FtpSession:
             await self._command(f"CWD {step}")
 
     async def _argument(self, path: str) -> str:
-        """The text that names a file in a command."""
+        """Returns the text that names a file in a command.
+
+        On z/OS and OpenVMS it enters the file's folder, and returns only the name.
+        """
         if not _is_native(dirname(path)):
             return path
         await self._enter(dirname(path))
         return basename(path)
 
     async def _begin_rename(self, path: str, new_path: str) -> str:
-        """Returns the argument of RNTO."""
+        """Sends RNFR for a file, and returns the argument for the RNTO that must follow."""
         if _is_native(path) and dirname(path) != dirname(new_path):
             raise Refused("on this system files cannot be moved to another folder")
         await self._command(f"RNFR {await self._argument(path)}", "350")
@@ -288,7 +299,10 @@ class FtpSession:
         return found + await process_listing(len(unknown), ftp_listing.unexplained, unknown, names) + problems
 
     async def _entry_by_name(self, name: str) -> Entry:
-        """An entry of the current folder that has no size is a subfolder if it can be entered."""
+        """Builds the entry for a name in the current folder with the command SIZE.
+
+        A name without a size is a subfolder if it can be entered.
+        """
         try:
             reply = await self._command(f"SIZE {name}")
             return Entry(name, int(reply) if reply.isdecimal() else UNKNOWN_SIZE)
@@ -306,6 +320,7 @@ class FtpSession:
         return Entry(name, is_folder=True)
 
     async def _with_exact_time(self, entry: Entry) -> Entry:
+        """Returns the entry with its exact modification time from MDTM, if the server gives it."""
         try:
             return replace(entry, mtime=ftp_listing.parse_time(await self._command(f"MDTM {self._here}{entry.name}")))
         except Refused as error:
@@ -328,7 +343,10 @@ class FtpSession:
         return next((entry.size for entry in entries if entry.name in names), None)
 
     async def _if_known(self, command: str, send: Callable[[str], Awaitable[T]]) -> T | None:
-        """None when the server does not have the command; then it is not sent again."""
+        """Sends an optional command and returns its result, or None if the server does not offer it.
+
+        A command that the server does not know is not sent again.
+        """
         try:
             return None if command in self._unknown_commands else await send(command)
         except NegativeReply as error:
@@ -407,6 +425,7 @@ class FtpSession:
         return _from_wire(lines[-1]).strip()
 
     async def _call(self, request: Awaitable[T]) -> T:
+        """Awaits a request within the time limit. Raises Refused for a refusal, and OSError for a broken connection."""
         try:
             return await within(self._seconds, request)
         except aioftp.StatusCodeError as error:
@@ -428,6 +447,7 @@ def _without_sizes(entries: list[Entry]) -> list[Entry]:
 
 
 def _is_native(path: str) -> bool:
+    """Whether a path belongs to z/OS data sets or to OpenVMS, which take no paths with slashes."""
     return _NATIVE_ROOT.match(path) is not None
 
 
@@ -456,7 +476,7 @@ def _from_wire(text: str) -> str:
 
 
 async def log_in(options: FtpOptions, context: Context) -> Login:
-    """Raises Unavailable or Unauthorized."""
+    """Connects to an FTP server, and returns the session after the login. Raises Unavailable or Unauthorized."""
     address = address_of(options)
     tls = options.tls or Tls()
     password = read_secret(options.password, context) or ""

@@ -80,7 +80,7 @@ def parse_fact_lines(lines: Sequence[str]) -> list[Entry]:
 
 
 def parse_facts(line: str) -> Entry | None:
-    """A line of MLSD; None for the folder itself and its parent. Every fact is optional."""
+    """Parses a line of MLSD. Returns None for the folder itself and its parent. Every fact is optional."""
     text, _, name = line.partition(" ")
     facts = dict(fact.lower().partition("=")[::2] for fact in text.split(";"))
     size = int(facts["size"]) if re.fullmatch(r"[0-9]{1,19}", facts.get("size", "")) else UNKNOWN_SIZE
@@ -97,7 +97,10 @@ def parse_facts(line: str) -> Entry | None:
 
 
 def parse_line(line: str, now: datetime) -> Entry | None:
-    """A line of LIST; None for a line that stands for no entry. `mtime` may be only the day. Raises Refused."""
+    """Parses a line of LIST. Returns None for a line that stands for no entry.
+
+    `mtime` may be only the day. Raises Refused for an unknown format.
+    """
     found = _UNIX.fullmatch(line) or _DOS.fullmatch(line)
     if found is None:
         if ibm_i := _IBM_I.fullmatch(line):
@@ -115,6 +118,7 @@ def parse_line(line: str, now: datetime) -> Entry | None:
 
 
 def unknown_line(line: str) -> Entry:
+    """Returns a nameless entry that reports a line of an unknown format as a problem."""
     return Entry("", problem=f"the listing has a line of an unknown format: {line[:100]!r}")
 
 
@@ -130,7 +134,10 @@ def unexplained(lines: Sequence[str], names: Sequence[str]) -> list[Entry]:
 
 
 def _ibm_i_entry(found: re.Match[str]) -> Entry | None:
-    """Only the size of a stream file or a document is that of its content. A database file is a folder of members."""
+    """Builds the entry for a line of an IBM i listing.
+
+    Only the size of a stream file or a document is that of its content. A database file is a folder of members.
+    """
     kind = found["kind"]
     name = found["name"].removesuffix("/")
     mtime = _first_time(found["time"] or "", *_IBM_I_TIMES)
@@ -144,7 +151,10 @@ def _ibm_i_entry(found: re.Match[str]) -> Entry | None:
 
 
 def _parse_data_set(line: str) -> Entry:
-    """z/OS lists tracks instead of bytes, and the day of the last access instead of a change."""
+    """Parses the line of a z/OS data set. The entry has neither size nor time.
+
+    z/OS lists tracks instead of bytes, and the day of the last access instead of a change.
+    """
     *columns, name = line.split()
     if columns[-1:] == ["PS"]:
         return Entry(name, UNKNOWN_SIZE)
@@ -154,6 +164,7 @@ def _parse_data_set(line: str) -> Entry:
 
 
 def _parse_member(line: str) -> Entry:
+    """Parses the line of a member of a partitioned z/OS data set."""
     changed = _MEMBER_CHANGED.search(line)
     return Entry(line.split()[0], UNKNOWN_SIZE, _first_time(changed[1], "%Y/%m/%d %H:%M") if changed else 0.0)
 
@@ -167,7 +178,10 @@ def _first_time(text: str, *formats: str) -> float:
 
 
 def _day(found: re.Match[str], now: datetime) -> float:
-    """A date without a year is in the last months, or tomorrow in the time zone of the server."""
+    """Returns the date in a line of LIST as seconds since the epoch, or 0 if it is invalid.
+
+    A date without a year is in the last months, or tomorrow in the time zone of the server.
+    """
     try:
         month = int(found["month"]) if found["month"].isdigit() else _MONTHS.index(found["month"].lower()) + 1
         year = int(found["year"] or max(now.year + step for step in (-1, 0, 1) if 12 * step + month <= now.month + 1))

@@ -14,6 +14,7 @@ from esb import Move
 
 @asynccontextmanager
 async def serve(root: Path, on_rename: Callable[[Path], Move]) -> AsyncIterator[Mapping[str, Any]]:
+    """Serves `root` over FTP, and yields the options that lead to it. `on_rename` decides how a rename is answered."""
     server: Any = aioftp.Server([aioftp.User(base_path=root)])
 
     async def rename_to(connection: Any, name: str) -> bool:

@@ -34,7 +34,10 @@ class Returned(Struct, frozen=True):
 
 
 class Handover:
-    """`stored` has the files that stay on the server, and `settled` collects the files that are finished."""
+    """Submits downloaded files to the bus, and then has each moved, deleted or remembered by its outcome.
+
+    `stored` has the files that stay on the server, and `settled` collects the files that are finished.
+    """
 
     def __init__(self, options: SourceOptions, context: Context, disposal: Disposal, problems: Problems) -> None:
         self._options = options
@@ -74,12 +77,14 @@ class Handover:
         await self._commit(session, [replace(last, message=message)], accept)
 
     async def _with_checkpoint(self, item: Fetched, message: Incoming) -> Incoming:
+        """With `after = "leave"`, gives the message a checkpoint that includes its file."""
         if self._options.after != "leave":
             return message
         checkpoint = await process_listing(len(self.stored), self.stored.checkpoint_with, item.file, item.sha256)
         return replace(message, checkpoint=checkpoint)
 
     async def _commit(self, session: Session, files: Sequence[Fetched], accept: Accept) -> None:
+        """Submits files in one commit, and handles the outcome of each. Raises a temporary error afterwards."""
         outcomes = await accept.many([item.message for item in files]) if files else []
         for item, outcome in zip(files, outcomes, strict=True):
             if isinstance(outcome, Exception) and not _goes_back(item, outcome):
@@ -95,6 +100,7 @@ class Handover:
         _raise_temporary(outcomes)
 
     async def _finish(self, session: Session, item: Fetched, message: str) -> None:
+        """Moves or deletes a stored file, or with `after = "leave"` remembers it."""
         if self._options.after == "leave":
             searched = 0 if item.file.has_state else len(self.stored)  # the key of its earlier content is searched for
             is_saved = item.message.checkpoint is not None
@@ -104,7 +110,10 @@ class Handover:
         self.settled.append(item.file)
 
     async def _store_archive(self, session: Session, archive: Fetched, accept: Accept) -> None:
-        """A refused archive is an invalid file: it moves to `bad`, or is stored in the quarantine."""
+        """Unpacks an archive, and stores its members.
+
+        A refused archive is an invalid file: it moves to `bad`, or is stored in the quarantine.
+        """
         async with AsyncExitStack() as scratch:
             try:
                 unpacking = unpacked(archive.message, self._options.unpack, self._context)
@@ -118,7 +127,10 @@ class Handover:
                 await self._store_members(session, archive, members, accept)
 
     async def _store_members(self, session: Session, archive: Fetched, members: list[Incoming], accept: Accept) -> None:
-        """Writes nothing to the server before all members are stored, so that a repeat writes nothing twice."""
+        """Stores the members of an archive, writes the refused ones into `bad`, and finishes the archive.
+
+        It writes nothing to the server before all members are stored, so that a repeat writes nothing twice.
+        """
         *others, last = members
         batches = [others[start : start + MAX_BATCH_FILES] for start in range(0, len(others), MAX_BATCH_FILES)]
         outcomes: list[Accepted | Exception] = []
@@ -146,11 +158,15 @@ class Handover:
 
 
 def _goes_back(item: Fetched, error: Exception) -> bool:
+    """Whether a file is refused as invalid, and can be moved to `bad`."""
     return isinstance(error, MessageError) and item.message.can_reject
 
 
 async def _returned(item: Fetched, outcome: Accepted | Exception) -> Returned:
-    """Waits until an accepted message is planned. Nothing goes back to a server on which files do not move."""
+    """Returns the parts of a file that must be written into `bad`.
+
+    Waits until an accepted message is planned. Nothing goes back to a server on which files do not move.
+    """
     if isinstance(outcome, MessageError):
         return Returned(f"{outcome.code} {outcome}")
     if isinstance(outcome, Exception) or outcome.planned is None or not item.message.can_reject:

@@ -28,7 +28,10 @@ class KnownFolder(Struct, frozen=True, array_like=True):
 
 
 class Appendix(Struct, frozen=True, array_like=True):
-    """`folders` ends with the one that was read last."""
+    """The part of a checkpoint behind the keys: the known folders, and the revisions of files.
+
+    `folders` ends with the folder that was read last.
+    """
 
     folders: tuple[KnownFolder, ...] = ()
     revisions: Revisions = field(default_factory=Revisions)
@@ -55,5 +58,5 @@ def _footer_of(encoded: bytes) -> bytes:
 
 
 def _split_keys(joined: bytes) -> set[bytes]:
-    """Leaves out the padding, which is shorter than a key."""
+    """Splits joined keys into a set. The padding is left out, because it is shorter than a key."""
     return {joined[end - KEY_BYTES : end] for end in range(KEY_BYTES, len(joined) + 1, KEY_BYTES)}

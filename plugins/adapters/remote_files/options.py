@@ -27,7 +27,10 @@ _PUBLIC_KEY: Final = re.compile(r"(?<!\S)AAAA(?:[A-Za-z0-9+/]{4}){8,}(?:[A-Za-z0
 
 
 class ServerOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`connect` limits connecting and logging in, `answer_timeout` each later wait for the server."""
+    """The options that all sources and targets for a file server have.
+
+    `connect` limits connecting and logging in, `answer_timeout` each later wait for the server.
+    """
 
     url: str
     password: Secret | None = None
@@ -36,8 +39,10 @@ class ServerOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 
 
 class SourceOptions(ServerOptions, frozen=True, kw_only=True):
-    """`after` decides about a file whose message is stored. `rename`: a file gets a name of esb's own before it is
-    read."""
+    """The options of a source of remote files, for any protocol.
+
+    `after` decides about a file whose message is stored. `rename`: a file gets a name of esb's own before it is read.
+    """
 
     match: str | tuple[str, ...] = "*"
     settled: Duration = Duration(10)
@@ -53,6 +58,7 @@ class SourceOptions(ServerOptions, frozen=True, kw_only=True):
 
     @property
     def renames(self) -> bool:
+        """Whether the source claims a file by renaming it before it reads it."""
         return self.rename and self.after != "leave"
 
     @property
@@ -67,8 +73,11 @@ class SourceOptions(ServerOptions, frozen=True, kw_only=True):
 
 
 class ObjectSourceOptions(SourceOptions, frozen=True, kw_only=True):
-    """For an object store. It cannot rename, but its session reads, moves and deletes only the listed version.
-    A local folder that is only read has these options too, and its paths count from `base`."""
+    """The options of a source that reads an object store.
+
+    Such a store cannot rename, but its session reads, moves and deletes only the listed version. A local folder that is
+    only read has these options too, and its paths count from `base`.
+    """
 
     address: Address
     base: str = ""
@@ -83,8 +92,11 @@ class ObjectSourceOptions(SourceOptions, frozen=True, kw_only=True):
 
 
 class TargetOptions(ServerOptions, frozen=True, kw_only=True):
-    """`exists` decides about a file name that is in use. `receipts`: a folder that remembers the deliveries.
-    `rename`: a file is uploaded under a temporary name. `verify`: its size is compared afterwards."""
+    """The options of a target for remote files, for any protocol.
+
+    `exists` decides about a file name that is in use. `receipts`: a folder that remembers the deliveries. `rename`: a
+    file is uploaded under a temporary name. `verify`: its size is compared afterwards.
+    """
 
     url: FolderTemplate
     name: NameTemplate = NameTemplate("{message.id}")
@@ -98,6 +110,8 @@ class TargetOptions(ServerOptions, frozen=True, kw_only=True):
 
 
 class SftpSourceOptions(SourceOptions, frozen=True, kw_only=True):
+    """The options of the source `sftp`."""
+
     host_key: str | tuple[str, ...] = ()
     key: Secret | None = None
     passphrase: Secret | None = None
@@ -105,6 +119,8 @@ class SftpSourceOptions(SourceOptions, frozen=True, kw_only=True):
 
 
 class SftpTargetOptions(TargetOptions, frozen=True, kw_only=True):
+    """The options of the target `sftp`."""
+
     host_key: str | tuple[str, ...] = ()
     key: Secret | None = None
     passphrase: Secret | None = None
@@ -113,6 +129,8 @@ class SftpTargetOptions(TargetOptions, frozen=True, kw_only=True):
 
 
 class FtpSourceOptions(SourceOptions, frozen=True, kw_only=True):
+    """The options of the source `ftp`."""
+
     tls: Tls | None = None
     implicit: bool | None = None
     legacy: bool = False
@@ -125,6 +143,8 @@ class FtpSourceOptions(SourceOptions, frozen=True, kw_only=True):
 
 
 class FtpTargetOptions(TargetOptions, frozen=True, kw_only=True):
+    """The options of the target `ftp`."""
+
     tls: Tls | None = None
     implicit: bool | None = None
     legacy: bool = False
@@ -133,11 +153,15 @@ class FtpTargetOptions(TargetOptions, frozen=True, kw_only=True):
 
 
 class SmbSourceOptions(SourceOptions, frozen=True, kw_only=True):
+    """The options of the source `smb`."""
+
     user: str = ""
     encrypt: bool = True
 
 
 class SmbTargetOptions(TargetOptions, frozen=True, kw_only=True):
+    """The options of the target `smb`."""
+
     user: str = ""
     encrypt: bool = True
 
@@ -148,7 +172,7 @@ FtpOptions = FtpSourceOptions | FtpTargetOptions
 
 
 def address_of(options: ServerOptions) -> Address:
-    """Raises OptionError."""
+    """Returns the server and the fixed folder that the options name. Raises OptionError."""
     if isinstance(options, ObjectSourceOptions):
         return options.address
     url = fixed_folder(options.url)
@@ -161,7 +185,10 @@ def address_of(options: ServerOptions) -> Address:
 
 
 def mode_of(options: TargetOptions) -> int | None:
-    """Raises OptionError."""
+    """Returns the permission bits of the option `mode`, or None without it. Only SFTP has this option.
+
+    Raises OptionError.
+    """
     return parse_mode(options.mode) if isinstance(options, SftpTargetOptions) else None
 
 
@@ -194,7 +221,7 @@ def pinned_fingerprints(options: SftpOptions) -> frozenset[str]:
 
 
 def check_options(options: ServerOptions) -> None:
-    """Raises OptionError."""
+    """Raises OptionError for options that are invalid for their protocol, or for a source or target."""
     address = address_of(options)
     if isinstance(options, SftpOptions):
         _check_sftp(options)
@@ -270,6 +297,7 @@ def _check_source(options: SourceOptions, address: Address) -> None:
 
 
 def _check_other_folder(option: str, path: str, address: Address) -> None:
+    """Raises OptionError unless `done`, `bad` or `receipts` is a plain path of another folder than the URL's."""
     home = f"/{address.share}" if address.scheme in ("smb", "s3") else "/~"
     own = resolve(address.folder, home)
     is_own = address.folded(resolve(path, home, own)) == address.folded(own)

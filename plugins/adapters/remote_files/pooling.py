@@ -20,14 +20,17 @@ LONG_TRANSFER_BYTES: Final = 10_000_000
 
 
 class Sessions(Struct, frozen=True):
-    """One use of a pool."""
+    """Lends sessions from the shared pool to one source or target."""
 
     pool: ClientPool[Login]
 
     @asynccontextmanager
     async def session(self, *deliveries: Delivery, size: int = 0) -> AsyncIterator[Session]:
-        """A session for a transfer of `size` bytes. It is used again unless the block may have ended in the middle of
-        an operation. A failed login raises DeliveryError."""
+        """Borrows a session for a transfer of `size` bytes.
+
+        The session is used again unless the block may have ended in the middle of an operation. A failed login raises
+        DeliveryError.
+        """
         # If the server allows one session, none can be kept free for short work.
         is_long = _is_long(size) and self.pool.server_limit() > 1
         async with self.pool.borrow(*deliveries, is_long=is_long) as loan:
@@ -41,13 +44,16 @@ class Sessions(Struct, frozen=True):
                 raise
 
     async def begin_poll(self) -> Session:
+        """Checks that a login is possible, and returns the session for one poll."""
         async with self.session() as session:
             return PollSession(self, session.home)
 
 
 class PollSession:
-    """Borrows a session for each operation. So a source holds none while it waits for the bus, and sources with many
-    files take turns with the others."""
+    """A `Session` for one poll, which borrows a pooled session for each operation.
+
+    So a source holds no session while it waits for the bus, and sources with many files take turns with the others.
+    """
 
     def __init__(self, sessions: Sessions, home: str) -> None:
         self.home = home
@@ -100,7 +106,10 @@ def _is_long(size: int) -> bool:
 
 
 def _server_of(options: SourceOptions | TargetOptions, context: Context) -> PoolServer:
-    """The key has every option that a protocol adds, so a new one cannot be forgotten."""
+    """Describes the server for the pool. Sources and targets with an equal key share their sessions.
+
+    The key has every option that a protocol adds, so a new option cannot be forgotten.
+    """
     address = address_of(options)
     login = replace(address, folder=address.folded(address.share) if address.scheme == "smb" else "")
     role = SourceOptions if isinstance(options, SourceOptions) else TargetOptions
@@ -119,6 +128,8 @@ def _server_of(options: SourceOptions | TargetOptions, context: Context) -> Pool
 async def open_sessions(
     log_in: Callable[[], Awaitable[Login]], options: SourceOptions | TargetOptions, context: Context
 ) -> AsyncIterator[Sessions]:
+    """Opens the access of one source or target to the pool of its login."""
+
     @asynccontextmanager
     async def connect() -> AsyncIterator[Login]:
         async with aclosing(await log_in()) as login:

@@ -11,7 +11,10 @@ from esb_plugins.file_kit.source_rules import UNREAD_AFTER_S
 
 
 class Problems:
-    """`found` has a line for each file or subfolder. A file that is open elsewhere is a problem after an hour."""
+    """The problems that one poll has met.
+
+    `found` has a line for each file or subfolder. A file that is open elsewhere is a problem after an hour.
+    """
 
     def __init__(self) -> None:
         self.found: list[str] = []

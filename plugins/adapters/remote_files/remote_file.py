@@ -19,7 +19,10 @@ _PENDING_DELETE: Final = re.compile(r"(.+)\.esb-[0-9a-f]{6}-([0-9a-f]{1,16})\.tm
 
 
 class RemoteFile(Struct, frozen=True):
-    """`name` is the one that the sender gave it. `claim` is the id in its present name; "" before it is renamed."""
+    """A file in the listing of a server.
+
+    `name` is the name that the sender gave it. `claim` is the id in its present name; "" before it is renamed.
+    """
 
     folder: str
     name: str
@@ -46,7 +49,10 @@ class RemoteFile(Struct, frozen=True):
 
     @property
     def has_state(self) -> bool:
-        """Whether the listing shows a change of the file. A size does not: records often have a fixed length."""
+        """Whether the file has a modification time, by which the listing shows a change.
+
+        A size does not show it: records often have a fixed length.
+        """
         return self.mtime > 0
 
     @property
@@ -66,7 +72,7 @@ def list_files(folder: str, entries: Iterable[Entry]) -> list[RemoteFile]:
 
 
 def split_claimed(name: str) -> tuple[str, str]:
-    """The name that the sender gave, and the claim id or ""."""
+    """Splits a listed name into the name that the sender gave and the claim id, which is "" if it has none."""
     found = _CLAIMED.fullmatch(name)
     return (found[1], found[2]) if found else (name, "")
 

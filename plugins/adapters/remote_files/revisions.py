@@ -1,4 +1,4 @@
-"""Tells a file that is put back from the repeat of a file that is stored.
+"""Gives a revision number to a file that returns to an earlier state, so that it is not taken for a duplicate.
 
 The source ID of a file is made of its path, size, time and content. So the store would take the return of an earlier
 state for a repeat. Such a file gets a revision in its ID. A file that is newer than all earlier ones at its path needs
@@ -36,10 +36,11 @@ class LastRead(Struct, frozen=True, array_like=True):
 
 
 class Revisions(Struct, array_like=True):
-    """The last file of some paths, by the digest of the path, the oldest first.
+    """Remembers which file was read last at each path. The records are kept by the digest of the path, oldest first.
 
-    Most files never change, and a record for each would triple the checkpoint. So only `replaced` has all its paths,
-    and `recent` has the last of the others."""
+    Most files never change, and a record for each would triple the checkpoint. So `replaced` has all paths at which a
+    file was replaced, and `recent` has only the latest of the other paths.
+    """
 
     recent: dict[bytes, LastRead] = {}
     replaced: dict[bytes, LastRead] = {}

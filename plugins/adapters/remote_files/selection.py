@@ -21,7 +21,7 @@ class Release(Struct, frozen=True):
 
 
 class Selection:
-    """The rules of `match` and `trigger`."""
+    """Decides by the options `match` and `trigger` which files of a listing are read."""
 
     def __init__(self, options: SourceOptions) -> None:
         self._options = options
@@ -38,8 +38,11 @@ class Selection:
         return sort_in_parts(files, key=lambda file: (not file.claim, file.name, file.mtime))
 
     def releases(self, files: Sequence[RemoteFile], unsettled: Sequence[RemoteFile]) -> list[Release]:
-        """The releases in one folder. A marker waits until all its files are settled. A marker that is renamed already
-        belongs to a release that was interrupted; it does not release a second file of a name."""
+        """Returns the marker files of one folder, each with the files that it releases.
+
+        A marker waits until all its files are settled. A marker that is renamed already belongs to a release that was
+        interrupted; it does not release a second file of a name.
+        """
         if self.trigger is None:
             return []
         waiting = {self.trigger.marker_name(file.name).lower() for file in unsettled if not file.claim}

@@ -61,11 +61,14 @@ class Session(Protocol):
         ...
 
     async def size(self, path: str, /) -> int | None:
-        """None when there is no such file; UNKNOWN_SIZE when there is one, but the server names no size."""
+        """Returns the size of a file, None if it is missing, or UNKNOWN_SIZE if the server names no size."""
         ...
 
     async def download(self, path: str, sink: Sink, /) -> None:
-        """Reads to the end of the file, whatever its listed size. When `sink` raises, the session is not used again."""
+        """Gives the content of a file to `sink`, chunk by chunk.
+
+        It reads to the end of the file, whatever its listed size. When `sink` raises, the session is not used again.
+        """
         ...
 
     async def upload(self, path: str, chunks: AsyncIterator[bytes], offset: int = 0, /) -> None:
@@ -73,7 +76,7 @@ class Session(Protocol):
         ...
 
     async def rename(self, path: str, new_path: str, /) -> None:
-        """If `new_path` exists, some servers refuse and others replace it."""
+        """Renames a file. If `new_path` exists, some servers refuse and others replace it."""
         ...
 
     async def replace(self, path: str, new_path: str, /) -> None:
@@ -120,7 +123,10 @@ async def within(seconds: float, request: Awaitable[T]) -> T:
 
 
 def read_secret(reference: Secret | None, context: Context) -> str | None:
-    """Raises Unauthorized when the secret cannot be read."""
+    """Returns the value of a secret, or None without a reference.
+
+    Raises Unauthorized when the secret cannot be read.
+    """
     try:
         return None if reference is None else context.secret(reference)
     except EsbError as error:
@@ -128,7 +134,10 @@ def read_secret(reference: Secret | None, context: Context) -> str | None:
 
 
 def check_count(count: int) -> None:
-    """Raises OSError, because the rest of the listing stays unread."""
+    """Raises OSError when a listing has more than MAX_ENTRIES entries.
+
+    It is not Refused, because the rest of the listing stays unread, and so the session cannot go on.
+    """
     if count > MAX_ENTRIES:
         raise OSError(f"the folder has more than {MAX_ENTRIES} entries; move old files away")
 

@@ -60,6 +60,8 @@ asyncssh.set_log_level(logging.WARNING)  # it has several lines for each connect
 
 @dataclass(eq=False, repr=False)
 class SftpSession:
+    """A `Session` on an SFTP server. `_seconds` limits each wait for an answer."""
+
     _connection: asyncssh.SSHClientConnection
     _client: asyncssh.SFTPClient
     home: str
@@ -90,7 +92,10 @@ class SftpSession:
         return found
 
     async def _entry(self, folder: str, item: Any, is_dated: Callable[[str], bool]) -> Entry:
-        """Every attribute is optional. A missing type is taken from the long name, or asked for."""
+        """Builds an `Entry` from an item of a listing.
+
+        Every attribute is optional. A missing type is taken from the long name, or asked for.
+        """
         name = os.fsdecode(item.filename)
         attrs = item.attrs
         kind = item.attrs.type
@@ -115,7 +120,10 @@ class SftpSession:
         return Entry(name, problem=IS_LINK if kind == FILEXFER_TYPE_SYMLINK else NOT_A_FILE)
 
     async def _guess_type(self, path: str) -> int:
-        """Only a folder can be listed, but some servers list a file as empty."""
+        """Guesses whether a path is a file or a folder, by trying to list it.
+
+        Only a folder can be listed, but some servers list a file as empty.
+        """
         try:
             is_empty = not await self._listing(path)
         except Refused:
@@ -137,7 +145,10 @@ class SftpSession:
         return UNKNOWN_SIZE if size is None else size
 
     async def download(self, path: str, sink: Sink, /) -> None:
-        """Begins with one request, so that a small file causes few requests behind its end."""
+        """Gives the content of a file to `sink`, in chunks that grow.
+
+        It begins with one request, so that a small file causes few requests behind its end.
+        """
         async with self._open(path, "rb") as file:
             offset = 0
             count = min(file.read_len or _FIRST_READ_BYTES, CHUNK_BYTES)
@@ -149,8 +160,11 @@ class SftpSession:
                 offset, count = offset + count, min(8 * count, CHUNK_BYTES)
 
     async def _read(self, file: Any, offset: int, count: int) -> bytes:
-        """Returns fewer bytes only at the end of the file. Some servers refuse a request behind the end; then the
-        reported size is the only sign of it."""
+        """Reads `count` bytes of an open file from `offset` on.
+
+        Returns fewer bytes only at the end of the file. Some servers refuse a request behind the end; then the reported
+        size is the only sign of it.
+        """
         try:
             return await self._call(_read_range(file, offset, count))
         except Refused as error:
@@ -195,14 +209,20 @@ class SftpSession:
             await self._set_mode(path, folder_mode(self._mode, created.permissions or 0))
 
     async def _set_mode(self, path: str, mode: int) -> None:
-        """A request of its own, because the server applies its umask when it creates a file or folder."""
+        """Sets the permissions of a file or folder. Raises Refused.
+
+        This needs a request of its own, because the server applies its umask when it creates a file or folder.
+        """
         try:
             await self._call(self._client.chmod(os.fsencode(path), mode))
         except Refused as error:
             raise Refused(f"its mode cannot be set: {error}; if the server allows none, leave mode out") from error
 
     async def _set_mode_or_remove(self, path: str, mode: int) -> None:
-        """An empty file would be in the way of the next attempt."""
+        """Sets the permissions of a new file, and removes the file if the server refuses that.
+
+        An empty file would be in the way of the next attempt.
+        """
         try:
             await self._set_mode(path, mode)
         except Refused:
@@ -214,7 +234,7 @@ class SftpSession:
         await self._call(self._client.realpath(b"."))
 
     async def reset(self) -> None:
-        """The protocol has no working folder, and each operation closes its file."""
+        """Does nothing: the protocol has no working folder, and each operation closes its file."""
 
     async def aclose(self) -> None:
         self._connection.abort()
@@ -222,7 +242,10 @@ class SftpSession:
 
     @asynccontextmanager
     async def _open(self, path: str, mode: str, permissions: int | None = None) -> AsyncIterator[Any]:
-        """An open file. It is not closed after a fault of the connection, which would wait for the server again."""
+        """Opens a file for the block.
+
+        The file is not closed after a fault of the connection, because that would wait for the server again.
+        """
         attrs = asyncssh.SFTPAttrs(permissions=permissions)
         file = await self._call(self._client.open(os.fsencode(path), mode, attrs, encoding=None))
         try:
@@ -234,6 +257,7 @@ class SftpSession:
         await self._call(file.close())
 
     async def _call(self, request: Awaitable[T]) -> T:
+        """Awaits a request within the time limit. Raises Refused for a refusal, and OSError for a broken connection."""
         try:
             return await within(self._seconds, request)
         except asyncssh.Error as error:
@@ -243,7 +267,10 @@ class SftpSession:
 
 
 async def _read_range(file: Any, offset: int, count: int) -> bytes:
-    """Reads with parallel requests. `file.read` would fill a gap between two answers with zeros."""
+    """Reads a range of a file with parallel requests. Raises Refused for a gap between two answers.
+
+    `file.read` would fill such a gap with zeros.
+    """
     content = bytearray()
     for start, piece in sorted([answer async for answer in await file.read_parallel(count, offset) if answer[1]]):
         if start != offset + len(content):
@@ -253,7 +280,7 @@ async def _read_range(file: Any, offset: int, count: int) -> bytes:
 
 
 async def _if_supported(request: Awaitable[None]) -> bool:
-    """Returns whether the server has the extension of this request."""
+    """Awaits a request that needs an SFTP extension. Returns False if the server does not have it."""
     try:
         await request
     except asyncssh.SFTPOpUnsupported:
@@ -275,7 +302,7 @@ class _HostKeyCheck(asyncssh.SSHClient):
 
 
 async def log_in(options: SftpOptions, context: Context) -> Login:
-    """Raises Unavailable or Unauthorized."""
+    """Connects to an SFTP server, and returns the session after the login. Raises Unavailable or Unauthorized."""
     address = address_of(options)
     password = read_secret(options.password, context)
     key = read_secret(options.key, context)
@@ -312,8 +339,11 @@ def _read_key(text: str, passphrase: str | None) -> list[asyncssh.SSHKey]:
 async def _connect(
     address: Address, pinned: frozenset[str], password: str | None, keys: list[asyncssh.SSHKey] | None, *, legacy: bool
 ) -> asyncssh.SSHClientConnection:
-    """A server has one host key of each type and presents one of them, so after an unknown key the other types are
-    asked for. Nothing of the user's own SSH configuration is used."""
+    """Opens an SSH connection to a server with a pinned host key. Raises Unavailable if it has no such key.
+
+    A server has one host key of each type and presents one of them, so after an unknown key the other types are asked
+    for. Nothing of the user's own SSH configuration is used.
+    """
     unknown: list[asyncssh.SSHKey] = []
     algorithms = list(dict.fromkeys([*get_default_public_key_algs(), *(_LEGACY_KEYS if legacy else ())]))
     while algorithms:

@@ -14,6 +14,8 @@ from esb import Move
 
 
 class _AnyPassword(asyncssh.SSHServer):
+    """An SSH server that accepts every password."""
+
     def password_auth_supported(self) -> bool:
         return True
 
@@ -23,7 +25,11 @@ class _AnyPassword(asyncssh.SSHServer):
 
 @asynccontextmanager
 async def serve(root: Path, on_rename: Callable[[Path], Move]) -> AsyncIterator[Mapping[str, Any]]:
+    """Serves `root` over SFTP, and yields the options that lead to it. `on_rename` decides how a rename is answered."""
+
     class Files(asyncssh.SFTPServer):
+        """Serves the files, and lets `on_rename` answer each rename."""
+
         def __init__(self, channel: asyncssh.SSHServerChannel[bytes]) -> None:
             super().__init__(channel, chroot=os.fsencode(root))
 

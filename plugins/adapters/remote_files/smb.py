@@ -66,7 +66,10 @@ class Missing(Refused):
 
 
 class SmbSession:
-    """See `Session`. The thread is no executor's, because those keep the process from ending."""
+    """A `Session` on an SMB share, which runs the blocking calls in a thread of its own.
+
+    The thread belongs to no executor, because an executor's threads keep the process from ending.
+    """
 
     def __init__(self, address: Address, timeout_s: float) -> None:
         self.home = f"/{address.share}"
@@ -77,7 +80,7 @@ class SmbSession:
         self._thread.start()
 
     async def log_in(self, password: str, encrypt: bool, seconds: float) -> None:
-        """Raises the errors of the library, NoEncryption and TimeoutError."""
+        """Logs in and connects to the share. Raises the errors of the library, NoEncryption and TimeoutError."""
         await within(seconds, self._in_thread(self._share.log_in, password, encrypt, seconds))
 
     async def entries(self, folder: str, is_dated: Callable[[str], bool], /) -> list[Entry]:
@@ -131,12 +134,14 @@ class SmbSession:
             await self._call(self._share.make_folder, path)
 
     async def ping(self) -> None:
-        """Opens the share, because a server answers an echo also after it has ended the session."""
+        """Checks that the session is alive by opening the share. A server answers an echo also after it has ended the
+        session.
+        """
         with suppress(Refused):
             await self.size(self.home)
 
     async def reset(self) -> None:
-        """The protocol has no working folder, and each operation closes its file."""
+        """Does nothing: the protocol has no working folder, and each operation closes its file."""
 
     async def aclose(self) -> None:
         self._calls.put(None)
@@ -151,7 +156,10 @@ class SmbSession:
 
     @asynccontextmanager
     async def _opened(self, open_file: Callable[..., Any], *arguments: Any) -> AsyncIterator[Any]:
-        """After any other error the session is closed, and the file with it."""
+        """Opens a file or folder for the block, and closes it after success, Refused or an EsbError.
+
+        After any other error the session is closed, and the file with it.
+        """
         file = await self._call(open_file, *arguments)
         try:
             yield file
@@ -162,7 +170,7 @@ class SmbSession:
             await self._call(file.close)
 
     async def _call(self, call: Callable[..., T], *arguments: Any) -> T:
-        """Raises Refused or OSError."""
+        """Runs a blocking call in the session's thread, within the time limit. Raises Refused or OSError."""
         try:
             return await within(self._timeout_s, self._in_thread(call, *arguments))
         except SMBResponseException as error:
@@ -183,6 +191,7 @@ class SmbSession:
 
 
 def _settle(result: Future[T], call: Callable[[], T]) -> None:
+    """Runs a call, and puts its result or error into the future, unless the future was cancelled."""
     if result.set_running_or_notify_cancel():
         try:
             result.set_result(call())
@@ -191,6 +200,7 @@ def _settle(result: Future[T], call: Callable[[], T]) -> None:
 
 
 def _error_of(status: int) -> Exception:
+    """Returns the exception for an SMB status code."""
     if status in _SESSION_ENDED:
         return ConnectionResetError(f"the server has ended the session (status 0x{status:08X})")
     if status in _MISSING:
@@ -201,7 +211,7 @@ def _error_of(status: int) -> Exception:
 
 
 async def log_in(options: SmbOptions, context: Context) -> Login:
-    """Raises Unavailable or Unauthorized."""
+    """Connects to an SMB share, and returns the session after the login. Raises Unavailable or Unauthorized."""
     address = address_of(options)
     password = read_secret(options.password, context) or ""
     session = SmbSession(address, float(options.answer_timeout))

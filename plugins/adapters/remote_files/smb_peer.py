@@ -37,7 +37,10 @@ class Unanswered(Exception):
 
 
 class Connection:
-    """Each method gets a whole request, and returns the body of its response."""
+    """The server's side of one SMB connection.
+
+    The method for each command gets a whole request, and returns the body of its response.
+    """
 
     def __init__(self, root: Path, on_rename: Callable[[Path], Move], nt_hash: bytes) -> None:
         self._nt_hash = nt_hash
@@ -164,6 +167,8 @@ def _entry(path: Path, is_last: bool) -> bytes:
 
 @asynccontextmanager
 async def serve(root: Path, on_rename: Callable[[Path], Move], nt_hash: bytes) -> AsyncIterator[Mapping[str, Any]]:
+    """Serves `root` over SMB, and yields the options that lead to it. `on_rename` decides how a rename is answered."""
+
     async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         connection = Connection(root, on_rename, nt_hash)
         while True:

@@ -42,7 +42,10 @@ class NoEncryption(Exception):
 
 
 class Share:
-    """Paths begin with the name of the share. Each method raises the errors of the library."""
+    """The blocking file operations on one SMB share.
+
+    Paths begin with the name of the share. Each method raises the errors of the library.
+    """
 
     def __init__(self, address: Address) -> None:
         self._address = address
@@ -51,7 +54,7 @@ class Share:
         self._is_closed = False
 
     def log_in(self, password: str, encrypt: bool, seconds: float) -> None:
-        """Raises NoEncryption too."""
+        """Connects, logs in with NTLM, and opens the share. Raises NoEncryption if `encrypt` cannot be met."""
         address = self._address
         self._connection.connect(timeout=seconds)
         if self._is_closed:  # given up while the socket was connecting
@@ -75,12 +78,15 @@ class Share:
         return self._open(path, Access.FILE_READ_DATA, _SHARE_ALL, options=CreateOptions.FILE_DIRECTORY_FILE)
 
     def open_to_read(self, path: str) -> Open:
-        """Fails while another program has the file open for writing."""
+        """Opens a file for reading. Fails while another program has the file open for writing."""
         return self._open(path, Access.FILE_READ_DATA, ShareAccess.FILE_SHARE_READ)
 
     def open_to_write(self, path: str, is_new: bool) -> Open:
-        """Windows overwrites a hidden file only with a hidden one, and Samba hides names with a dot; so an existing
-        file is cut instead."""
+        """Opens or creates a file for writing. With `is_new` an existing file is emptied.
+
+        It is not overwritten, because Windows overwrites a hidden file only with a hidden one, and Samba hides names
+        with a dot.
+        """
         file = self._open(path, Access.FILE_WRITE_DATA, ShareAccess.FILE_SHARE_READ, CreateDisposition.FILE_OPEN_IF)
         if is_new and file.end_of_file:
             with _closed_after_error(file):
@@ -88,7 +94,7 @@ class Share:
         return file
 
     def next_entries(self, folder: Open) -> list[Entry] | None:
-        """None after the last ones."""
+        """Returns the next entries of an open folder, or None after the last ones."""
         try:
             found = folder.query_directory("*", FileInformationClass.FILE_FULL_DIRECTORY_INFORMATION)
         except (NoMoreFiles, NoSuchFile):  # the second: the top of an empty share has not even "."
@@ -96,7 +102,7 @@ class Share:
         return [entry for entry in map(_read_entry, found) if entry.name not in ("", ".", "..")]
 
     def read(self, file: Open, offset: int) -> bytes:
-        """Nothing at the end of the file."""
+        """Returns the next chunk of a file from `offset` on, or b"" at its end."""
         try:
             chunk: bytes = file.read(offset, self._request_bytes(self._connection.max_read_size))
         except EndOfFile:
@@ -121,14 +127,14 @@ class Share:
         return int(file.end_of_file)
 
     def rename(self, path: str, new_path: str, replaces: bool) -> None:
-        """Fails while another program has the file open, even if that allows the rename."""
+        """Renames a file. Fails while another program has the file open, even if that allows the rename."""
         information = FileRenameInformation()
         information["replace_if_exists"] = replaces
         information["file_name"] = _in_share(new_path)
         self._change(path, information)
 
     def check_unused(self, path: str) -> None:
-        """Fails while another program has the file open."""
+        """Raises an error if another program has the file open."""
         self._open(path, Access.DELETE, 0).close()
 
     def remove(self, path: str) -> None:
@@ -142,7 +148,11 @@ class Share:
         self._open(path, Access.FILE_READ_ATTRIBUTES, _SHARE_ALL, disposition, options).close()
 
     def _change(self, path: str, information: Any) -> None:
-        """Samba stores the attribute "hidden" for a name with a dot, and a file would keep it under its new name."""
+        """Opens a file exclusively, and renames or deletes it as `information` says.
+
+        A renamed file loses the attribute "hidden". Samba stores it for a name with a dot, and the file would keep it
+        under its new name.
+        """
         may_be_hidden = path.rpartition("/")[2].startswith(".") and isinstance(information, FileRenameInformation)
         file = self._open(path, Access.DELETE | (Access.FILE_WRITE_ATTRIBUTES if may_be_hidden else 0), 0)
         with _closed_after_error(file):
@@ -177,7 +187,10 @@ class Share:
         return file
 
     def _request_bytes(self, limit: int) -> int:
-        """The library fails a request for which the server has granted too few credits."""
+        """Returns how many bytes the next read or write may have.
+
+        The library fails a request for which the server has granted too few credits.
+        """
         window = self._connection.sequence_window
         credits = window["high"] - window["low"] if self._connection.supports_multi_credit else 1
         return int(min(CHUNK_BYTES, limit, max(credits - 1, 1) * CREDIT_BYTES))

@@ -65,7 +65,10 @@ def first_seen(files: Sequence[RemoteFile], before: Mapping[RemoteFile, float], 
 
 
 class Choice(Struct, frozen=True):
-    """The files of one folder. `ready` can be read now, and the files of `releases` when their marker is claimed."""
+    """The files of one folder, and which of them a poll reads.
+
+    `ready` can be read now, and the files of `releases` when their marker is claimed.
+    """
 
     files: list[RemoteFile]
     ready: list[RemoteFile]
@@ -77,10 +80,13 @@ class BrokenDownload(Exception):
 
 
 class RemoteSource:
-    """Renames a file before it reads it. The new name has a claim id, so that a file is the same message after a crash,
+    """Polls a folder on a server, and submits each complete file as a message.
+
+    Renames a file before it reads it. The new name has a claim id, so that a file is the same message after a crash,
     and a later file of the same name is another one. A file that is not renamed is known by its path, size and time.
 
-    `neighbours` are all such sources of this process."""
+    `neighbours` are all such sources of this process.
+    """
 
     def __init__(
         self,
@@ -122,7 +128,7 @@ class RemoteSource:
             await self._context.clock.sleep(await self._poll_and_report(accept))
 
     async def _poll_and_report(self, accept: Accept) -> float:
-        """Returns the seconds until the next poll."""
+        """Polls once, reports the health of the source, and returns the seconds until the next poll."""
         interval = self._context.every or POLL_INTERVAL_S
         self._problems.begin_poll(self._context.clock.now())
         self._unreadable = []
@@ -151,7 +157,10 @@ class RemoteSource:
         return min(interval, max(self._options.settled, MIN_INTERVAL_S)) if is_settling else interval
 
     async def _poll(self, session: Session, accept: Accept) -> bool:
-        """Returns whether files are waiting to settle. Each pass through all files is a call of `process_listing`."""
+        """Lists the folders and submits the files that are ready. Returns whether other files wait to settle.
+
+        Each pass through all files is a call of `process_listing`.
+        """
         self._root = resolve(self._address.folder, session.home)
         begun = self._context.clock.now()  # a listing may be slow: only the time between two of them is certain
         self._listed_at = begun
@@ -298,6 +307,7 @@ class RemoteSource:
         return found
 
     def _needs_time(self, name: str) -> bool:
+        """Whether a name belongs to a data file or marker of this source, and so needs its exact time."""
         name = split_claimed(name)[0]
         return self._selection.reads(name) or self._selection.is_marker(name)
 
@@ -316,6 +326,7 @@ class RemoteSource:
         return self._options.after == "leave" and (bool(file.claim) or self._handover.stored.has(file, sha256))
 
     def _fits(self, file: RemoteFile) -> bool:
+        """Whether a file is within `max_size`. A larger file is reported as a problem."""
         fits = file.size <= self._options.max_size and file not in self._too_large
         if not fits:
             size = "more" if file in self._too_large else file.size
@@ -350,6 +361,7 @@ class RemoteSource:
         return claimed
 
     async def _claim(self, session: Session, file: RemoteFile, claim: str) -> RemoteFile:
+        """Renames a file to a name with the claim id, unless it has one or the source renames no files."""
         if file.claim or not self._options.renames:
             return file
         claimed = replace(file, claim=claim)
@@ -373,7 +385,10 @@ class RemoteSource:
     async def _fetch_batch(
         self, session: Session, files: deque[RemoteFile], spools: ExitStack, batch: list[Fetched]
     ) -> None:
-        """Adds the files of one commit. A large file ends the batch, so that there is one temporary file at a time."""
+        """Downloads the next files into `batch`, as many as go into one commit.
+
+        A large file ends the batch, so that there is one temporary file at a time.
+        """
         for _ in range(min(len(files), MAX_BATCH_FILES)):
             listed = files.popleft()
             if listed.mtime > latest_readable((file.mtime for file in self._open_ended), self._options.order):
@@ -387,7 +402,7 @@ class RemoteSource:
                 return
 
     async def _fetch(self, session: Session, listed: RemoteFile, spools: ExitStack, batch: list[Fetched]) -> int:
-        """Claims a file and adds it, unless it must wait. Returns the number of downloaded bytes."""
+        """Claims and downloads a file, and adds it to `batch` unless it must wait. Returns the downloaded bytes."""
         size = 0
         with self._problems.reporting(listed.path, "cannot be renamed"):
             file = await self._claim(session, listed, new_claim())
@@ -404,7 +419,10 @@ class RemoteSource:
     async def _fetch_after_look(
         self, session: Session, listed: RemoteFile, spools: ExitStack, batch: list[Fetched]
     ) -> int:
-        """Like `_fetch`, but reads the file before its claim too: a rename back could replace a new upload."""
+        """Reads a file before its claim to see whether it must wait, and else fetches it as `_fetch` does.
+
+        This is for protocols on which renaming a waiting file back could replace a new upload.
+        """
         size = 0
         with self._problems.reporting(listed.path, "cannot be read"):
             item = await self._download(session, listed, spools)
@@ -519,6 +537,7 @@ async def _can_list(session: Session, path: str) -> bool:
 async def open_source(
     options: SourceOptions, begin_poll: BeginPoll, context: Context, root_of: RootOf = server_root
 ) -> AsyncIterator[RemoteSource]:
+    """Opens a `RemoteSource`, and makes it known to the other such sources of this process."""
     neighbours: list[RemoteSource] = await context.shared("remote file sources", lambda: nullcontext([]))
     source = RemoteSource(options, begin_poll, context, neighbours, root_of)
     neighbours.append(source)

@@ -20,6 +20,7 @@ RootOf = Callable[[Any, str], str]
 
 
 def server_root(options: SourceOptions, home: str) -> str:
+    """Returns the absolute path of the folder that a source lists on its server."""
     return resolve(address_of(options).folder, home)
 
 
@@ -34,7 +35,10 @@ async def _find_stored_spelling(
 
 
 class Spellings(Struct, frozen=True):
-    """Asks the server for the real path of a folder, and the bus for the paths that were configured before."""
+    """Recognises a folder that the source has already read under a differently written path.
+
+    Asks the server for the real path of a folder, and the bus for the paths that were configured before.
+    """
 
     context: Context
     root_of: RootOf

@@ -120,12 +120,16 @@ class StoredFiles:
         return encode_checkpoint(self._keys, Appendix(self._folders, self._revisions))
 
     def checkpoint_with(self, file: RemoteFile, sha256: str) -> bytes:
+        """Returns the checkpoint as it will be once this file is stored. Changes nothing."""
         revisions = self._revisions.copy()
         self._record(file, revisions)
         return encode_checkpoint([*self._others(file), self._key(file, sha256)], Appendix(self._folders, revisions))
 
     def _note_first_listing(self) -> None:
-        """Gives records to the newest files of a checkpoint that has none."""
+        """Counts the stored files that the first listing lacks, because they may have been replaced.
+
+        If the checkpoint has no revision records yet, the newest stored files get one.
+        """
         self._has_listed = True
         states = {key[:_STATE_BYTES] for key in self._listed.values()}
         self._possibly_replaced = sum(key[:_STATE_BYTES] not in states for key in self._keys)
@@ -135,7 +139,7 @@ class StoredFiles:
             self.must_save = self.must_save or not self._is_saved
 
     def _record_unrecorded(self, files: dict[RemoteFile, bytes]) -> None:
-        """Gives a record to each stored file whose path has none."""
+        """Adds a revision record for each stored file whose path has none."""
         for file, key in files.items():
             if file.has_state and key in self._keys and self._revisions.find(self._path_digest(file)) is None:
                 self._revisions.put(self._path_digest(file), self._first_record(key, file))
@@ -152,6 +156,7 @@ class StoredFiles:
                 self.must_save = self.must_save or not self._is_saved
 
     def _forget_missing(self) -> None:
+        """Forgets the keys of the files that are no longer listed."""
         states = {key[:_STATE_BYTES] for key in self._listed.values()}
         present = {key for key in self._keys if key[:_STATE_BYTES] in states}
         if len(present) < len(self._keys) and self._revisions.replaced:
@@ -170,21 +175,26 @@ class StoredFiles:
         return self._first_record(key, file) if last is None else last.followed_by(key, file.mtime)
 
     def _first_record(self, key: bytes, file: RemoteFile) -> LastRead:
-        """Files that are forgotten may have been read at this path until now."""
+        """Returns the revision record for a path that has none. Its time is now at the earliest.
+
+        Files that are forgotten may have been read at this path until now.
+        """
         return LastRead(key, newest=max(file.mtime, self._clock.now()))
 
     def _others(self, file: RemoteFile) -> set[bytes]:
-        """The keys without the one of an earlier content of this file."""
+        """Returns all keys, except that of an earlier content of this file if the file has no time."""
         if file.has_state:
             return self._keys
         state = self._state_key(file)[:_STATE_BYTES]
         return {key for key in self._keys if not key.startswith(state)}
 
     def _key(self, file: RemoteFile, sha256: str) -> bytes:
+        """Returns the key under which a file is stored. For a file without a time it includes the content's digest."""
         key = self._state_key(file)
         return key if file.has_state or not sha256 else key[:_STATE_BYTES] + bytes.fromhex(sha256)[:_STATE_BYTES]
 
     def _state_key(self, file: RemoteFile) -> bytes:
+        """Returns the digest of a file's path, size, time and version."""
         return self._listed.get(file) or file.key_at(self._path_in_keys(file))
 
     def _path_digest(self, file: RemoteFile) -> bytes:

@@ -32,7 +32,10 @@ MAX_REMEMBERED: Final = 10_000
 
 
 class Receipts:
-    """A receipt without a temporary file means "delivered". Each method raises Refused or OSError."""
+    """Empty files on the server that record uploads, so that a repeat does not upload a fetched file again.
+
+    A receipt without a temporary file means "delivered". Each method raises Refused or OSError.
+    """
 
     def __init__(self, folder: str, context: Context) -> None:
         self._folder = folder
@@ -84,8 +87,11 @@ class NameLocks:
 
 
 class RemoteTarget:
-    """A repeated delivery continues its file, or finds its own complete file and succeeds. When all bytes were sent and
-    the file is gone, the receiver may have it: the delivery is parked."""
+    """Uploads each delivery as a file to a server.
+
+    A repeated delivery continues its file, or finds its own complete file and succeeds. When all bytes were sent and
+    the file is gone, the receiver may have it: the delivery is parked.
+    """
 
     def __init__(self, options: TargetOptions, sessions: Sessions, context: Context) -> None:
         self._options = options
@@ -135,6 +141,7 @@ class RemoteTarget:
         return session.with_mode(self._mode)
 
     def _failure(self, error: Refused | OSError, name: str, *, is_unsent: bool) -> Unavailable | MaybeSent:
+        """Returns the delivery error for a failed upload: MaybeSent if the receiver may have the file."""
         if isinstance(error, Vanished):
             needed = ["rename = false"] * self._options.rename + ["verify = false"] * isinstance(error, Emptied)
             hint = f"; if the server passes on each upload at once, write {', '.join(needed)}" if needed else ""
@@ -149,7 +156,10 @@ class RemoteTarget:
         return MaybeSent(f"{self._address.server} did not confirm {name}: {describe(error)}", code=code)
 
     async def _write_remembering(self, session: Session, upload: Upload) -> str:
-        """Returns the name that the file has on the server."""
+        """Writes the file and its marker, and returns the name that the file has on the server.
+
+        If that fails after the last byte was sent, the upload is remembered for the next attempt.
+        """
         if self._waits and not await self._has_begun(session, upload):
             await self._require_free(session, upload)
         try:
@@ -192,7 +202,10 @@ class RemoteTarget:
         raise name_in_use(upload.name, "wait")
 
     async def _write_marker(self, session: Session, upload: Upload) -> None:
-        """A repeat writes it too, even when the data file is gone: some servers hide the files that they have got."""
+        """Writes the marker file for an upload, if the target has `trigger`.
+
+        A repeat writes it too, even when the data file is gone: some servers hide the files that they have got.
+        """
         if (marker := self._paths.marker_file(upload.name)) is None:
             return
         path = join(upload.folder, marker)
@@ -207,7 +220,7 @@ class RemoteTarget:
             raise MaybeSent(reason, code="D472") from error
 
     async def _create_marker(self, session: Session, upload: Upload, path: str) -> None:
-        """With `mode` it has a temporary name until its permissions are set."""
+        """Creates the empty marker file. With `mode` it has a temporary name until its permissions are set."""
         if self._mode is None or not self._options.rename:
             await _write_empty(session, path)
             return
@@ -216,12 +229,13 @@ class RemoteTarget:
         await session.rename(part, path)
 
     async def _remove_marker(self, session: Session, upload: Upload) -> None:
-        """The marker of an earlier file would release one that is half written."""
+        """Removes the marker of an earlier file, which would release the new file while it is half written."""
         marker = self._paths.marker_file(upload.name)
         if marker is not None and await self._size(session, join(upload.folder, marker)) == 0:
             await session.remove(join(upload.folder, marker))
 
     async def _write_and_rename(self, session: Session, upload: Upload) -> str:
+        """Uploads under a temporary name, renames the complete file, and returns its final name."""
         is_repeat = upload.delivery.maybe_sent or upload.token in self._sent
         may_resume = self._options.verify and upload.size > CHUNK_BYTES
         begun = await self._size(session, upload.part) if is_repeat or may_resume else None
@@ -273,8 +287,11 @@ class RemoteTarget:
             raise Vanished from error
 
     async def _settle_existing(self, session: Session, upload: Upload) -> str:
-        """An existing file with the same content counts as delivered, unless the target waits. Raises Rejected or
-        Occupied for any other."""
+        """Ends an upload whose name is in use, and removes its temporary file.
+
+        An existing file with the same content counts as delivered, unless the target waits. Raises Rejected or Occupied
+        for any other.
+        """
         path = join(upload.folder, upload.name)
         size = await session.size(path)
         is_copy = not self._waits and size is not None and await upload.is_at(session, path, size)
@@ -287,7 +304,10 @@ class RemoteTarget:
         return upload.name
 
     async def _write_in_place(self, session: Session, upload: Upload) -> str:
-        """The server has confirmed the whole file under its name, so a file that is gone afterwards is delivered."""
+        """Uploads directly under the final name, for `rename = false`, and returns that name.
+
+        The server has confirmed the whole file under its name, so a file that is gone afterwards is delivered.
+        """
         async with self._wanted_names.lock_for(upload.name):
             is_repeat = upload.delivery.maybe_sent or upload.token in self._sent
             name = await self._find_written(session, upload) if is_repeat else None
@@ -300,6 +320,7 @@ class RemoteTarget:
         return name
 
     async def _write_named(self, session: Session, upload: Upload, name: str) -> None:
+        """Uploads and verifies the file under this name. An unfinished upload is remembered for the next attempt."""
         await self._remove_marker(session, upload)
         path = join(upload.folder, name)
         try:
@@ -314,7 +335,7 @@ class RemoteTarget:
         self._unfinished.pop(name, None)
 
     async def _write_under_free_name(self, session: Session, upload: Upload) -> str:
-        """Returns the name that has the body. Raises Rejected."""
+        """Uploads under the first name that `exists` allows, and returns the name. Raises Rejected or Occupied."""
         if self._options.exists == "replace":
             await self._write_named(session, upload, upload.name)
             return upload.name
@@ -329,7 +350,10 @@ class RemoteTarget:
         raise name_in_use(upload.name, self._options.exists)
 
     async def _state_of(self, session: Session, upload: Upload, name: str) -> Literal["free", "written", "taken"]:
-        """A name with an incomplete upload of this delivery is free, and one with its whole body is written."""
+        """Returns whether a name on the server is "free", "written" with this delivery's whole body, or "taken".
+
+        A name with an incomplete upload of this delivery counts as free.
+        """
         path = join(upload.folder, name)
         size = await self._size(session, path)
         if size is None or self._unfinished.get(name) == upload.token:
@@ -372,7 +396,10 @@ class RemoteTarget:
             return False
 
     async def _size(self, session: Session, path: str) -> int | None:
-        """With `rename = false` or `verify = false`, a file that the server does not show counts as absent."""
+        """Returns the size of a file, or None if it is missing.
+
+        With `rename = false` or `verify = false`, a file that the server does not show counts as absent.
+        """
         try:
             return await session.size(path)
         except Refused:
@@ -396,6 +423,7 @@ async def _write_empty(session: Session, path: str) -> None:
 
 
 def _remember(memory: dict[str, str], key: str, value: str) -> None:
+    """Sets an entry, and drops the oldest entry when there are more than MAX_REMEMBERED."""
     memory[key] = value
     if len(memory) > MAX_REMEMBERED:
         del memory[next(iter(memory))]

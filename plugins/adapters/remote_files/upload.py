@@ -21,13 +21,16 @@ class Vanished(Refused):
 
 
 class Emptied(Vanished):
-    """The server has confirmed an upload, and shows only its name."""
+    """The server has confirmed an upload, but shows an empty file in its place."""
 
 
 class Upload:
-    """`token` is the same in each attempt that has the same body. `progress` is "begun" when the server has opened the
+    """One attempt to upload the body of a delivery as a file.
+
+    `token` is the same in each attempt that has the same body. `progress` is "begun" when the server has opened the
     file in this attempt, and "sent" from the last byte on, unless the server refuses the file. `name` may have
-    subfolders."""
+    subfolders.
+    """
 
     def __init__(self, delivery: Delivery, folder: str, name: str, size: int, sha256: bytes) -> None:
         self.delivery = delivery

@@ -58,7 +58,7 @@ class BrokerOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 
     @property
     def address(self) -> str:
-        """`HOST:PORT`. Raises OptionError."""
+        """The broker's address as `HOST:PORT`. Raises OptionError for an invalid `url`."""
         found = _URL.fullmatch(self.url)
         port = 0 if found is None else int(found[3] or _DEFAULT_PORTS[found[1]])
         if found is None or not 0 < port < 65_536:
@@ -83,7 +83,7 @@ class BrokerOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 
 
 def choose_destination(queue: str | None, topic: str | None) -> tuple[Kind, str]:
-    """Raises OptionError unless exactly one is named."""
+    """Returns the kind and the name of the destination. Raises OptionError unless exactly one of both is given."""
     if bool(queue) == bool(topic):
         raise OptionError("queue", "stomp needs either a queue or a topic", 'write queue = "NAME" or topic = "NAME"')
     return ("queue", queue) if queue else ("topic", topic or "")
@@ -91,7 +91,10 @@ def choose_destination(queue: str | None, topic: str | None) -> tuple[Kind, str]
 
 @asynccontextmanager
 async def setup_time_limit(url: str, context: Context) -> AsyncIterator[None]:
-    """The limit is shorter than the target's timeout, so that the error names the broker."""
+    """Limits the time for connecting or subscribing, and raises Unavailable when it is over.
+
+    The limit is shorter than the target's timeout, so that the error names the broker.
+    """
     seconds = min(CONNECT_TIMEOUT_S, context.timeout * 0.8)
     try:
         async with asyncio.timeout(seconds):
@@ -122,7 +125,7 @@ async def open_client(options: BrokerOptions, context: Context, client_id: str =
 
 
 async def probe(options: BrokerOptions, context: Context) -> str:
-    """Only logs in. A subscription would count as a delivery of the messages that wait."""
+    """Tests the login, without subscribing: a subscription would count as a delivery of the messages that wait."""
     async with open_client(options, context) as client:
         return f"{options.url} takes the login: {one_line(client.server) or 'a STOMP broker'}"
 
@@ -136,12 +139,18 @@ def is_artemis(client: Client) -> bool:
 
 
 def destination(client: Client, kind: Kind, name: str) -> str:
-    """Artemis would take `/queue/` as a part of the name, which no JMS client would find."""
+    """Returns the header `destination` for a queue or topic: `/KIND/NAME`, or for Artemis only the name.
+
+    Artemis would take `/queue/` as a part of the name, which no JMS client would find.
+    """
     return name if is_artemis(client) or name.startswith("/") else f"/{kind}/{name}"
 
 
 def send_headers(client: Client, kind: Kind, name: str) -> dict[str, str]:
-    """Without the type Artemis makes a new name a topic, which drops messages while nobody subscribes."""
+    """Returns the headers that address a SEND frame to a queue or topic.
+
+    Without the type Artemis makes a new name a topic, which drops messages while nobody subscribes.
+    """
     typed = {"destination-type": _routing_type(kind)} if is_artemis(client) else {}
     return {"destination": destination(client, kind, name), **typed}
 
@@ -167,8 +176,11 @@ def _routing_type(kind: Kind) -> str:
 
 
 def body_headers(message_type: MessageType, body: bytes, media_type: str) -> dict[str, str]:
-    """The brokers make a BytesMessage of a frame with a length, and a TextMessage of any other. Raises Rejected for a
-    body that a text would cut off or change."""
+    """Returns the headers that describe a body, and so choose its kind of JMS message.
+
+    The brokers make a BytesMessage of a frame with a length, and a TextMessage of any other. Raises Rejected for a body
+    that a text would cut off or change.
+    """
     headers = {"content-type": media_type} if media_type else {}
     if message_type == "bytes":
         return {**headers, "content-length": str(len(body))}
@@ -178,7 +190,10 @@ def body_headers(message_type: MessageType, body: bytes, media_type: str) -> dic
 
 
 def ack_id(client: Client, frame: Frame) -> str:
-    """Artemis writes a sender's own header `ack` before the true one. Its `message-id` has the same value."""
+    """Returns the id with which a received message is acknowledged.
+
+    Artemis writes a sender's own header `ack` before the true one. Its `message-id` has the same value.
+    """
     headers = frame.headers
     return headers.get("message-id", "") if is_artemis(client) else headers.get("ack", "")
 

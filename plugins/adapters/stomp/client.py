@@ -34,8 +34,11 @@ _QUOTED_MESSAGE: Final = re.compile(r" \w*Message\w*\[.*", re.DOTALL)
 
 
 def refusal(frame: Frame, url: str) -> DeliveryError:
-    """The meaning of an ERROR frame. STOMP has no codes, so an unknown text counts as passing. The copy of the message
-    that Artemis adds is left out, because its headers may be secret."""
+    """Returns the delivery error for an ERROR frame.
+
+    STOMP has no codes, so an unknown text counts as a temporary failure. The copy of the message that Artemis adds is
+    left out, because its headers may be secret.
+    """
     text = frame.headers.get("message") or frame.body[:1000].decode("utf-8", "replace")
     text = one_line(_QUOTED_MESSAGE.sub("", text), 300)
     if _RIGHT_MISSING.search(text):
@@ -58,7 +61,10 @@ def _blame_headers(error: DeliveryError, headers: Mapping[str, str]) -> Delivery
 
 
 class Client:
-    """`server` is the broker's name for itself. `ended` is the error that has ended the connection."""
+    """One STOMP connection to a broker.
+
+    `server` is the broker's name for itself. `ended` is the error that has ended the connection.
+    """
 
     def __init__(self, connection: Connection, url: str, max_body_bytes: int) -> None:
         self.server = ""
@@ -77,7 +83,10 @@ class Client:
         self._tasks: list[asyncio.Task[None]] = []
 
     async def log_in(self, headers: Mapping[str, str], heartbeat_s: float) -> None:
-        """Raises Unauthorized or Unavailable."""
+        """Sends CONNECT, checks the version of the broker, and starts the heart-beats.
+
+        Raises Unauthorized or Unavailable.
+        """
         ours = round(heartbeat_s * 1000)
         try:
             frame = encode("CONNECT", {"accept-version": "1.2", "heart-beat": f"{ours},{ours}", **headers})
@@ -96,8 +105,11 @@ class Client:
                 self._tasks.append(asyncio.create_task(self._beat(max(ours, expects) / 2000)))
 
     async def subscribe(self, headers: Mapping[str, str], *, is_temporary: bool = False) -> str:
-        """Returns the id of the subscription when the broker has made it. Raises Unauthorized or Unavailable. Only a
-        temporary one is ended by a cancellation: a durable one would lose its messages."""
+        """Subscribes, and returns the id of the subscription when the broker has confirmed it.
+
+        Raises Unauthorized or Unavailable. A cancellation ends only a temporary subscription: a durable one would lose
+        its messages.
+        """
         name = str(next(self._numbers))
         frame = encode("SUBSCRIBE", {"id": name, "receipt": name, **headers})
         self._subscriptions[name] = deque()
@@ -142,13 +154,16 @@ class Client:
         return frames
 
     async def acknowledge(self, ids: list[str]) -> None:
-        """Returns when the operating system has the frames."""
+        """Sends an ACK frame for each id. Returns when the operating system has the frames."""
         self.check()
         await self._connection.send_raw(b"".join(encode("ACK", {"id": name}) for name in ids))
 
     async def send(self, headers: Mapping[str, str], body: bytes) -> None:
-        """Returns when the broker has sent its receipt. Raises a DeliveryError. A cancellation ends the connection:
-        each repeat would wait in memory behind a frame that the broker does not read."""
+        """Sends a message, and returns when the broker has sent its receipt. Raises a DeliveryError.
+
+        A cancellation ends the connection: each repeat would wait in memory behind a frame that the broker does not
+        read.
+        """
         name = str(next(self._numbers))
         try:
             frame = encode("SEND", {"receipt": name, **headers}, body)
@@ -163,12 +178,12 @@ class Client:
             raise _blame_headers(outcome, headers)
 
     def check(self) -> None:
-        """Raises the error that has ended the connection."""
+        """Raises the error that has ended the connection, if it has ended."""
         if self.ended is not None:
             raise type(self.ended)(str(self.ended), code=self.ended.code)
 
     async def close(self) -> None:
-        """Waits until the broker has handled all frames, which a plain close could discard."""
+        """Closes the connection after the broker has handled all frames, which a plain close could discard."""
         try:
             if self._tasks and self.ended is None and not self._receipts:
                 with suppress(TimeoutError):
@@ -195,7 +210,10 @@ class Client:
         self._arrived.set()
 
     async def _set_up(self, name: str, frame: bytes) -> Frame:
-        """Like `_call`, for a frame that has no effect when the connection ends."""
+        """Sends a CONNECT or SUBSCRIBE frame, and returns the broker's confirmation.
+
+        Such a frame has no effect when the connection ends, so the error of the connection is raised, not MaybeSent.
+        """
         outcome = await self._call(name, frame)
         if isinstance(outcome, Frame):
             return outcome
@@ -203,6 +221,7 @@ class Client:
         raise outcome
 
     async def _call(self, name: str, frame: bytes) -> Frame | DeliveryError:
+        """Sends a frame, and returns its receipt, or the error that came in its place."""
         self.check()
         outcome = self._receipts[name] = asyncio.Future[Frame | DeliveryError]()
         self._may_read.set()
@@ -252,8 +271,11 @@ class Client:
                 raise ValueError(f"a frame has the command {one_line(frame.command)}")
 
     def _refuse(self, frame: Frame) -> None:
-        """An ERROR without `receipt-id` may also be the end of the connection after a message was stored. So it is the
-        outcome of a frame only when it names a cause, and only one frame waits."""
+        """Ends the connection after an ERROR frame, and gives the error to the frame that has caused it.
+
+        An ERROR without `receipt-id` may also be the end of the connection after a message was stored. So it is the
+        outcome of a frame only when it names a cause, and only one frame waits.
+        """
         error = refusal(frame, self._url)
         self._end(error)
         if "receipt-id" in frame.headers:

@@ -32,11 +32,11 @@ _START_OF_A_MAP: Final = re.compile(rb"\0(?:\Z|[\x80-\xff])")
 
 
 class Unreadable(Exception):
-    """The frame does not have the content of its message. The text continues "the message"."""
+    """A frame lacks the content of its message. The text of the error follows the words "the message"."""
 
 
 def restore(frame: Frame, server: str, max_body_bytes: int) -> Frame:
-    """The frame with the body that its sender has written. Raises Unreadable."""
+    """Returns the frame with the body as its sender wrote it: unpacked, and in standard UTF-8. Raises Unreadable."""
     if frame.has_long_head:
         raise Unreadable(f"has over {MAX_HEAD_BYTES} bytes of headers")
     if frame.is_too_large:
@@ -56,7 +56,10 @@ def lacks_body(frame: Frame) -> bool:
 
 
 def find_media_type(frame: Frame, server: str) -> str:
-    """A TextMessage is in UTF-8, whatever its sender has declared."""
+    """Returns the media type of a received frame, or "" if it is unknown.
+
+    A TextMessage is in UTF-8, whatever its sender has declared.
+    """
     declared = valid_media_type(frame.headers.get("content-type", ""))
     if not declared and not frame.body.startswith(b"<?xml"):
         return ""
@@ -69,13 +72,19 @@ def find_media_type(frame: Frame, server: str) -> str:
 
 
 def _is_text_of_artemis(frame: Frame, server: str) -> bool:
-    """Artemis gives each body a length: before the message id for a BytesMessage, and last for a text."""
+    """Whether a frame is a TextMessage from Artemis.
+
+    Artemis gives each body a length: before the message id for a BytesMessage, and last for a text.
+    """
     places = (name for name in frame.headers if name in ("content-length", "message-id"))
     return _ARTEMIS.search(server) is not None and next(places, "") == "message-id"
 
 
 def _from_modified_utf_8(body: bytes) -> bytes:
-    """Classic before 5.18.6 and 6.1.4 sends NUL and emoji in Java's own form. Other bytes stay as they are."""
+    """Converts a body from Java's modified UTF-8 to standard UTF-8. Other bytes stay as they are.
+
+    Classic before 5.18.6 and 6.1.4 sends NUL and emoji in that form.
+    """
     with suppress(UnicodeError):
         halves = body.replace(b"\xc0\x80", b"\0").decode("utf-8", "surrogatepass")
         return halves.encode("utf-16", "surrogatepass").decode("utf-16").encode()
@@ -83,7 +92,10 @@ def _from_modified_utf_8(body: bytes) -> bytes:
 
 
 def _unpack(frame: Frame, server: str, max_body_bytes: int) -> Frame:
-    """An older Artemis unpacks the body itself."""
+    """Decompresses a large message of Artemis, and removes the headers of its compression. Raises Unreadable.
+
+    An older Artemis unpacks the body itself.
+    """
     headers = {name: value for name, value in frame.headers.items() if name not in (_COMPRESSED, _UNPACKED_SIZE)}
     version = _ARTEMIS.search(server)
     if version and version[1] and (int(version[1]), int(version[2])) < _FIRST_PACKING_ARTEMIS:

@@ -25,14 +25,14 @@ REREAD_S: Final = 1.0
 
 
 class Mark(msgspec.Struct, frozen=True):
-    """The end of the ids since the last refusal."""
+    """The suffix that all duplicate ids have since the last refusal, and the time of that refusal."""
 
     text: str = ""
     refused_at: float | None = None
 
 
 class DuplicateIds:
-    """The ids of one target. A mark is on disk before it is used."""
+    """Makes the ids by which Artemis recognises the repeats of one target. A mark is on disk before it is used."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -41,8 +41,11 @@ class DuplicateIds:
         self._lock = asyncio.Lock()
 
     async def make(self, delivery: Delivery, body: bytes, configured: str | None) -> str:
-        """The body counts too: a `once` key that is used again later gives the same delivery id. Other senders may
-        share a `configured` id, so only a message that has waited during a refusal gets the mark."""
+        """Returns the duplicate id for a delivery.
+
+        The body counts too: a `once` key that is used again later gives the same delivery id. Other senders may share a
+        `configured` id, so only a message that has waited during a refusal gets the mark.
+        """
         mark = await self._current(is_retry=delivery.attempt > 1)
         if configured is None:
             return f"{delivery.id}/{hashlib.sha256(body).hexdigest()[:32]}/{mark.text}"
@@ -55,8 +58,11 @@ class DuplicateIds:
             await self._save(max(self._context.clock.now(), refused.created))
 
     async def _current(self, *, is_retry: bool) -> Mark:
-        """Another worker, or the sender from before a reload, may have had a refusal. A released delivery looks like a
-        new one, so first attempts read the store from time to time too."""
+        """Returns the current mark, which is read from the store again for a retry.
+
+        Another worker, or the sender from before a reload, may have had a refusal. A released delivery looks like a new
+        one, so first attempts read the store from time to time too.
+        """
         async with self._lock:
             now = self._context.clock.now()
             if is_retry or not self._mark.text or abs(now - self._read_at) > REREAD_S:

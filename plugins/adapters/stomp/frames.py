@@ -26,8 +26,11 @@ The group is a word that further bytes may make a command."""
 
 
 class Frame(Struct, frozen=True):
-    """`is_too_large`: the body was over the limit, and is left out. `repeats` has the second value of a header.
-    `has_long_head`: the headers were over their limit, and most are left out."""
+    """A STOMP frame.
+
+    `is_too_large`: the body was over the limit, and is left out. `repeats` has the second value of a header.
+    `has_long_head`: the headers were over their limit, and most are left out.
+    """
 
     command: str
     headers: Mapping[str, str] = {}
@@ -68,12 +71,15 @@ def _escape(text: str) -> str:
 
 
 def _unescape(text: str) -> str:
-    """An escape that STOMP does not define stays as it is: an error would stop the queue at this message."""
+    """Decodes the escapes in a header.
+
+    An escape that STOMP does not define stays as it is: an error would stop the queue at this message.
+    """
     return _ESCAPE.sub(lambda found: _UNESCAPED[found[0]], text)
 
 
 def _parse_head(head: str) -> Frame:
-    """Of a repeated header the first one wins."""
+    """Parses the command and the headers of a frame. Of a repeated header the first value wins."""
     command, *lines = head.replace("\r\n", "\n").removesuffix("\r").split("\n")
     headers: dict[str, str] = {}
     repeats: dict[str, str] = {}
@@ -174,7 +180,7 @@ class FrameParser:
         return None
 
     def _pass_over(self, size: int) -> None:
-        """The first `size` bytes belong to the body."""
+        """Notes that the first `size` bytes belong to the body, and drops them if the body is over the limit."""
         self._searched = size
         if self._skipped + size > self._limit:
             self._skipped, self._searched = self._skipped + size, 0

@@ -18,8 +18,11 @@ FAILED_WITHIN_S: Final = 120.0
 
 
 class Checkpoint(Struct, array_like=True):
-    """The first three fields define the durable subscription. `held` has the id of each held message, with the time
-    since which the broker has not sent it again; 0 while a connection has it."""
+    """The saved state of the source `stomp`.
+
+    The first three fields define the durable subscription. `held` has the id of each held message, with the time since
+    which the broker has not sent it again; 0 while a connection has it.
+    """
 
     subscription: str = ""
     topic: str = ""
@@ -38,7 +41,10 @@ class Conversion:
         self._tried_at = 0.0
 
     def try_for(self, name: str, now: float) -> bool:
-        """Returns False when the try for this message has just failed."""
+        """Asks for a conversion on the next connection, for the message `name`.
+
+        Returns False, and asks for none, when the try for this message has just failed.
+        """
         self.is_wanted = name != self._tried_for or now - self._tried_at > FAILED_WITHIN_S
         self._tried_for = name
         self._tried_at = now
@@ -76,8 +82,10 @@ class FullWindows:
 
 
 class HeldMessages:
-    """The held messages of one connection, and those of earlier ones. Artemis counts each connection as a delivery, and
-    moves a message to its dead letter queue after the tenth."""
+    """Tracks the unreadable messages that the source leaves at the broker, on this connection and on earlier ones.
+
+    Artemis counts each connection as a delivery, and moves a message to its dead letter queue after the tenth.
+    """
 
     def __init__(self, earlier: dict[str, float], now: float) -> None:
         self._reasons: dict[str, str] = {}
@@ -91,7 +99,7 @@ class HeldMessages:
         self._reasons[name] = reason
 
     def remove(self, name: str) -> None:
-        """The message has come again, and can be read now."""
+        """Forgets a message that has come again, and can be read now."""
         self._absent.pop(name, None)
 
     def expire(self, now: float) -> None:

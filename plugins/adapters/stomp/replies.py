@@ -13,14 +13,20 @@ from esb import Context, DeliveryError, MaybeSent
 
 
 async def subscribe_to_reply(client: Client, queue: str, correlation_id: str) -> str:
-    """The selector lets workers and nodes share the queue. Raises Unauthorized or Unavailable."""
+    """Subscribes to the reply with this correlation id, and returns the id of the subscription.
+
+    The selector lets workers and nodes share the queue. Raises Unauthorized or Unavailable.
+    """
     selector = "JMSCorrelationID = '" + correlation_id.replace("'", "''") + "'"
     headers = {**subscribe_headers(client, "queue", queue), "ack": "client-individual", "selector": selector}
     return await client.subscribe(headers | (CONVERSION if is_classic(client.server) else {}), is_temporary=True)
 
 
 async def receive_reply(client: Client, subscription: str, options: BrokerOptions, context: Context) -> Frame:
-    """Raises MaybeSent when the connection ends, and for a reply without its content, which stays at the broker."""
+    """Waits for the reply, acknowledges it, and returns it.
+
+    Raises MaybeSent when the connection ends, and for a reply without its content, which stays at the broker.
+    """
     try:
         [frame] = await client.receive(subscription, 1)
         reply = restore(frame, client.server, options.max_body)

@@ -100,8 +100,11 @@ _CHANGING_PREFIXES: Final = ("_", "JMSX")
 
 
 async def _send_reply(sender: SharedClient[Client], options: BrokerOptions, request: Incoming, reply: Reply) -> None:
-    """Raises ReplyRefused, and a DeliveryError when the broker is not reached. The wait for the receipt has no time
-    limit: a reply that the broker holds up arrives later, so a second attempt would double it."""
+    """Sends a route's reply to the `reply-to` of its request.
+
+    Raises ReplyRefused, and a DeliveryError when the broker is not reached. The wait for the receipt has no time limit:
+    a reply that the broker holds up arrives later, so a second attempt would double it.
+    """
     client = await sender.get()
     headers = {
         **reply_headers(client, request.about["reply_to"]),
@@ -175,7 +178,10 @@ class StompSource(BrokerOptions, frozen=True, kw_only=True):
 
 
 class StompSession(BrokerSession[Frame]):
-    """A subscription. It refuses nothing, because Artemis deletes a message at a NACK."""
+    """Gives the messages of one subscription to the `Consumer`, and acknowledges them when they are stored.
+
+    It refuses nothing, because Artemis deletes a message at a NACK.
+    """
 
     expects_items = False  # the lag includes scheduled messages and those of others; heartbeats show a silent broker
     counts_returns = True
@@ -243,7 +249,7 @@ class StompSession(BrokerSession[Frame]):
         return self._readable(self._client.take(self._subscription, sys.maxsize)) if self._subscription else ()
 
     def returns_of(self, item: Frame, /) -> int:
-        """The brokers tell only whether a message has returned, not how often."""
+        """Returns 1 for a redelivered message, else 0. The brokers do not tell how often it has returned."""
         return int(item.headers.get("redelivered") == "true")
 
     def may_have_returned(self, item: Frame, times: int, /) -> bool:
@@ -265,7 +271,10 @@ class StompSession(BrokerSession[Frame]):
         return len(item.body)
 
     def to_incoming(self, item: Frame, /) -> Incoming:
-        """A message of another esb is known by its delivery id, so that a repeated send is a duplicate too."""
+        """Converts a frame to an `Incoming`.
+
+        A message of another esb is known by its delivery id, so that a repeated send is a duplicate too.
+        """
         headers = item.headers
         digest = hashlib.sha256(item.body).digest()
         name = stable_id(self._client, headers)
@@ -297,8 +306,11 @@ class StompSession(BrokerSession[Frame]):
         return self._client.ended
 
     async def rescue(self, waiting: Sequence[Frame], store: Callable[[Incoming], Awaitable[bool]], /) -> None:
-        """Artemis moves a message to its dead letter queue after ten deliveries, and each connection is one. So at the
-        second loss the messages are stored before the next connection, where they are recognised."""
+        """Stores the waiting messages of a lost connection, if one of them was already redelivered.
+
+        Artemis moves a message to its dead letter queue after ten deliveries, and each connection is one. So at the
+        second loss the messages are stored before the next connection, where they are recognised.
+        """
         if any(map(self.returns_of, waiting)):
             for message in map(self.to_incoming, waiting):
                 if message.source_id is not None:
@@ -388,7 +400,10 @@ def _number(text: str) -> int | None:
 
 
 def _subscription_headers(client: Client, options: StompSource) -> dict[str, str]:
-    """Each broker ignores the headers of the others."""
+    """Returns the headers of the SUBSCRIBE frame, for all brokers at once.
+
+    Each broker ignores the headers of the others.
+    """
     headers = {
         **subscribe_headers(client, *choose_destination(options.queue, options.topic)),
         "ack": "client-individual",
@@ -402,14 +417,17 @@ def _subscription_headers(client: Client, options: StompSource) -> dict[str, str
 
 
 def _definition(options: StompSource) -> tuple[str, str, str]:
+    """Returns the name, the topic and the selector of the durable subscription; all are "" for a queue."""
     if not options.subscription:
         return "", "", ""
     return f"{options.url} {options.own_id}.{options.subscription}", options.topic or "", options.selector or ""
 
 
 def _refuse_changed_subscription(options: StompSource, saved: Checkpoint) -> None:
-    """With another topic or selector Artemis keeps the old one without a word, and Classic deletes the messages that
-    wait. Raises Unavailable."""
+    """Raises Unavailable if the durable subscription was made with another topic or selector.
+
+    Artemis would silently keep the old subscription, and Classic would delete the messages that wait.
+    """
     name, topic, selector = _definition(options)
     if saved.subscription == name and (saved.topic, saved.selector) != (topic, selector):
         problem = f'"{options.subscription}" was subscribed to "{saved.topic}" with the selector "{saved.selector}"'
@@ -420,8 +438,11 @@ def _refuse_changed_subscription(options: StompSource, saved: Checkpoint) -> Non
 async def _open_session(
     options: StompSource, context: Context, conversion: Conversion, windows: FullWindows
 ) -> AsyncIterator[StompSession]:
-    """Never unsubscribes: that would end a durable subscription. A new one is made also without room, because the topic
-    drops its messages until then."""
+    """Connects, and yields a session, which is subscribed if the route has room.
+
+    A new durable subscription is made also without room, because the topic drops its messages until then. It never
+    unsubscribes: that would end a durable subscription.
+    """
     saved = read_checkpoint(await context.checkpoint(), Checkpoint)
     _refuse_changed_subscription(options, saved)
     async with open_client(options, context, options.own_id) as client:
@@ -433,7 +454,10 @@ async def _open_session(
 
 
 class StompConsumer:
-    """Replies go over a connection of their own, because a broker ends the one on which it refuses a frame."""
+    """Runs the source `stomp`, and sends the replies of its route.
+
+    Replies go over a connection of their own, because a broker ends the one on which it refuses a frame.
+    """
 
     def __init__(self, options: StompSource, context: Context) -> None:
         self._options = options
@@ -478,7 +502,10 @@ _SOURCE_FIELDS = (
 
 
 def _locations(options: StompSource) -> list[Location]:
-    """Classic writes `>` for any levels, and Artemis `#`."""
+    """Returns the queue or topic that the source reads, with wildcards as `**`.
+
+    Classic writes `>` for any levels, and Artemis `#`.
+    """
     name = f"queue.{options.queue}" if options.queue else f"topic.{options.topic}"
     return [Location(options.url, name.replace(">", "**").replace("#", "**"), ".")]
 

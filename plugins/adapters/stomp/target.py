@@ -95,7 +95,7 @@ class StompTarget(BrokerOptions, frozen=True, kw_only=True):
     answer: bool = False
 
     def key_option(self) -> str | None:
-        """None when `headers` name the group."""
+        """Returns the option that carries a message's ordering key: "group", or None when `headers` name the group."""
         return None if GROUP_HEADER in self.headers else "group"
 
     def check(self) -> None:
@@ -146,11 +146,14 @@ class Turns:
 
 
 class StompSender:
-    """Concurrent deliveries share one connection. Each has a receipt of its own.
+    """Sends each delivery as a STOMP message, and waits for its receipt.
+
+    Concurrent deliveries share one connection. Each has a receipt of its own.
 
     Classic closes the connection at a message that is too large, and does not say which one it is. Deliveries that may
-    have been sent are therefore repeated alone, unless they wait for replies. A second connection for them would
-    fail at a broker that limits the connections of a user."""
+    have been sent are therefore repeated alone, unless they wait for replies. A second connection for them would fail
+    at a broker that limits the connections of a user.
+    """
 
     def __init__(self, options: StompTarget, context: Context, shared: SharedClient[Client]) -> None:
         self._options = options
@@ -204,7 +207,10 @@ class StompSender:
         return Receipt(note=f'receipt for {self._kind} "{name}"')
 
     async def _request(self, client: Client, delivery: Delivery, headers: dict[str, str], body: bytes) -> Receipt:
-        """A request has no duplicate id: the broker would drop the repeat of one whose reply was lost."""
+        """Sends a message, waits for its reply, and returns that in the receipt.
+
+        A request has no duplicate id: the broker would drop the repeat of one whose reply was lost.
+        """
         with delivery.exchange.before_sending():
             subscription = await subscribe_to_reply(client, self._options.reply_to or "", delivery.id)
         try:
@@ -217,7 +223,10 @@ class StompSender:
         return _read_reply(frame, find_media_type(frame, client.server) or "application/octet-stream")
 
     def _destination_name(self, delivery: Delivery) -> str:
-        """Raises Rejected for a value of the message that would be more than a part of one name."""
+        """Returns the name of the queue or topic for a delivery.
+
+        Raises Rejected for a value of the message that would be more than a part of one name.
+        """
         name = delivery.values.get(self._kind, self._name)
         if name != self._name and _NOT_IN_NAMES.search(name.removeprefix(self._name.partition("{")[0]) or name):
             raise Rejected(f"{quoted(name)} is not the name of one {self._kind}", code="D942")
@@ -250,7 +259,7 @@ class StompSender:
 
 
 def refusal(header: PassedHeader) -> str:
-    """The reason why a header is not sent; "" when it is."""
+    """Returns why a passed header must not be sent, or "" if it may."""
     name = header.name
     if name == "priority":
         return "" if len(header.text) == 1 and header.text in "0123456789" else "JMS has the priorities 0 to 9"
@@ -260,7 +269,7 @@ def refusal(header: PassedHeader) -> str:
 
 
 def _read_reply(frame: Frame, media_type: str) -> Receipt:
-    """Raises Rejected when another esb replies with a failure."""
+    """Converts a reply frame to a receipt. Raises Rejected when another esb replies with a failure."""
     text = frame.headers.get(STATUS_HEADER, "")
     status = int(text) if re.fullmatch("[2-5][0-9][0-9]", text) else 200
     if status >= 400:

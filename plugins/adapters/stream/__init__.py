@@ -1,4 +1,8 @@
-"""The sources and targets `tcp` and `serial`: messages in a stream of bytes."""
+"""The sources and targets `tcp` and `serial`: messages in a stream of bytes.
+
+Begin with framing.py, which defines where a message ends. receiving.py and sending.py handle one message. tcp.py and
+serial.py declare the components, and `astm/` has the protocol of laboratory analysers.
+"""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ _MISSPELT_BYTE: Final = re.compile(r"\\[rnxu0]|^0x[0-9a-fA-F]{2}|^(?:STX|ETX|EOT
 
 
 class Frame(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The framing of messages; see `Frames`."""
+    """The option `frame` as a table: how the start and the end of a message are recognised. See `Frames`."""
 
     start: str = ""
     end: str = ""

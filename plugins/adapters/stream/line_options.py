@@ -11,6 +11,8 @@ from esb import OptionError
 
 
 class LineOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """The settings of a serial line, and the framing of its messages."""
+
     device: str
     frame: Frame | FrameName
     baud: int = 9600
@@ -25,7 +27,7 @@ class LineOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         return read_dialect(self.frame, self.ack, self.nak)
 
     def check(self) -> None:
-        """Raises OptionError."""
+        """Raises OptionError for an invalid device or speed, and for a frame that has no end."""
         if not self.device.strip() or "://" in self.device:
             hint = 'write for example "/dev/ttyS0"; a device server on the network is reached with tcp'
             raise OptionError("device", f'"{self.device}" is not a device', hint)

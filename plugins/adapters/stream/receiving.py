@@ -66,8 +66,11 @@ def unsent_reply(accepted: Accepted, cause: str) -> Problem:
 
 
 class Intake:
-    """Only a sender that understands `nak` can be refused. For any other, a message is held while the bus is busy, and
-    quarantined when it is invalid."""
+    """Stores the frames that a source receives, and answers each with `ack`, `nak` or the route's reply.
+
+    Only a sender that understands `nak` can be refused. For any other, a message is held while the bus is busy, and
+    quarantined when it is invalid.
+    """
 
     def __init__(self, dialect: Dialect, context: Context) -> None:
         self._dialect = dialect
@@ -109,7 +112,10 @@ class Intake:
         return await store_patiently(offers, connection, accept, self._context)
 
     async def _answer(self, accepted: Accepted, connection: Connection) -> None:
-        """Every message gets exactly one answer, so that a sender never takes it for the answer to another message."""
+        """Sends `ack`, `nak` or the route's reply for a stored message.
+
+        Every message gets exactly one answer, so that a sender never takes it for the answer to another message.
+        """
         ack = self._dialect.ack
         nak = self._dialect.nak
         if not self._waits:

@@ -20,7 +20,10 @@ OnNak = Literal["retry", "reject"]
 
 
 class StreamTarget:
-    """With `answer`, the next frame after the message and its `ack` is the reply."""
+    """Sends each delivery as a frame, and waits for `ack` if the dialect has one.
+
+    With `answer`, the next frame after the message and its `ack` is the reply.
+    """
 
     def __init__(self, pool: ConnectionPool, dialect: Dialect, *, answer: bool, on_nak: OnNak) -> None:
         self._pool = pool

@@ -39,11 +39,15 @@ SOURCE_WAIT_S: Final = 5.0
 
 
 class SerialSourceOptions(LineOptions, frozen=True, kw_only=True):
+    """The options of the source `serial`."""
+
     max_body: Size = Size(10_000_000)
     frame_timeout: Duration = Duration(30)
 
 
 class SerialTargetOptions(LineOptions, frozen=True, kw_only=True):
+    """The options of the target `serial`."""
+
     on_nak: OnNak = "retry"
     answer: bool = False
     max_reply: Size = Size(10_000_000)
@@ -101,7 +105,10 @@ async def _open_target(options: SerialTargetOptions, context: Context) -> AsyncI
 
 
 async def _probe(options: SerialTargetOptions, context: Context) -> str:
-    """Does not open the line: the running target may have it, and some devices restart when it is opened."""
+    """Checks that the device exists and may be used.
+
+    It does not open the line: the running target may have it, and some devices restart when it is opened.
+    """
     from esb_plugins.adapters.stream.serial_line import check_device
 
     return await context.thread(check_device, context.folder / options.device)  # type: ignore[no-any-return]

@@ -22,12 +22,20 @@ SENT_CHECK_S: Final = 0.005
 
 
 class _Device(serial.Serial):  # type: ignore[misc]
+    """A serial port whose `write` and `close` do not block."""
+
     def write(self, data: bytes) -> int:
-        """Raises BlockingIOError when the device takes nothing. The library's own method would spin until it does."""
+        """Writes as many bytes as the device takes, and returns their number.
+
+        Raises BlockingIOError when the device takes nothing. The library's own method would spin until it does.
+        """
         return os.write(self.fd, data)
 
     def close(self) -> None:
-        """Discards the bytes that flow control holds back, since the system would wait for them for 30 seconds."""
+        """Closes the port, and discards the bytes that flow control holds back.
+
+        The system would otherwise wait for them for 30 seconds.
+        """
         if self.is_open and (self.rtscts or self.xonxoff):
             with suppress(termios.error):  # the device may be gone
                 self.reset_output_buffer()
@@ -35,12 +43,12 @@ class _Device(serial.Serial):  # type: ignore[misc]
 
 
 class _LineConnection(Connection):
-    """The transport of the library may be ended only once."""
+    """A `Connection` on a serial line. The transport of the library may be ended only once."""
 
     read_ahead = READ_AHEAD_BYTES
 
     async def send_raw(self, data: bytes) -> None:
-        """Returns when the bytes have left the machine, which takes long at the speed of a line."""
+        """Sends bytes, and returns when they have left the machine, which takes long at the speed of a line."""
         await super().send_raw(data)
         while not self._transport.is_closing():
             if not self.detail("serial").out_waiting:
@@ -57,7 +65,10 @@ class _LineConnection(Connection):
 
 
 class SerialLine:
-    """One device. `open` replaces the connection before; leaving the block closes the last one."""
+    """Opens connections on one serial device, one at a time.
+
+    `open` closes the previous connection, and leaving the block closes the last one.
+    """
 
     def __init__(self, options: LineOptions, frames: Frames, folder: Path) -> None:
         self._options = options

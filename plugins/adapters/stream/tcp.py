@@ -41,6 +41,8 @@ SAMPLE_OPTIONS: Final = {"frame": "stx-etx", "ack": "<STX>yes<ETX>", "nak": "<ST
 
 
 class TcpSourceOptions(PortOptions, frozen=True, kw_only=True):
+    """The options of the source `tcp`."""
+
     frame: Frame | FrameName | None = None
     ack: str = ""
     nak: str = ""
@@ -50,11 +52,16 @@ class TcpSourceOptions(PortOptions, frozen=True, kw_only=True):
         read_dialect(self.frame, self.ack, self.nak)
 
     def single_node(self) -> bool:
-        """One process has the unfinished messages of an analyser, and the connection for its orders."""
+        """Whether only one node may run the source: when it dials, and with ASTM.
+
+        One process has the unfinished messages of an analyser, and the connection for its orders.
+        """
         return self.dial or is_astm(self.frame)
 
 
 class TcpTargetOptions(PoolOptions, frozen=True, kw_only=True):
+    """The options of the target `tcp`."""
+
     connections: int = 1
     frame: Frame | FrameName | None = None
     ack: str = ""
@@ -64,7 +71,10 @@ class TcpTargetOptions(PoolOptions, frozen=True, kw_only=True):
     dial: bool = True
 
     def calls(self, context: Context) -> list[Remote]:
-        """Without `dial` it uses the connection that the analyser has opened to a source."""
+        """Returns the hosts that the target connects to.
+
+        Without `dial` it uses the connection that the analyser has opened to a source.
+        """
         return PoolOptions.calls(self, context) if self.dial else []
 
     def check(self) -> None:
@@ -115,7 +125,10 @@ async def _open_target(options: TcpTargetOptions, context: Context) -> AsyncIter
 
 
 async def _probe(options: TcpTargetOptions, context: Context) -> str:
-    """A second connection could end that of a source, so a shared line is only looked at."""
+    """Tests the connection to the peer, or describes the connection that the target shares with a source.
+
+    A second connection could end that of the source, so none is opened for a shared line.
+    """
     if is_astm(options.frame):
         line = await _line(options, context)
         if line.has_source or not options.dial:

@@ -22,7 +22,10 @@ _RESTRICTED: Final = re.compile(rb"[\x01-\x06\x10-\x17]")
 
 
 class Frame(NamedTuple):
-    """`is_last`: the frame ends with ETX. `fault` says why it cannot be accepted."""
+    """A frame of E1381, with its number and text.
+
+    `is_last`: the frame ends with ETX. `fault` says why it cannot be accepted.
+    """
 
     number: int = 0
     text: bytes = b""
@@ -43,7 +46,10 @@ def _checksum(counted: bytes | bytearray) -> bytes:
 
 
 def frames_of(message: bytes, size: int) -> list[Frame]:
-    """The frames of a session: each record begins one, and has at most `size` bytes in each. Raises EncodeError."""
+    """Splits a message into the frames of one session. Raises EncodeError.
+
+    Each record begins a new frame, and a frame has at most `size` bytes of text.
+    """
     if found := _RESTRICTED.search(message):
         raise EncodeError(f"byte {found.start()} is {found[0].hex()}, which a frame cannot contain")
     if message.lstrip()[:1] in (b"", b"{", b"[", b"<"):
@@ -56,7 +62,7 @@ def frames_of(message: bytes, size: int) -> list[Frame]:
 
 
 class Scanner:
-    """Collects bytes and returns the tokens in them."""
+    """Splits received bytes into tokens: whole frames, and single bytes outside of frames."""
 
     def __init__(self) -> None:
         self._bytes = bytearray()

@@ -16,7 +16,10 @@ from esb import Connection, Context, Delivery, EncodeError, Receipt, Rejected, U
 
 
 class Line:
-    """While a source runs, the connections are its own, and a target uses them. Otherwise a target opens one."""
+    """The connections to one analyser, which a source and a target share.
+
+    While a source runs, the connections are its own, and a target uses them. Otherwise a target opens one.
+    """
 
     def __init__(self) -> None:
         self.links: list[Link] = []
@@ -27,13 +30,13 @@ class Line:
 
     @staticmethod
     async def of(context: Context, name: str) -> Line:
-        """The line of this name in the bus."""
+        """Returns the line of this name, which all components of the bus share."""
         line: Line = await context.shared(("astm", name), lambda: nullcontext(Line()))
         return line
 
     @asynccontextmanager
     async def for_source(self) -> AsyncIterator[None]:
-        """Takes the line from a target, after its present delivery."""
+        """Gives the line to a source for the block. A target's own connection is closed after its present delivery."""
         self.has_source = True
         try:
             async with self.own_turn:
@@ -124,7 +127,10 @@ class Peer(NamedTuple):
 
 @dataclass(eq=False, repr=False)
 class AstmTarget:
-    """Sends each delivery in a session of its own. `size` is the most text in a frame."""
+    """The target for an ASTM analyser.
+
+    Sends each delivery in a session of its own. `size` is the most text in a frame.
+    """
 
     _line: Line
     _peer: Peer

@@ -32,14 +32,16 @@ class FrameRefused(Unavailable):
 
 
 class Reception(Protocol):
-    """Takes what the analyser sends on one connection."""
+    """The receiver of the sessions and frames that the analyser sends on one connection."""
 
     async def begin(self) -> bool:
         """Whether a session can be taken now."""
         ...
 
     async def take(self, frame: Frame, /) -> bytes:
-        """The reply to a new frame: ACK when it is stored, NAK, or b"" to end the session without one."""
+        """Stores a new frame, and returns the reply: ACK when it is stored, NAK, or b"" to end the session without
+        one.
+        """
         ...
 
     def end(self, cause: str, /) -> None:
@@ -50,13 +52,18 @@ class Reception(Protocol):
 
 
 class _Outgoing(NamedTuple):
+    """A message that waits to be sent, with the future for its outcome."""
+
     frames: Sequence[Frame]
     on_send: Callable[[], None]
     done: asyncio.Future[None]
 
 
 class Link:
-    """`run` alone reads and writes the connection. `patience` is the time for which a session may get no byte."""
+    """Runs the E1381 protocol on one connection: receives the analyser's sessions, and sends messages in between.
+
+    Only `run` reads and writes the connection. `patience` is the time for which a session may get no byte.
+    """
 
     def __init__(self, connection: Connection, reception: Reception, patience: float) -> None:
         self.connection = connection
@@ -70,8 +77,11 @@ class Link:
         self._loop = asyncio.get_running_loop()
 
     async def send(self, frames: Sequence[Frame], on_send: Callable[[], None] = lambda: None) -> None:
-        """Returns when the analyser has acknowledged all frames. `on_send` is called before the first one. Raises
-        Unavailable or MaybeSent. When it is cancelled, the session ends before its next frame."""
+        """Sends the frames of a message, and returns when the analyser has acknowledged all of them.
+
+        `on_send` is called before the first frame. Raises Unavailable or MaybeSent. When it is cancelled, the session
+        ends before its next frame.
+        """
         if self._has_ended:
             raise Unavailable(f"the connection to {self.connection.peer} has ended; nothing was sent")
         outgoing = _Outgoing(frames, on_send, self._loop.create_future())
@@ -81,7 +91,7 @@ class Link:
         await outgoing.done
 
     async def run(self, idle: float | None) -> None:
-        """Returns when the connection has ended, or was not used for `idle` seconds."""
+        """Receives and sends until the connection has ended, or was not used for `idle` seconds."""
         cause = "the connection was closed"
         try:
             while True:

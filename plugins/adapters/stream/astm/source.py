@@ -90,7 +90,7 @@ class Journal:
             self._taken.remove(slot.number)
 
     async def write(self, slot: int, page: int, content: bytes) -> None:
-        """Returns when the page is on disk, however long the store fails."""
+        """Saves one page of a slot. Returns when it is on disk, however long the store fails."""
         async with self._counting:
             if slot >= self._slot_count:
                 await self._save("slots", b"%d" % (slot + 1))
@@ -118,7 +118,7 @@ class Slot:
     size: int = 0
 
     async def extend(self, text: bytes | bytearray) -> None:
-        """Saves a text that begins with the saved one."""
+        """Saves the new end of `text`, which must begin with the text that is saved already."""
         while self.size < len(text):
             page = self.size // PAGE_BYTES
             content = bytes(text[page * PAGE_BYTES : (page + 1) * PAGE_BYTES])
@@ -126,7 +126,7 @@ class Slot:
             await self._journal.write(self.number, page, _USED + content)
 
     async def clear(self) -> None:
-        """Deletes from the end, so that a crash leaves no page behind a gap."""
+        """Deletes the saved text. It begins with the last page, so that a crash leaves no page behind a gap."""
         while self.size:
             page = (self.size - 1) // PAGE_BYTES
             await self._journal.write(self.number, page, _FREE)
@@ -220,7 +220,11 @@ class Limits(NamedTuple):
 
 
 class AstmSource:
-    """`transport` makes the source that calls its argument with each connection."""
+    """The source for an ASTM analyser. It first stores the unfinished messages of the last run, then serves
+    connections.
+
+    `transport` makes the source that calls its argument with each connection.
+    """
 
     def __init__(self, transport: Callable[[Any], Source], line: Line, limits: Limits, context: Context) -> None:
         self.transport = transport(self._serve)
@@ -268,7 +272,10 @@ def _incoming(transfer: Transfer, peer: str) -> Incoming:
 
 
 def _as_records(reply: bytes) -> bytes:
-    """The step `reply` writes a tree of records as JSON. Raises EncodeError when it does not fit."""
+    """Converts a reply that is a tree of records in JSON, as the step `reply` writes it, to ASTM records.
+
+    Any other reply stays as it is. Raises EncodeError when the tree does not fit the format.
+    """
     with suppress(msgspec.DecodeError, UnicodeDecodeError):
         tree = _decode_json(reply)
         if isinstance(tree, dict) and tree.keys() & set("HPQL"):
