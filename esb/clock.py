@@ -28,8 +28,11 @@ most this much too late."""
 
 
 class SystemClock:
-    """Reads the wall clock once, then counts the time since boot, which includes the time that the machine was
-    suspended."""
+    """The real clock, which does not follow changes of the wall clock.
+
+    It reads the wall clock once. Then it counts the time since boot, which includes the time that the machine was
+    suspended.
+    """
 
     def __init__(self) -> None:
         # A wait for a core between the two readings would make the clock late for good.
@@ -101,7 +104,9 @@ async def sleep_or_event(clock: Clock, seconds: float, event: asyncio.Event) -> 
 
 
 async def wait_for_event(event: asyncio.Event, seconds: float | None) -> bool:
-    """Whether the event is set within this time of the event loop. None waits without a limit."""
+    """Waits for an event for at most `seconds` of real time, and returns whether it was set. None waits without a
+    limit.
+    """
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             return await event.wait()

@@ -285,7 +285,10 @@ class DeliveryError(EsbError):
             self.code = code
 
     def without_words(self) -> DeliveryError:
-        """Marks an error whose message has the words of the target already."""
+        """Keeps the evidence out of the dead letter's reason, and returns this error.
+
+        Use it when the message of the error quotes the target's response already.
+        """
         self.words = ""
         return self
 
@@ -317,18 +320,24 @@ class Unauthorized(DeliveryError):
     _lacks_right = False
 
     def as_missing_right(self) -> Unauthorized:
-        """Marks the refusal of one table, path or queue. It does not count for other uses of the login."""
+        """Marks this error as a missing right for one table, path or queue, and returns it.
+
+        Such a refusal does not count against other uses of the login.
+        """
         self._lacks_right = True
         return self
 
     @property
     def is_about_login(self) -> bool:
-        """False for a missing right, and for a login that could not be sent."""
+        """Whether the login itself was refused. False for a missing right, and for a login that could not be sent."""
         return not self._lacks_right and self.code != "D432"
 
 
 class NoCredentials(Unauthorized):
-    """A request has no login of the demanded kind. `is_usual`: its client sends one only after such a refusal."""
+    """A request has no login of the demanded kind.
+
+    `is_usual` says that this is normal: its client sends a login only after such a refusal.
+    """
 
     def __init__(self, message: str, *, is_usual: bool = False) -> None:
         super().__init__(message)
@@ -366,7 +375,7 @@ class Rejected(DeliveryError):
         self.answer_type = answer_type
 
     def with_message(self, message: str) -> Rejected:
-        """A refusal with the same code and effect, and without the frames of this one."""
+        """Returns a copy of this error with another message. It has the same code and effect, but no traceback."""
         other = Rejected(message, code=self.code)
         other.needs_consent = self.needs_consent
         other.is_about_values = self.is_about_values
@@ -495,8 +504,10 @@ def join_first(texts: Sequence[str], limit: int, separator: str = ", ") -> str:
 
 
 def failing_line(file: str, error: BaseException) -> str:
-    """` (line 12)`: the line of this file that raised the error; ` (wire.py, line 12)` for a file in this folder; ""
-    when no such code was running."""
+    """Returns a suffix for an error's text that names the line of `file` which raised the error.
+
+    That is ` (line 12)`, or ` (wire.py, line 12)` if `file` is a folder. It is "" when no code of `file` was running.
+    """
     place = ""
     traceback = error.__traceback__
     while traceback is not None:

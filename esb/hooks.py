@@ -22,7 +22,11 @@ hook_spec = pluggy.HookspecMarker("esb_features")
 
 
 def call_hook(spec: Callable[P, R | None], /, *args: P.args, **kwargs: P.kwargs) -> list[R]:
-    """Returns all results but None: that of the admin API, then in the order of `FEATURES`. Name each argument."""
+    """Calls all implementations of a hook, and returns their results that are not None.
+
+    The result of the admin API comes first, and the others follow in the order of `FEATURES`. Pass each argument by
+    name.
+    """
     caller = _find_caller(spec.__name__)
     results: list[R] = [] if caller is None else caller(*args, **kwargs)
     return results
@@ -31,7 +35,9 @@ def call_hook(spec: Callable[P, R | None], /, *args: P.args, **kwargs: P.kwargs)
 async def enter_hook(
     spec: Callable[[R], AbstractAsyncContextManager[None] | None], argument: R, stack: AsyncExitStack
 ) -> None:
-    """Like `call_hook`, and enters the block of each implementation before it calls the next one."""
+    """Calls all implementations of a hook, and enters the context manager of each in `stack` before it calls the
+    next.
+    """
     caller = _find_caller(spec.__name__)
     if caller is None:
         return
@@ -51,13 +57,17 @@ def list_features() -> Sequence[str]:
 
 
 def _find_caller(name: str) -> pluggy.HookCaller | None:
-    """Returns None for a hook that nothing implements."""
+    """Returns pluggy's caller for a hook, or None if nothing implements the hook."""
     return getattr(_load_hooks().hook, name, None)
 
 
 @cache
 def _load_hooks() -> pluggy.PluginManager:
-    """Registers the implementations. A test compares them with the declarations, which would load every layer."""
+    """Returns the plugin manager, with the hook implementations of the admin API and of all features.
+
+    The declarations are not registered, because importing them would load every layer. A test compares them with the
+    implementations.
+    """
     manager = pluggy.PluginManager("esb_features")
     for name in reversed(["admin", *(f"features.{name}" for name in list_features())]):  # pluggy calls the last first
         manager.register(import_module(f"esb.{name}"))

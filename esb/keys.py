@@ -16,7 +16,9 @@ MIN_KEY_CHARS: Final = 32
 
 
 class Key(Struct, frozen=True):
-    """One key. Its `id` has eight hexadecimal digits, follows from the key, and tells nothing about it."""
+    """One cryptographic key. Its `id` has eight hexadecimal digits, is derived from the key, and reveals nothing about
+    it.
+    """
 
     id: str
     material: bytes
@@ -36,13 +38,14 @@ class Keys(Struct, frozen=True):
 
     @property
     def current(self) -> Key:
+        """The first key, which is used for all new data."""
         return self.all[0]
 
     def find(self, key_id: str) -> Key | None:
         return next((key for key in self.all if key.id == key_id), None)
 
     def with_others(self, others: Keys) -> Keys:
-        """These keys, and behind them the others."""
+        """Returns these keys followed by `others`, without duplicates."""
         return Keys(tuple(dict.fromkeys((*self.all, *others.all))))
 
 

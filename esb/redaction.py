@@ -1,5 +1,7 @@
-"""Reads secrets by reference, knows their names, and writes values into the texts of errors. The masks for hidden
-values are in `esb.message.masking`."""
+"""Reads secrets, recognises field names that mark a secret, and quotes values safely in the texts of errors.
+
+The masks for hidden values are in `esb.message.masking`.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +72,7 @@ def is_login_header(name: str) -> bool:
 
 
 def hide_quoted(text: str) -> str:
-    """A reason without the values that it quotes."""
+    """Returns a reason with `***` in place of the values that it quotes."""
     return _ADVICE_OR_VALUES.sub(lambda found: found[1] or HIDDEN, text)
 
 
@@ -134,13 +136,17 @@ def noting_protected_uses() -> Iterator[set[str]]:
 
 
 def note_protected_use(name: str) -> None:
+    """Records the use of a secret or of a stored body for the enclosing `noting_protected_uses`, if there is one."""
     if (used := _PROTECTED_USES.get()) is not None:
         used.add(name)
 
 
 class Secrets:
-    """`[secrets]`: names to `env:VAR`, `file:PATH` (relative to `folder`), `credential:NAME` (systemd), or the
-    scheme of a plugin."""
+    """Reads the values of the secrets that `[secrets]` declares.
+
+    Each name refers to `env:VAR`, `file:PATH` (relative to `folder`), `credential:NAME` (systemd), or the scheme of a
+    plugin.
+    """
 
     def __init__(self, references: Mapping[str, str], folder: Path) -> None:
         self._references = references
@@ -210,7 +216,9 @@ class Secrets:
             raise SecretMissing(f'secret "{name}": {path} cannot be read: {reason}') from error
 
     def known_values(self) -> frozenset[str]:
-        """The values read so far that are long enough to search for."""
+        """Returns the values of the secrets that were read so far, if they are long enough to be searched for in
+        texts.
+        """
         return self._known
 
     def set_known_values(self, values: frozenset[str]) -> None:

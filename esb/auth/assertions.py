@@ -42,7 +42,7 @@ class SigningKey(Struct, frozen=True):
 
 
 def sign_assertion(spec: AuthSpec, resolve: Resolve, now: float) -> str:
-    """A JWT for one token request. Raises Unauthorized."""
+    """Builds and signs the JWT for one token request. Raises Unauthorized if the private key cannot sign it."""
     from joserfc import jws
     from joserfc.errors import JoseError
 
@@ -95,7 +95,10 @@ def _signing_key(spec: AuthSpec, resolve: Resolve) -> SigningKey:
 
 @lru_cache(maxsize=16)
 def _read_key(text: str) -> SigningKey:
-    """Cached, since the check of an RSA key takes a tenth of a second."""
+    """Parses a private key that is given as PEM, as JWK or as the JSON of a service account.
+
+    The result is cached, since the check of an RSA key takes a tenth of a second.
+    """
     if not text.lstrip().startswith("{"):
         return _read_pem(text)
     fields = msgspec.json.decode(text, type=dict[str, Any])
@@ -111,8 +114,10 @@ def _read_key(text: str) -> SigningKey:
 
 
 def _read_pem(text: str) -> SigningKey:
-    """A key in an environment variable often has the two characters `\\n` for a line end. A certificate of the key
-    gives the thumbprint."""
+    r"""Parses a private key in PEM. If the text also has a certificate of the key, that gives the thumbprints.
+
+    The two characters `\n` count as a line end, because a key in an environment variable often has them.
+    """
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes, serialization
     from cryptography.hazmat.primitives.asymmetric import rsa

@@ -105,10 +105,13 @@ def _resolve(secrets: SecretReader, name: str, value: str | None, key: str) -> s
 
 
 def resolver(secrets: SecretReader, spec: AuthSpec) -> Resolve:
+    """Returns the function that reads the configured values of a login, and replaces `secret:NAME` by the secret."""
     return partial(_resolve, secrets, spec.name)
 
 
 class _OutboundLogin(_Login):
+    """The base of the logins to other systems that read their credentials straight from the configuration."""
+
     def __init__(self, spec: AuthSpec, secrets: SecretReader) -> None:
         super().__init__(spec)
         self._spec = spec
@@ -116,7 +119,7 @@ class _OutboundLogin(_Login):
 
 
 class StaticLogin(_OutboundLogin):
-    """The kinds bearer, basic and header: the headers are built from the secrets at each use."""
+    """The login of the kinds bearer, basic and header. It builds its headers from the secrets at each use."""
 
     async def headers(self) -> Mapping[str, str]:
         spec = self._spec
@@ -129,7 +132,7 @@ class StaticLogin(_OutboundLogin):
 
 
 class NtlmLogin(_OutboundLogin):
-    """The kind ntlm. It has no headers: an adapter logs in each connection with the `credentials`."""
+    """The login of the kind ntlm. It has no headers: an adapter logs in each connection with the `credentials`."""
 
     def credentials(self) -> tuple[str, str]:
         return self._resolve(self._spec.value, "ntlm"), self._resolve(self._spec.password, "password")
@@ -140,8 +143,11 @@ class NtlmLogin(_OutboundLogin):
 
 
 class OAuth2Login(_Login):
-    """The login of one component. All components share the tokens, and each fetches them with its own client.
-    With `refused` it has `responses`, and a `session` for the HTTP adapters."""
+    """The OAuth 2 login of one source or target, which sends an access token as a bearer token.
+
+    All components share the tokens, and each fetches them with its own client. If the key `refused` is set, the login
+    has `responses`, and a `session` for the HTTP adapters.
+    """
 
     def __init__(
         self,
@@ -169,8 +175,12 @@ class OAuth2Login(_Login):
 
 
 class CallLogin(_Login):
-    """The kind login, for one component. All components share the tickets, and each sends the login call with its own
-    client. `base` is the login that `auth` names."""
+    """The login of the kind `login` for one source or target: a login request gives a ticket for the following
+    requests.
+
+    All components share the tickets, and each sends the login call with its own client. `base` is the login that the
+    key `auth` names.
+    """
 
     def __init__(self, tickets: Tickets, base: Auth | None, guard: LoginGuard = nullcontext) -> None:
         super().__init__(tickets.spec)
@@ -212,14 +222,19 @@ class CallLogin(_Login):
         return issued
 
     def attempt(self, headers: Mapping[str, str], /) -> CallAttempt | None:
-        """None for a request that does not carry this login."""
+        """Returns the `CallAttempt` for the ticket that these request headers carry, or None if they lack this
+        login.
+        """
         for ticket, issued in reversed(self._issued):
             if issued.items() <= headers.items():
                 return CallAttempt(self, ticket, issued)
         return None
 
     def hidden_values(self) -> list[str]:
-        """The values of the last two sets of headers: a request may have been sent with both."""
+        """Returns the secret values of the last two tickets and their headers, which must be hidden in errors.
+
+        There are two, because one request may have been sent with both.
+        """
         values: list[str] = []
         for ticket, issued in islice(reversed(self._issued), 2):
             values += [*ticket.hidden_values(), *(value.split(" ", 1)[-1] for value in issued.values())]
@@ -234,9 +249,11 @@ class CallAttempt(Struct, eq=False):
     issued: Mapping[str, str]
 
     def beside_headers(self) -> tuple[Mapping[str, str], Mapping[str, str], list[str]]:
+        """Returns the ticket's query parameters, its fields for the body, and the values to hide in errors."""
         return self.ticket.query, self.ticket.fields, self.ticket.hidden_values()
 
     def is_refused(self, status: int, headers: Mapping[str, str], read_body: Callable[[], Any], /) -> bool:
+        """Whether a response refuses the ticket, which is then invalidated. Also stores the cookies of the response."""
         tickets = self.login.tickets
         tickets.store_cookies(self.ticket, headers)
         if not tickets.responses.is_refusal(status, headers, read_body):
@@ -247,11 +264,13 @@ class CallAttempt(Struct, eq=False):
         return True
 
     async def renew(self, headers: Mapping[str, str], /) -> Mapping[str, str]:
+        """Gets a valid ticket, and returns the request's headers with that ticket in place of the old one."""
         others = {name: value for name, value in headers.items() if name not in self.issued}
         self.ticket, self.issued = await self.login.issue()
         return merge_headers(others, self.issued)
 
     def refusal(self, status: int, body: bytes, /) -> Unauthorized:
+        """Returns the error for a response that has refused the session, with the secrets hidden in its evidence."""
         evidence = without_secrets(body, self.login.hidden_values())[:MAX_EVIDENCE_BYTES]
         name = self.login.tickets.spec.name
         return Unauthorized(f"answered {status}, and so refused the session of [auth.{name}]", evidence=evidence)
@@ -261,7 +280,10 @@ class CallAttempt(Struct, eq=False):
 
 
 class CallerLogin(_Login):
-    """The kinds users, certificates, jwks, introspection, ldap and plugin: `check` finds the caller."""
+    """Authenticates the callers of our endpoints with the function `check`, and gives them their configured scopes.
+
+    It serves the kinds users, certificates, jwks, introspection, ldap and plugin.
+    """
 
     def __init__(self, spec: AuthSpec, check: Callable[[Credentials], Awaitable[Caller]]) -> None:
         super().__init__(spec)
@@ -280,7 +302,7 @@ class CallerLogin(_Login):
 
 
 class OpenIdLogin(CallerLogin):
-    """The kind oidc. Its `client` also signs browsers in."""
+    """Authenticates callers with OpenID Connect (the kind oidc). Its `client` also signs browsers in."""
 
     def __init__(self, spec: AuthSpec, client: OpenIdClient) -> None:
         super().__init__(spec, client.authenticate)
@@ -303,12 +325,18 @@ class ApiKeyFile(_Login):
         return self._find_key(headers).id
 
     async def authenticate(self, credentials: Credentials, /) -> Caller:
-        """A key has the scopes of its id, or else those of its name, which outlasts a change of the key."""
+        """Returns the caller whose API key the request carries.
+
+        A key has the scopes of its id, or else those of its name, which outlasts a change of the key.
+        """
         key = self._find_key(credentials.headers)
         return Caller(key.id, self._scopes.get(key.id, self._scopes.get(key.name, ())), {"name": key.name})
 
     def _find_key(self, headers: Mapping[str, str]) -> ApiKey:
-        """Raises Unauthorized for an unknown or expired key, Busy while the file cannot be read."""
+        """Returns the API key that the headers carry.
+
+        Raises Unauthorized for an unknown or expired key, and Busy while the file cannot be read.
+        """
         sent = _sent_key(headers)
         match = _SENT_KEY.fullmatch(sent)
         self._reload_if_changed()
@@ -478,14 +506,17 @@ def _open_token_check(
 
 
 def for_component(auth: Auth | None, guard: LoginGuard = nullcontext) -> Auth | None:
-    """The login as one component gets it: its token client has the component's certificates and proxy."""
+    """Returns a login for one source or target. Its tokens are shared, but it fetches them with its own client.
+
+    That client has the component's certificates and proxy. A login without tokens is returned unchanged.
+    """
     if isinstance(auth, CallLogin):
         return CallLogin(auth.tickets, for_component(auth.base), guard)
     return OAuth2Login(auth.tokens, auth.responses, guard=guard) if isinstance(auth, OAuth2Login) else auth
 
 
 def with_login_guard(context: Context, guard: LoginGuard) -> Context:
-    """The context of a source or target that opens its sessions, and asks for its tokens, within the guard."""
+    """Returns a copy of a component's context in which each login and each token request runs within `guard`."""
     return replace(context, logging_in=guard, auth=for_component(context.auth, guard))
 
 

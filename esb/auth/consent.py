@@ -19,7 +19,10 @@ MAX_HEAD_BYTES: Final = 65_536
 
 
 class Consent:
-    """One request for consent. The first response with its `state` ends it, whether it was received or pasted."""
+    """One run of the OAuth authorization code flow, in which a user gives consent in a browser.
+
+    The first response with its `state` ends it, whether that was received by the listener or pasted by the user.
+    """
 
     def __init__(self, spec: AuthSpec, redirect: str) -> None:
         self._spec = spec
@@ -48,7 +51,10 @@ class Consent:
         return f"{page}?{urlencode(fields, quote_via=quote)}"
 
     def take(self, address: str) -> bool:
-        """Takes the address to which the provider has sent the browser. False if it does not answer this request."""
+        """Reads the provider's response from the address to which the browser was redirected.
+
+        Returns False if the address does not answer this request for consent.
+        """
         fields = dict(parse_qsl(address.strip().strip("\"'").partition("?")[2].partition("#")[0]))
         is_ours = secrets.compare_digest(fields.get("state", "").encode(), self._state.encode())
         if not is_ours or fields.keys().isdisjoint(("code", "error")):
@@ -58,6 +64,7 @@ class Consent:
         return True
 
     def give_up(self, reason: str) -> None:
+        """Ends the wait for a response, so that `code` raises Unauthorized with this reason."""
         if not self._response.done():
             self._response.set_exception(Unauthorized(reason, code="D522"))
 
@@ -80,7 +87,10 @@ class Consent:
 
 
 class _Browser(asyncio.Protocol):
-    """Answers one request. A browser also asks for an icon, and opens connections that it does not use."""
+    """Answers one HTTP request of the browser at the redirect address, and gives its address to the `Consent`.
+
+    A browser also asks for an icon, and opens connections that it does not use.
+    """
 
     def __init__(self, consent: Consent) -> None:
         self._consent = consent

@@ -61,17 +61,24 @@ class Ticket(Struct, eq=False):
     fields: Mapping[str, str] = {}
 
     def all_headers(self) -> dict[str, str]:
-        """`send` replaces the cookies, if it has a header Cookie."""
+        """Returns the headers for a request with this ticket, including its cookies.
+
+        A header Cookie in the key `send` replaces the cookies.
+        """
         if not self.cookies or "cookie" in map(str.lower, self.headers):
             return dict(self.headers)
         return {**self.headers, "Cookie": "; ".join(map("=".join, self.cookies.items()))}
 
     def hidden_values(self) -> list[str]:
+        """Returns the ticket's secret values that are long enough to be searched for and hidden in errors."""
         return [value for value in (*self.fetched, *self.cookies.values()) if len(value) >= MIN_SECRET_CHARS]
 
 
 class LoginResponses:
-    """Reads responses for the expressions of one `[auth.NAME]` with `login` or `oauth2`."""
+    """Decides whether a response refuses a login, and gives the login's expressions their variables.
+
+    It belongs to one `[auth.NAME]` with `login` or `oauth2`.
+    """
 
     def __init__(self, spec: AuthSpec, clock: Clock) -> None:
         self.spec = spec
@@ -97,18 +104,23 @@ class LoginResponses:
             return False
 
     def scope(self, status: int, headers: Mapping[str, str], tree: Any) -> dict[str, Any]:
+        """Returns the variables that an expression can read from a response: status, header, cookie and body."""
         cookies = _with_cookies({}, headers, self._clock.now())
         return {"status": status, "header": CaselessHeaders(headers), "cookie": cookies, "body": tree}
 
     def warn(self, text: str) -> None:
+        """Logs a warning about this login. Only the first warning is logged."""
         if not self._has_warned:
             self._has_warned = True
             log.warning("[auth.%s]: %s", self.spec.name, text)
 
 
 class Tickets:
-    """The ticket of one `[auth.NAME]`. It is kept until shortly before its end, or until a peer refuses it. Concurrent
-    callers share one login call and its failure, so that a wrong password is not tried once for each of them."""
+    """Gets and caches the session ticket of one `[auth.NAME]` with `login`.
+
+    The ticket is kept until shortly before its end, or until a peer refuses it. Concurrent callers share one login call
+    and its failure, so that a wrong password is not tried once for each of them.
+    """
 
     def __init__(self, spec: AuthSpec, resolve: Resolve, clock: Clock) -> None:
         self.spec = spec
@@ -120,7 +132,10 @@ class Tickets:
         self._running: asyncio.Task[Ticket] | None = None
 
     async def get(self, send: SendCall, base: Mapping[str, str], guard: LoginGuard) -> Ticket:
-        """A valid ticket. `base` are the headers of the login that `auth` names. Raises Unauthorized or Unavailable."""
+        """Returns a valid ticket, and sends the login call if there is none. Raises Unauthorized or Unavailable.
+
+        `base` has the headers of the login that the key `auth` names.
+        """
         if self.current is not None and self._clock.now() < self.current.renew_at:
             return self.current
         if self._running is None:
@@ -130,7 +145,7 @@ class Tickets:
         return await asyncio.shield(self._running)
 
     def invalidate(self, ticket: Ticket | None) -> None:
-        """A late refusal of an earlier ticket does not end the present one."""
+        """Forgets this ticket if it is the current one. So a late refusal of an earlier ticket changes nothing."""
         if ticket is self.current:
             self.current = None
 
@@ -172,7 +187,10 @@ class Tickets:
         return self.current
 
     def _read_ticket(self, scope: Mapping[str, Any], texts: SecretTexts, requested_at: float) -> Ticket:
-        """Raises ValueError, whose text has no value of the response."""
+        """Builds the ticket from the response to the login call.
+
+        Raises ValueError if the response shows no successful login. The error's text has no value of the response.
+        """
         call = self.spec.call
         if call.ok is not None:
             self._check_ok(call.ok, scope)
@@ -189,7 +207,11 @@ class Tickets:
         return Ticket(headers, cookies, fetched | texts.values, self._renew_at(scope, requested_at), query, fields)
 
     def _check_ok(self, text: str, scope: Mapping[str, Any]) -> None:
-        """Raises ValueError. The body of a redirect shows no success, but its address and its cookies may."""
+        """Raises ValueError unless the expression `ok` is true for the response to the login call.
+
+        For a redirect, `ok` must read the status, a header or a cookie, because the body of a redirect shows no
+        success.
+        """
         try:
             ok = self._environment.compile(text)
             if scope["status"] >= 300 and not any(map(ok.reads, ("status", "header", "cookie"))):
@@ -200,7 +222,11 @@ class Tickets:
             raise ValueError("`ok` cannot be decided") from None
 
     def _fill(self, name: str, template: str, scope: Mapping[str, Any], texts: SecretTexts) -> str:
-        """Secrets are put into the template's own text only: a response cannot name one."""
+        """Fills the template of a header, parameter or field with secrets and with values of the login response.
+
+        Secrets are put into the template's own text only, so a response cannot name one. Raises ValueError for a value
+        that is missing, empty or not printable.
+        """
         escaped = REFERENCE.sub(lambda found: "{" + found[0] + "}" if found[1] else found[0], template)
         parts = []
         for segment in self._environment.compile_template(escaped).segments:
@@ -219,6 +245,7 @@ class Tickets:
         return value
 
     def _renew_at(self, scope: Mapping[str, Any], requested_at: float) -> float:
+        """Returns the time at which a ticket must be renewed, or infinity if its lifetime is unknown."""
         if (text := self.spec.call.lifetime) is None:
             return math.inf
         with suppress(ExpressionError, ValueError, OverflowError):
@@ -234,7 +261,10 @@ class Tickets:
 def _build_request(
     spec: AuthSpec, texts: SecretTexts, base: Mapping[str, str]
 ) -> tuple[str, str, dict[str, str], bytes]:
-    """Method, URL, headers and body, with each secret escaped for its place. Raises Unauthorized."""
+    """Returns the method, URL, headers and body of the login call, with each secret escaped for its place.
+
+    Raises Unauthorized if a secret cannot be read.
+    """
     call = spec.call
     method, url = spec.value.split()
     given = texts.fields(call.headers)
@@ -257,7 +287,7 @@ def _build_request(
 
 
 def merge_headers(first: Mapping[str, str], second: Mapping[str, str]) -> dict[str, str]:
-    """A header of `second` replaces one of `first` in any spelling."""
+    """Merges two sets of headers. A header of `second` replaces one of `first`, whatever the case of their names."""
     names = {name.lower() for name in second}
     return {name: value for name, value in first.items() if name.lower() not in names} | dict(second)
 

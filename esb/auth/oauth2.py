@@ -38,6 +38,8 @@ _SECRET_FIELDS: Final = ("refresh_token", "assertion", "client_assertion", "code
 
 
 class AccessToken(Struct, frozen=True):
+    """An access token, with the time at which it must be renewed."""
+
     text: str
     renew_at: float
 
@@ -111,8 +113,11 @@ def _open_private(path: str, flags: int) -> int:
 
 
 class Tokens:
-    """The access token of one `[auth.NAME]`. It is cached until shortly before it expires or until a peer refuses it.
-    Concurrent callers share one token request. `folder` keeps the refresh tokens."""
+    """Gets and caches the OAuth access token of one `[auth.NAME]`.
+
+    The token is cached until shortly before it expires, or until a peer refuses it. Concurrent callers share one token
+    request. `folder` keeps the refresh tokens.
+    """
 
     def __init__(self, spec: AuthSpec, resolve: Resolve, clock: Clock, folder: Path) -> None:
         self.spec = spec
@@ -132,6 +137,7 @@ class Tokens:
         self._sends_scope = True
 
     def invalidate(self) -> None:
+        """Marks the present access token as refused, so that the next `get` fetches a new one."""
         self._refused = self._token
 
     async def get(self, post: PostForm | None, guard: LoginGuard = nullcontext) -> str:
@@ -191,7 +197,10 @@ class Tokens:
         return self._files.setdefault(configured, GrantFile(self._folder, configured, consent))
 
     async def _refresh(self, post: PostForm, guard: LoginGuard) -> AccessToken:
-        """Takes the token of another worker, or asks for one. A new refresh token is on disk before this returns."""
+        """Returns an access token that another worker has saved, or gets a new one with the refresh token.
+
+        A new refresh token is on disk before this returns.
+        """
         file = self._grant_file()
         request = self.spec.token_request
         more = "".join(f" {name}={value}" for name, value in {**request.api_fields, **request.form}.items())
@@ -214,9 +223,13 @@ class Tokens:
             return tokens[purpose]
 
     async def _ask(self, post: PostForm, grant: Mapping[str, str]) -> Mapping[str, Any]:
-        """The fields of a response that is no refusal. Providers want the client's login in a header or in the form, so
-        the other place is tried after a refusal: at once if the refusal names a field of the client, or if no later
-        request follows. Once a place has worked, the other one waits for the next request: each refusal counts."""
+        """Sends a token request, and returns the fields of the response. Raises Unauthorized or Unavailable for a
+        refusal.
+
+        Providers want the client's login either in a header or in the form, so the other place is tried after a
+        refusal. It is tried at once if the refusal names a field of the client, or if no later request follows. Once a
+        place has worked, the other one waits for the next request, because the provider counts each refusal.
+        """
         texts = SecretTexts(self._resolve)
         for _ in range(2):
             status, body = await self._post(post, grant, texts, with_scope=self._sends_scope)
@@ -234,13 +247,17 @@ class Tokens:
         raise _refusal(status, body, texts.values)
 
     def _may_refuse_scope(self, grant: Mapping[str, str], status: int, body: bytes) -> bool:
-        """The scope of a refresh is optional (RFC 6749, 6). Some providers need it, and others refuse it."""
+        """Whether the provider may have refused a refresh only because the request named a scope.
+
+        The scope of a refresh is optional (RFC 6749, 6). Some providers need it, and others refuse it.
+        """
         has_scope = "refresh_token" in grant and bool(self.spec.scope) and self._sends_scope
         return has_scope and status < 500 and _fields_of(body).get("error") in ("invalid_request", "invalid_scope")
 
     async def _post_without_scope(
         self, post: PostForm, grant: Mapping[str, str], texts: SecretTexts
     ) -> tuple[int, bytes]:
+        """Repeats a token request without its scope. If that works, later requests leave the scope out too."""
         status, body = await self._post(post, grant, texts, with_scope=False)
         if status == 200 and _fields_of(body).get("access_token"):
             self._sends_scope = False
@@ -260,7 +277,10 @@ class Tokens:
             raise Unavailable(f"the token endpoint: {error}", code="D433") from error
 
     def _build_request(self, grant: Mapping[str, str], texts: SecretTexts) -> tuple[dict[str, str], dict[str, str]]:
-        """The form and the headers, with the client's login. An assertion is valid for one request."""
+        """Returns the form and the headers of a token request, with the client's login.
+
+        An assertion in the form is valid for one request only.
+        """
         spec = self.spec
         request = self.spec.token_request
         form = dict(grant)
@@ -295,7 +315,7 @@ def _fields_of(body: bytes) -> Mapping[str, Any]:
 
 
 def _read_token(fields: Mapping[str, Any], requested_at: float) -> AccessToken:
-    """Raises Unavailable."""
+    """Returns the access token in a response of the token endpoint. Raises Unavailable if it has no usable one."""
     try:
         text = fields["access_token"]
         lifetime_s = float(fields.get("expires_in") or DEFAULT_LIFETIME_S)
@@ -307,10 +327,12 @@ def _read_token(fields: Mapping[str, Any], requested_at: float) -> AccessToken:
 
 
 def renewal_time(requested_at: float, lifetime_s: float) -> float:
+    """Returns the time at which a token is renewed, which is shortly before its lifetime ends."""
     return requested_at + lifetime_s - min(TOKEN_MARGIN_S, lifetime_s / 10)
 
 
 def _refusal(status: int, body: bytes, secrets: Collection[str]) -> DeliveryError:
+    """Returns the error for a refused token request: Unavailable if the cause is transient, else Unauthorized."""
     body = without_secrets(body, secrets)
     name = _fields_of(body).get("error")
     text = f"the token endpoint answered {status}" + (f": {one_line(name)}" if isinstance(name, str) else "")

@@ -16,7 +16,10 @@ Resolve = Callable[[str | None, str], str]
 
 
 class SecretTexts:
-    """Fills the texts of one request. `values` are the secrets that it has used."""
+    """Replaces each `secret:NAME` in the texts of one request by its value.
+
+    `values` collects the secrets that were used, so that they can be hidden in the response.
+    """
 
     def __init__(self, resolve: Resolve) -> None:
         self._resolve = resolve
@@ -27,6 +30,7 @@ class SecretTexts:
         return REFERENCE.sub(lambda found: escape(self._read(found[1] or found[2])), text)
 
     def tree(self, value: Any) -> Any:
+        """Returns nested maps and lists with the secrets filled into all their strings."""
         if isinstance(value, Mapping):
             return {name: self.tree(item) for name, item in value.items()}
         if isinstance(value, list):
@@ -34,7 +38,7 @@ class SecretTexts:
         return self.text(value) if isinstance(value, str) else value
 
     def fields(self, fields: Mapping[str, str | int | bool]) -> dict[str, str]:
-        """The fields of a form, or headers."""
+        """Returns the fields of a form, or headers, as strings with the secrets filled in."""
         return {name: self.text(item) if isinstance(item, str) else str(item).lower() for name, item in fields.items()}
 
     def _read(self, name: str) -> str:
@@ -44,6 +48,6 @@ class SecretTexts:
 
 
 def without_secrets(body: bytes, secrets: Iterable[str]) -> bytes:
-    """The beginning of a refusal in UTF-8, with `***` for each secret."""
+    """Returns the beginning of a response body in UTF-8, with `***` in place of each of the secrets."""
     text = searchable_text(body)[:_MAX_REFUSAL_CHARS]
     return SecretSearch(frozenset(secrets), MIN_CUT_CHARS).hide_in_error(text).encode()

@@ -82,7 +82,7 @@ MIN_LANE_DRAIN_S = 1.0
 
 
 class Bus:
-    """A bus with its parts, made by `open_bus`."""
+    """One running bus, which owns and connects the store, sources, planners and lanes. `open_bus` creates it."""
 
     def __init__(self, setup: Setup) -> None:
         running = setup.running
@@ -268,12 +268,19 @@ class Bus:
         )
 
     def _send_unsaved(self, rows: Sequence[StoredDelivery]) -> bool:
-        """A trial reads the outcomes of messages from the store. Without a working store nothing could be counted."""
+        """Gives deliveries to their lanes before they are stored, if that is possible now. Returns whether it did.
+
+        It is not possible during a canary trial, which reads the outcomes of messages from the store. Nor is it
+        possible without a working store, because nothing could be counted.
+        """
         has_trial = len(self.slots.planner_choice.planners(rows[0].route)) > 1
         return not has_trial and self.store.refusal is None and self.outbound.send_unsaved(rows)
 
     async def adapt_config(self, loaded: Config, origin: str = "") -> Config:
-        """A configuration as this process would run it. `origin` is the hash that a rollback goes to."""
+        """Returns a loaded configuration as this process would run it, with stored names and the bus's own targets.
+
+        `origin` is the hash of the configuration that a rollback goes to.
+        """
         bound = await self.inbound.register.bind(self.slots.adapt_config(loaded), origin)
         return self.slots.add_targets(bound)
 
@@ -309,6 +316,7 @@ class Bus:
         return Maintenance(clock, jobs, self._wake_idle)
 
     async def _prune(self) -> None:
+        """Deletes the stored messages and keys whose retention has ended."""
         config = self.config
         await self.store.maintenance.run(
             retention_by_name(config), config.defaults.retain.space, source_id_lifetimes(config)
@@ -378,7 +386,9 @@ class Bus:
         self.inbound.may_open.set()
 
     async def _name_sources(self, register: Register) -> None:
-        """Gives the sources their stored names, by which their pools know them too."""
+        """Gives the sources their stored names from the register, and sets the sizes of their pools under these
+        names.
+        """
         await self.inbound.register.start(register)
         await self.review.pause_at_start(self.inbound.register.current, self.config)
         apply_pool_sizes(self.config, self.services.pools)
@@ -408,14 +418,17 @@ class Bus:
             await self.park_orphans()
 
     def _on_stall(self, stall: Stall) -> None:
+        """Counts and logs a call that has blocked the event loop."""
         self.counters.stalled(stall.call, stall.seconds)
         text = "%s: %s blocked the event loop for %.0f ms"
         code = stall.part or stall.call
         log.warning(text, stall.owner, code, stall.seconds * 1000, extra={"component": stall.owner})
 
     async def drain(self) -> bool:
-        """Closes the sources, then waits for running deliveries, for `[bus] drain` at most. True when all have
-        ended."""
+        """Does the graceful shutdown: closes the sources, then waits for the running deliveries.
+
+        It waits for `[bus] drain` at most. Returns whether all deliveries have ended in that time.
+        """
         self.accepting = False
         self.store.is_draining = True
         seconds = float(self.config.bus.drain)

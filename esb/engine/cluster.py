@@ -35,7 +35,7 @@ from esb.plugin.sources import Share
 
 
 class Workers(Protocol):
-    """The processes of this machine, each with a store: this one is `number` of `count`."""
+    """The worker processes of this machine, each with its own store. This process is worker `number` of `count`."""
 
     number: int
     count: int
@@ -49,11 +49,11 @@ class Workers(Protocol):
         """The folder of a worker's store."""
 
     def find_retired(self) -> list[int]:
-        """The other workers whose stores are from a run without workers, or with more of them."""
+        """Returns the numbers of the stores that are left from a run without workers, or with more workers."""
 
 
 class Node(Protocol):
-    """The way of deliveries from the outbox to the lanes. With `is_clustered` it leads through a broker."""
+    """The transport of deliveries from the outbox to the lanes: direct, or through a broker if `is_clustered`."""
 
     is_clustered: bool
     queues: dict[str, str]
@@ -62,25 +62,25 @@ class Node(Protocol):
     """Removed targets that still have deliveries on this way. They are not parked yet."""
 
     def lane_source(self, spec: TargetSpec) -> LaneSource:
-        """The queue of a new lane, and the receivers of its outcomes."""
+        """Creates the queue that feeds a new lane of this target, and the receivers of the lane's outcomes."""
 
     def window_of(self, lane: Lane) -> PrefetchWindow:
-        """The window on the outbox at which the way to this lane begins."""
+        """Returns the prefetch window through which the deliveries for this lane leave the outbox."""
 
     def add_lane(self, lane: Lane) -> None:
-        """Connects a lane, before the start or while the bus runs."""
+        """Connects a lane to the transport, before the start or while the bus runs."""
 
     def remove_target(self, target: str) -> None:
-        """Passes on no more deliveries of a target that the configuration has lost."""
+        """Stops passing on the deliveries of a target that was removed from the configuration."""
 
     async def finish_lane(self, lane: Lane) -> None:
         """Returns when the deliveries on the way to an ended lane are back in the outbox, or go to its successor."""
 
     async def recover_sent(self, absent_targets: Collection[str]) -> None:
-        """Takes back the deliveries that an earlier run has put on a way that no longer exists."""
+        """Takes back into the outbox the deliveries that an earlier run has sent to a queue that is no longer used."""
 
     async def start(self) -> None:
-        """Opens the way, before the lanes start."""
+        """Starts the transport. Called before the lanes start."""
 
     async def wait_until_unique(self) -> None:
         """Returns when no other process runs a copy of this store. Then the sources start."""
@@ -89,7 +89,7 @@ class Node(Protocol):
         """Returns when this node has the pauses of the nodes that were running before it."""
 
     async def stop_publishing(self) -> None:
-        """Closes the way, after the drain."""
+        """Stops sending deliveries to the broker. Called after the drain."""
 
 
 class Placement(Protocol):
@@ -104,18 +104,21 @@ class Placement(Protocol):
 
 
 class GroupRegister:
-    """The copy of the register that all nodes share. This one is for a bus without a broker, and keeps nothing."""
+    """The copy of the register that all nodes share.
+
+    This base class serves a bus without a broker, and keeps nothing.
+    """
 
     async def read(self) -> Register:
-        """Returns an empty register if the group has none, or cannot be asked."""
+        """Reads the register of the group. It is empty if the group has none, or cannot be asked."""
         return Register()
 
     def publish(self, register: Register) -> None:
-        """Passes on the register that this node uses from now on."""
+        """Sends the other nodes the register that this node uses from now on."""
 
 
 class Cluster(Struct, frozen=True, kw_only=True):
-    """All that differs when a bus has several processes."""
+    """The parts of a bus that have another implementation when it runs as several workers or nodes."""
 
     workers: Workers
     node: Node
@@ -141,7 +144,7 @@ class Cluster(Struct, frozen=True, kw_only=True):
 
 
 class ClusterContext(Struct, frozen=True, kw_only=True):
-    """The places at which the work of other processes enters a bus."""
+    """The callbacks and shared objects through which replies, deliveries and notices of other processes enter a bus."""
 
     pending_replies: PendingReplies
     replies: Mapping[str, ReplySpec]

@@ -1,4 +1,7 @@
-"""The paused `[connection]` sections. Their uses keep such a pause apart from their own, so neither ends the other."""
+"""Pauses all sources, targets and lookups that use a `[connection]` section.
+
+Each of them keeps the pause of its connection apart from its own pause, so that ending one does not end the other.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,10 @@ def connections_by_use(config: Config) -> dict[Place, str]:
 
 
 class ConnectionPauses:
-    """`lanes` and `sources` are shared with the bus."""
+    """Keeps the pauses of `[connection]` sections, and applies them to the lanes and sources that use these.
+
+    `lanes` and `sources` are shared with the bus.
+    """
 
     def __init__(
         self, config: Config, store: Store, clock: Clock, lanes: Mapping[str, Lane], sources: Sequence[SourceState]
@@ -44,7 +50,9 @@ class ConnectionPauses:
         return self._pauses.get(self._names.get(place, ""))
 
     async def restore_past(self) -> None:
-        """The pauses of earlier runs do not count towards the age of a delivery."""
+        """Gives each lane the past pauses of its connection, so that they do not count towards the age of a
+        delivery.
+        """
         past = await self._store.query(past_pauses, scope="connection")
         for lane in self._lanes.values():
             lane.flow.switch.past = past.get(self._names.get(lane.spec.place, ""), [])
@@ -59,13 +67,19 @@ class ConnectionPauses:
         self._switch_uses(self._lanes)
 
     def apply_config(self, config: Config, new_lanes: Mapping[str, Lane]) -> None:
-        """The lanes that end stay as they are, so that none opens its adapter again."""
+        """Applies the pauses to the sources and lanes of a new configuration.
+
+        The lanes that end stay as they are, so that none opens its adapter again.
+        """
         self._names = connections_by_use(config)
         kept = {name: lane for name, lane in self._lanes.items() if name in config.targets}
         self._switch_uses({**kept, **new_lanes})
 
     def apply_notice(self, notice: Notice) -> None:
-        """Applies and saves the action of another member, also for a connection that this one gets only later."""
+        """Applies and saves a pause or a resume of a connection that another worker or node has announced.
+
+        It also does so for a connection that this process gets only with a later configuration.
+        """
         name = notice.name.removeprefix(CONNECTION_PREFIX)
         if notice.on and (notice.until is None or notice.until > self._clock.now()):
             self._store.pauses.set_pause("connection", name, reason=notice.reason, until=notice.until, by=notice.by)
@@ -93,6 +107,7 @@ class ConnectionPauses:
         self.resume(name)
 
     def _switch_uses(self, lanes: Mapping[str, Lane]) -> None:
+        """Pauses or resumes these lanes and all sources, each according to the state of its connection."""
         for lane in lanes.values():
             lane.flow.switch.set(self.find(lane.spec.place), self._clock.now())
         for state in self._sources:

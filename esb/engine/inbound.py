@@ -92,7 +92,7 @@ class Inbound:
         }
 
     def start_source(self, name: str, route: RouteSpec, source: SourceSpec, pause: PauseState) -> None:
-        """Runs a source from now on. One that is paused waits for the end of its pause."""
+        """Starts the task that runs a source. A paused source first waits for the end of its pause."""
         state = SourceState(route=route, spec=source, name=name, paused=pause[0], paused_until=pause[1])
         state.set_connection_pause(self._pauses.connections.find(source.place))
         runner = SourceRunner(
@@ -127,11 +127,15 @@ class Inbound:
         return accept
 
     def _lack_of_room(self, route: str) -> str:
+        """Returns the reason why the store would refuse a message of this route now, or "" if it has room."""
         planner = self._planners.current(route)
         return str(self._context.store.admission_error(() if planner is None else planner.route.targets) or "")
 
     async def _ordered_deliveries_ended(self, route: str) -> None:
-        """The workers of one machine need no wait: the ordered deliveries of a target are all in one store."""
+        """Waits until the messages that an ordered route has stored so far are planned and their deliveries have ended.
+
+        It returns at once without a broker: on one machine, the ordered deliveries of a target are all in one store.
+        """
         planner = self._planners.current(route)
         store = self._context.store
         if self._running.config.bus.broker == "embedded" or planner is None or not planner.route.is_ordered:
@@ -165,7 +169,9 @@ class Inbound:
         return accept
 
     def acceptor_for_worker(self, route: str, source: str) -> ClosableAccept:
-        """Accepts messages that another worker received. Raises KeyError for a route that does not run."""
+        """Returns the `accept` for messages that another worker has received. Raises KeyError for a route that does not
+        run.
+        """
         sources = self._running.config.routes[route].sources
         # All sources of a route have one reply. The other worker may still run a source that is removed here.
         is_of_route = source == source_name(route, source_number(source, route))
@@ -176,13 +182,15 @@ class Inbound:
         return self._make_acceptor(route, reply, context, source)
 
     def reply_waiter(self, route: str) -> ReplyWaiter:
-        """Waits for replies to the stored messages of a route, whose repeats another worker has got."""
+        """Returns a `ReplyWaiter` for a route, to answer repeats of its stored messages that another worker has
+        received.
+        """
         spec = self._running.config.routes.get(route)
         reply = spec.sources[0].reply if spec is not None and spec.sources else ReplySpec()
         return ReplyWaiter(self._context, reply, self._planners.current)
 
     def acceptor_for_node(self, route: str, source: str, reply: ReplySpec) -> ClosableAccept:
-        """Accepts messages that another node received."""
+        """Returns the `accept` for messages that another node has received."""
         return self._make_acceptor(route, reply, replace(self._context, is_from_node=True), source)
 
     async def preview(self, route: str, source: str, message: Incoming) -> Acceptance | None:
@@ -192,7 +200,7 @@ class Inbound:
         )
 
     def acceptor_for_bus(self, route: str, name: str) -> ClosableAccept:
-        """Accepts the messages that the bus itself sends to a route."""
+        """Returns the `accept` for messages that the bus itself sends to a route."""
         return self._make_acceptor(route, ReplySpec(), self._context, name)
 
     async def inject(self, route: str, message: Incoming, mark: ProbeMark | None = None) -> Accepted:

@@ -1,4 +1,4 @@
-"""Runs the lanes. When a target gets a new lane, that one starts when the old one has finished its deliveries."""
+"""Starts and stops the lanes. A target's new lane starts when its old lane has finished its running deliveries."""
 
 from __future__ import annotations
 
@@ -35,6 +35,9 @@ class LaneManager:
         self._lanes[lane] = None if off else self._tasks.start(self._run(lane), name=f"target {lane.name}")
 
     async def _run(self, lane: Lane) -> None:
+        """Waits for the target's previous lane to end, unblocks deliveries as the new settings allow, and runs the
+        lane.
+        """
         async with self._turns[lane.name]:
             if lane.spec.is_unordered:
                 await self._unblock(lane, partial(end_lines, target=lane.name))
@@ -57,7 +60,10 @@ class LaneManager:
         return {lane.name for lane in self._lanes}
 
     async def stop(self, lane: Lane) -> None:
-        """Returns when the running deliveries of a lane have ended and are committed. The others stay in the store."""
+        """Stops a lane, and returns when its running deliveries have ended and are committed.
+
+        Its other deliveries stay in the store.
+        """
         await lane.drain()
         task = self._lanes.pop(lane, None)
         if task is not None:
@@ -76,7 +82,7 @@ class LaneManager:
 
 
 def limit_backlogs(store: Store, config: Config) -> None:
-    """Sets how much may wait for each target."""
+    """Gives the store the backlog limit of each target: how many deliveries and bytes may wait for it."""
     for target in config.targets.values():
         limit = target.backlog
         store.backlog.set_limit(

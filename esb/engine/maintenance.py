@@ -1,4 +1,4 @@
-"""Periodic jobs beside the messages: pruning, figures, digests, and polling for rows without a notification."""
+"""Runs the periodic jobs of a bus: pruning, figures, digests, and polling for rows that came without a notification."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Maintenance:
         self._jobs.insert(names.index(before) if before else len(names), (name, job))
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Runs all jobs after each interval, until it is cancelled."""
         while True:
             self.due_at = self._clock.now() + self.interval_s
             self.is_idle = True
@@ -45,7 +45,7 @@ class Maintenance:
             await self.run_once()
 
     async def run_once(self) -> None:
-        """A job that fails is logged and holds up no other."""
+        """Runs each job once, then wakes the idle lanes. A job that fails is logged, and the others still run."""
         for name, job in self._jobs:
             try:
                 await job()
@@ -56,7 +56,7 @@ class Maintenance:
         self._wake()
 
     def _log_once(self, name: str, error: Exception) -> None:
-        """Status shows the error for as long as it lasts. The log has it once."""
+        """Records the error of a job for the status, and logs it unless the job had the same error last time."""
         text = describe(error)
         if self.errors.get(name) != text:
             log.warning("maintenance: %s: %s", name, text, exc_info=None if isinstance(error, EsbError) else error)

@@ -18,7 +18,7 @@ class Counters(Protocol):
     def delivered(self, route: str, target: str, seconds: float, waited: float, /) -> None: ...
 
     def delivered_all(self, route: str, target: str, seconds: float, waited: Sequence[float], /) -> None:
-        """Several deliveries of one attempt, each with the time that it has waited."""
+        """Counts several deliveries that succeeded in one attempt. `waited` has the time that each has waited."""
 
     def failed(self, route: str, target: str, kind: str, is_retried: bool = True, /) -> None: ...
 

@@ -1,5 +1,8 @@
-"""The notices of a running bus: the guesses that may have given a message a wrong result, and in format 1 the results
-that format 2 would change."""
+"""Collects the notices of a running bus.
+
+A notice reports a guess that may have given a message a wrong result. In format 1 it may also report a result that
+format 2 would change.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ class Notices:
         self._counts: Counter[object] = Counter()
 
     def add(self, guess: Guess) -> None:
-        """Takes a guess while it is made. Any thread may call it."""
+        """Records a guess, with the message and route that are being processed right now. Any thread may call it."""
         made = add_origin(guess)
         if guess is CLEAN_RUN:
             for earlier in self.wrong_results.list_open(made.within):
@@ -53,7 +56,7 @@ class Notices:
             self.add_made(made)
 
     def add_made(self, made: MadeGuess) -> None:
-        """Takes a guess whose origin is known."""
+        """Records a guess whose message and route are known already."""
         guess = made.guess
         route = self._running.config.routes.get(made.route)
         if route is not None and route.once is not None and made.text and made.text in route.once:
@@ -65,6 +68,7 @@ class Notices:
         self._collect(made)
 
     def _collect(self, made: MadeGuess) -> None:
+        """Has the event loop add or end the notice of a guess. A guess that was seen before is skipped."""
         guess = made.guess
         with suppress(RuntimeError):  # the bus has stopped
             if guess.is_over:
@@ -76,7 +80,10 @@ class Notices:
                 self._loop.call_soon_threadsafe(self._keep, made)
 
     def _end(self, over: MadeGuess) -> None:
-        """Turns the problem of a field that is back into information, which still names the first message."""
+        """Turns the notice of a missing field into mere information, because messages have the field again.
+
+        The notice still names the first message that lacked the field.
+        """
         for made in [made for made in self._notices if made.key == over.key]:
             ended = replace(made, guess=replace(made.guess, is_information=True))
             found = self._notices.pop(made)
@@ -84,6 +91,7 @@ class Notices:
         self._counts = Counter(made.guess.is_information for made in self._notices)
 
     def _keep(self, made: MadeGuess) -> None:
+        """Adds the notice of a guess, unless it is known or the limit is reached. Logs it unless a waiver covers it."""
         config = self._running.config
         if (made.guess.difference and config.format > 1) or self._counts[made.guess.is_information] >= MAX_NOTES:
             return
@@ -144,7 +152,10 @@ class Notices:
 
 
 def _is_same_notice(made: MadeGuess, found: GuessLines, other: MadeGuess, known: GuessLines) -> bool:
-    """Several routes can share a line, as that of a map."""
+    """Whether two guesses make one notice: they have the same key, or the same meaning at the same line.
+
+    Several routes can share a line, such as a line of a map.
+    """
     is_same_line = found.problems[0].place == known.problems[0].place
     is_same_kind = made.guess.is_information == other.guess.is_information and made.guess.lacks == other.guess.lacks
     return made.key == other.key or (is_same_line and is_same_kind and "" != made.guess.meaning == other.guess.meaning)
@@ -155,7 +166,10 @@ def _routes_of(made: MadeGuess, config: Config) -> set[str]:
 
 
 def _has_section(made: MadeGuess, before: Config, after: Config) -> bool:
-    """Whether the section of the step, target or source is as it was. A guess without one stays only while all are."""
+    """Whether a reload has left unchanged the section of the step, target or source that made a guess.
+
+    For a guess without a section, the whole configuration must be unchanged.
+    """
     kind = made.within[0] if made.within else ""
     name = made.within[1] if len(made.within) > 1 else ""
     old, new = (config.raw_section(str(kind), name) or config.raw_values for config in (before, after))
@@ -163,7 +177,7 @@ def _has_section(made: MadeGuess, before: Config, after: Config) -> bool:
 
 
 def notice_title(made: MadeGuess) -> str:
-    """One sentence that names the message and its route."""
+    """Returns the title of a notice: one sentence that names the message and its route."""
     message = f"Message {made.uid} of route {made.route}" if made.uid else "A message"
     if made.guess.lacks:
         return f"{message} was the first without a field"
@@ -171,6 +185,9 @@ def notice_title(made: MadeGuess) -> str:
 
 
 def notice_reason(config: Config, problem: Problem) -> str:
-    """The line, what esb did, and what to do. It has no value of a message."""
+    """Returns the text of a notice: the line of the configuration, what esb did, and what to do.
+
+    It contains no value of a message.
+    """
     hint = f'{problem.hint}, or keep the result with a [[waive]] at = "{problem.place}"'
     return f"{format_line(config, problem)}{problem.code} {with_hint(problem.message, hint)}"

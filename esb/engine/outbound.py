@@ -63,7 +63,7 @@ class Outbound:
         self._staged = staged
 
     def make_lane(self, spec: TargetSpec, config: Config, services: BusServices) -> Lane:
-        """A lane for a target of this configuration. It does not run yet."""
+        """Creates the lane for a target of this configuration, without starting it."""
         source = self._cluster.node.lane_source(spec)
         context = replace(
             self._context,
@@ -87,12 +87,12 @@ class Outbound:
         )
 
     def add_lane(self, lane: Lane) -> None:
-        """Deliveries of the target go to this lane from now on."""
+        """Registers a lane, so that the deliveries of its target go to it from now on."""
         self.lanes[lane.name] = lane
         self.relay.windows[lane.name] = self._cluster.node.window_of(lane)
 
     def remove_lane(self, lane: Lane) -> None:
-        """The lane gets no more deliveries. Due deliveries wait in the store."""
+        """Unregisters a lane, so that it gets no more deliveries. Due deliveries wait in the store."""
         del self.lanes[lane.name]
         self.relay.windows.pop(lane.name, None)
 
@@ -109,8 +109,11 @@ class Outbound:
         return True
 
     def _can_send_unsaved(self, rows: Sequence[StoredDelivery]) -> bool:
-        """Batches, groups and other nodes write to a delivery's row before it is sent. A target that must not get a
-        second one needs the row after a crash, and so does a delivery that must keep its numbers."""
+        """Whether the lane of these deliveries can send them now, although they are not in the store.
+
+        Batches, groups and other nodes write to a delivery's row before it is sent. A target that must not get a
+        duplicate needs the row after a crash, and so does a delivery that must keep its numbers.
+        """
         lane = self.lanes.get(rows[0].target)
         if lane is None or not lane.is_connected:
             return False
@@ -131,12 +134,15 @@ class Outbound:
         self._staged.set()
 
     def wake_idle(self) -> None:
-        """Lanes without work read the store again if it has deliveries for them, in case they have missed one."""
+        """Makes each idle lane read the store again if deliveries wait there, in case the lane has missed one."""
         has_waiting = self._store.backlog.has_waiting
         self.wake([name for name, lane in self.lanes.items() if has_waiting(name) and lane.queue.idle])
 
     async def order_waiting(self, environment: Environment) -> None:
-        """Orders the deliveries that wait without a key at targets that overwrite. Called before the lanes start."""
+        """Gives order keys to the waiting deliveries that lack one, at each target that overwrites records.
+
+        Called before the lanes start.
+        """
         for name, lane in self.lanes.items():
             if lane.spec.overwrites is not None:
                 find_key = compile_overwrite_key(lane.spec.overwrites, environment)

@@ -48,8 +48,11 @@ async def _wait_for_commit(writes: Sequence[object], result: str) -> None:
 
 
 class Pauses:
-    """The pauses of one bus. `lanes` and `sources` are shared with the bus, and are filled later. `store` saves a
-    pause, and sends it to the group where there is one."""
+    """Pauses and resumes the targets, routes and connections of one bus, and saves these pauses.
+
+    `lanes` and `sources` are shared with the bus, and are filled later. `store` saves a pause, and sends it to the
+    group where there is one.
+    """
 
     def __init__(
         self,
@@ -122,8 +125,10 @@ class Pauses:
         return [*targets, *(("route", item.name) for item in routes if item.sources and not (item.off or item.paused))]
 
     def _note_restored(self, stored: StoredPause) -> None:
-        """After a restore from a backup, deliveries may repeat. Everything is paused until an operator resumes it, and
-        status says so."""
+        """Records a pause that a restore from a backup has caused, and reports it in the status.
+
+        Deliveries may repeat after a restore, so everything is paused until an operator resumes it.
+        """
         if stored.by == restored_copy.RESTORE_ACTOR:
             self._restored.add((stored.scope, stored.name))
             self._services.health("restore", "degraded", f"{stored.reason}; paused until esb resume bus")
@@ -143,7 +148,10 @@ class Pauses:
         return stored.reason, stored.until
 
     def with_replaced_pause(self, route: str, reason: str) -> str:
-        """The reason for a new pause of a route. It names the operator's pause that it replaces: a resume ends both."""
+        """Returns the reason for a new pause of a route, extended by the operator's pause that it replaces, if any.
+
+        The operator must see both reasons, because one resume ends both pauses.
+        """
         earlier = self._stored.get(("route", route))
         if earlier is None or earlier.by == "bus":
             return reason
@@ -158,7 +166,9 @@ class Pauses:
 
     @asynccontextmanager
     async def undoing_on_failure(self) -> AsyncIterator[None]:
-        """Takes back each `pause_changed_route` of the block if that raises: the old sources then continue."""
+        """Undoes each `pause_changed_route` of the block if the block raises an error, so that the old sources
+        continue.
+        """
         stored = dict(self._stored)
         states = {state.route.name: (state.paused, state.paused_until) for state in self._sources}
         try:
@@ -171,7 +181,9 @@ class Pauses:
             raise
 
     async def _undo_pause(self, pause: StoredPause, earlier: StoredPause | None, state: PauseState) -> None:
-        """Leaves a route as it is if an operator has paused or resumed it in the meantime."""
+        """Puts a route's pause back to its `earlier` state, unless an operator has paused or resumed the route
+        meanwhile.
+        """
         route = pause.name
         if any(source.paused == pause.reason for source in self._sources if source.route.name == route):
             self._set_route_pause(route, *state)
@@ -308,7 +320,10 @@ class Pauses:
             self._pause_by_notice(notice)
 
     def _accept_moves_unless_paused(self, scope: str, name: str) -> None:
-        """The end of a pause, as for the maintenance of a share, does not say that its folders have moved."""
+        """Takes the resume of a route or target that is not paused as the confirmation that its folders have moved.
+
+        The end of a real pause, such as for the maintenance of a share, confirms no move.
+        """
         is_known = scope == "route" or (scope == "target" and name in self._lanes)
         if is_known and not self._is_paused(scope, name) and self.find_paused_connection(scope, name) is None:
             self.accept_moves(scope, name)
@@ -331,6 +346,7 @@ class Pauses:
         return any(state.paused for state in self._sources if state.route.name == name)
 
     def _pause_by_notice(self, notice: Notice) -> None:
+        """Saves and applies a pause that another worker or node has announced."""
         self._store.pauses.set_pause(
             notice.scope, notice.name, reason=notice.reason, until=notice.until, by=notice.by, cause=notice.cause
         )
@@ -348,8 +364,10 @@ class Pauses:
                 self._services.health("restore", "up", "")
 
     async def check_clock(self) -> None:
-        """After a jump of the clock by more than an hour nothing expires and nothing is deleted until an operator
-        confirms the time, or the configuration does. This also holds after further starts."""
+        """Suspends expiry and deletion at the start if the clock has jumped by more than an hour.
+
+        They stay suspended, also after further starts, until an operator or the configuration confirms the time.
+        """
         jump = self._store.start.clock_jump
         if abs(jump) > 3600 and self._config.bus.clock_jump == "hold":
             self.clock_problem = f"jumped by {jump:.0f} s"
@@ -363,14 +381,14 @@ class Pauses:
         self._suspend_expiry()
 
     def _suspend_expiry(self) -> None:
-        """Passes to the store and the lanes whether the time is confirmed."""
+        """Suspends expiry in the store and the lanes while the time is not confirmed, and else lets it continue."""
         held = bool(self.clock_problem)
         self._store.maintenance.set_clock_unconfirmed(held)
         for lane in self._lanes.values():
             lane.settings.expiry_suspended = held
 
     def end_route_pause(self, state: SourceState) -> None:
-        """The pause of a route has reached its end."""
+        """Resumes the route of a source, because the time of its pause is over."""
         log.info("the pause of route %s has ended: %s", state.route.name, state.paused)
         self._store.pauses.clear_pause("route", state.route.name, by=BY_TIME)
         self._set_route_pause(state.route.name, None, None)

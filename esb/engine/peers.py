@@ -46,6 +46,7 @@ class Notice(Struct, frozen=True, array_like=True):
 
     @property
     def automatic(self) -> bool:
+        """Whether the bus itself took this action, and not an operator."""
         return self.by == "bus"
 
 
@@ -68,7 +69,7 @@ class NodeReplies(Struct, frozen=True):
 
 
 class Disconnected(Exception):
-    """There is no connection, or the broker reads nothing from it. Nothing was sent."""
+    """Nothing was sent to the other nodes, because the broker is not connected or reads nothing from the connection."""
 
 
 class PauseStore(Protocol):
@@ -82,7 +83,10 @@ class PauseStore(Protocol):
 
 
 class Peers(PauseStore, Protocol):
-    """The other members of the bus, workers or nodes, if it `is_clustered`. Each saved pause is sent to them."""
+    """The interface to the other workers or nodes of the bus, which exist if `is_clustered`.
+
+    Each pause that is saved through it is sent to them.
+    """
 
     is_clustered: bool
     local_id: str

@@ -9,7 +9,10 @@ from esb.network.server_pool import ServerPools
 
 
 def apply_pool_sizes(config: Config, pools: ServerPools) -> None:
-    """A `concurrency` up to the default only restrains a target, and so asks for no connections."""
+    """Gives the connection pools their configured sizes, and names the targets whose `concurrency` was raised.
+
+    A `concurrency` up to the default only restrains a target, and so asks for no connections.
+    """
     raised = {
         f"target.{name}"
         for name, target in config.targets.items()
@@ -19,7 +22,7 @@ def apply_pool_sizes(config: Config, pools: ServerPools) -> None:
 
 
 def _pool_sizes(config: Config) -> dict[str, int]:
-    """The stated sizes, by the `Context.name` of each use."""
+    """Returns the configured pool size for each source, target and lookup that has one, by its `Context.name`."""
     sources = {spec.place: name for name, _, spec in sources_of(config)}
     return {
         sources.get(place, config.names.stored_part(f"{place[0]}.{place[1]}")): connection.pool_size

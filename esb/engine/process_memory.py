@@ -34,8 +34,11 @@ MAX_GROWTH: Final = 1.03
 
 
 def release_large_blocks_at_once() -> None:
-    """Fixes two thresholds of glibc. By default it raises them with each large block, up to 32 MB, and then keeps the
-    freed copies of large bodies, separately for each thread. Settings in the environment stay."""
+    """Makes glibc return large freed blocks to the system at once, by fixing two of its thresholds.
+
+    By default glibc raises them with each large block, up to 32 MB. It then keeps the freed copies of large bodies,
+    separately for each thread. Settings in the environment are left as they are.
+    """
     is_set = "MALLOC_MMAP_THRESHOLD_" in os.environ or "glibc.malloc" in os.environ.get("GLIBC_TUNABLES", "")
     if is_set:
         return
@@ -46,7 +49,10 @@ def release_large_blocks_at_once() -> None:
 
 
 async def release_free_memory() -> None:
-    """Does nothing in a small process, and with another C library than glibc."""
+    """Returns the free memory of the C heap to the operating system.
+
+    Does nothing in a small process, and with another C library than glibc.
+    """
     if resident_bytes() <= MIN_RESIDENT_BYTES:
         return
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
@@ -97,8 +103,10 @@ _frozen_garbage = FrozenGarbage()
 
 @contextmanager
 def building_config() -> Iterator[None]:
-    """Excludes the objects that are created in the block from collection, unless it raises. Does nothing in a process
-    without `tune_gc`."""
+    """Excludes the objects that the block creates from garbage collection, unless the block raises an error.
+
+    Does nothing in a process that has not called `tune_gc`.
+    """
     if gc.get_threshold() != GC_THRESHOLDS:
         yield
         return

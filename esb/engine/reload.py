@@ -56,7 +56,10 @@ async def _prepare_nothing() -> None:
 
 
 class ChangeSteps(Struct, frozen=True, kw_only=True):
-    """The result of the hook `esb_change`. The steps around the swap must neither wait nor fail."""
+    """The callbacks by which a feature takes part in a reload; the hook `esb_change` returns them.
+
+    The steps around the swap must neither wait nor fail.
+    """
 
     prepare: Callable[[], Awaitable[None]] = _prepare_nothing
     """Raises ConfigError to refuse the change. No swap follows in a dry run, or when another step refuses."""
@@ -83,7 +86,7 @@ class NewConfig(Struct, frozen=True):
 
 
 class Leftovers(Struct, frozen=True):
-    """The work after the replacement: lanes that stop, sources that close, and sources that open."""
+    """The work that remains after a configuration was swapped in: lanes to stop, and sources to close and to open."""
 
     lanes: Sequence[Lane]
     sources: Sequence[SourceState]
@@ -136,7 +139,10 @@ async def switch_config(
 async def build_config(
     bus: Bus, config: Config, registry: Registry, moved: Mapping[str, str] = {}, *, is_from_files: bool = True
 ) -> NewConfig:
-    """Builds all parts that are new. Raises ConfigError with everything that is wrong."""
+    """Builds the services, planners and lanes of a new configuration, without starting them.
+
+    Raises ConfigError with everything that is wrong.
+    """
     _check_accepting(bus)
     config = bus.slots.add_targets(config)
     problems: list[Problem] = [*find_restart_problems(bus.config, config, moved), *find_missing_features(config)]
@@ -202,7 +208,10 @@ def _swap(bus: Bus, ready: NewConfig, moved: Mapping[str, str]) -> Leftovers:
 
 
 def merge_moved_targets(bus: Bus, moved: Mapping[str, str], config: Config) -> dict[str, str]:
-    """Where deliveries of removed targets go. A destination may itself have been moved."""
+    """Returns the target that gets the deliveries of each removed target, from earlier moves and the new `moved`.
+
+    The destination of an earlier move may itself be moved now.
+    """
     before = bus.outbound.moved_targets
     displaced = bus.inbound.register.current.displaced_targets
     moved = {**{old: new for old, new in displaced.items() if old not in before}, **moved}
@@ -211,7 +220,7 @@ def merge_moved_targets(bus: Bus, moved: Mapping[str, str], config: Config) -> d
 
 
 def _swap_lanes(bus: Bus, ready: NewConfig) -> list[Lane]:
-    """Returns the lanes that stop. The others get their changed settings."""
+    """Starts the new lanes, gives the remaining lanes their changed settings, and returns the lanes that must stop."""
     config = ready.config
     bus.pauses.apply_config(config, ready.lanes)
     ended = [lane for name, lane in bus.outbound.lanes.items() if name not in config.targets or name in ready.lanes]

@@ -1,5 +1,7 @@
-"""The places at which features change the way of a message. Each is read once, when the bus, a source or a lane is
-built, so an empty slot costs a message nothing."""
+"""The extension points at which features change how a message is accepted, planned and delivered.
+
+Each slot is read once, when the bus, a source or a lane is built. So an empty slot costs a message nothing.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +56,9 @@ class Parts:
 
 
 class Slots(Struct, kw_only=True):
-    """Filled by the hook `esb_slots`. The defaults are a bus without features."""
+    """The extension points of one bus, which features fill in the hook `esb_slots`. The defaults give a bus without
+    features.
+    """
 
     counters: Counters
     """Counts messages and attempts. A feature wraps the counters that it finds here."""

@@ -25,7 +25,7 @@ from esb.plugin.sources import Share
 
 
 def make_cluster(setup: Setup, context: ClusterContext) -> Cluster:
-    """The cluster of one process, with the parts that features replace."""
+    """Builds the `Cluster` of a single process, and lets the features replace its parts."""
     cluster = Cluster(
         workers=setup.workers,
         node=StandaloneNode(setup.store, setup.clock, context.pending_replies),
@@ -41,7 +41,7 @@ def make_cluster(setup: Setup, context: ClusterContext) -> Cluster:
 
 
 class SingleWorker:
-    """One process runs the whole bus. `folder` has its store."""
+    """The `Workers` of a bus that runs in one process. `folder` has its store."""
 
     number = count = 1
     own_folder: Path | None = None
@@ -58,7 +58,7 @@ class SingleWorker:
 
 
 class LocalPlacement:
-    """All work runs here, at once."""
+    """The `Placement` of a bus that runs alone: all work runs in this process, without waiting for a lease."""
 
     def __call__(self, state: SourceState) -> AbstractAsyncContextManager[Share]:
         return nullcontext(Share())
@@ -68,7 +68,7 @@ class LocalPlacement:
 
 
 class StandaloneNode:
-    """Deliveries go from the outbox straight to their lanes."""
+    """The `Node` of a bus without a broker: deliveries go from the outbox straight to their lanes."""
 
     is_clustered = False
 
@@ -122,7 +122,7 @@ class StandaloneNode:
 
 
 class NoPeers:
-    """There is no other member. Pauses are written to the store alone."""
+    """The `Peers` of a bus that runs alone: nothing is sent, and pauses are only written to the store."""
 
     is_clustered = False
     other_ids: Collection[str] = ()
@@ -164,8 +164,10 @@ class NoPeers:
 
 
 async def reclaim_all(store: Store, target: str, holder: str | None = None, *, agreed: bool = False) -> int:
-    """Makes deliveries that the broker has for this target (in one of its queues) due again, with the same ids;
-    returns how many rows. `agreed`: a person has confirmed it."""
+    """Makes the deliveries that the broker has for a target due again, with the same ids. Returns their number.
+
+    `holder` limits this to one queue of the broker. `agreed` says that a person has confirmed it.
+    """
     return await store.write_in_chunks(
         lambda transaction, limit: reclaim(transaction, target, holder, limit, agreed=agreed)
     )

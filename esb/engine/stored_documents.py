@@ -15,7 +15,10 @@ from esb.engine.store.store import Store
 
 
 class StoredDocuments:
-    """Saves evidence when it changes. That is rare, so a usual message writes nothing."""
+    """Saves to the store the evidence of which documents the bus usually reads, and restores it at the start.
+
+    The evidence is saved when it changes. That is rare, so a usual message writes nothing.
+    """
 
     def __init__(self, running: RunningConfig, store: Store) -> None:
         self._running = running
@@ -37,7 +40,10 @@ class StoredDocuments:
             self._unsaved.clear()
 
     def _is_waived(self, place: str) -> bool:
-        """The waiver of a whole route does not count: it was probably written for another guess."""
+        """Whether a waiver that has not expired covers the guesses at exactly this place of the configuration.
+
+        The waiver of a whole route does not count: it was probably written for another guess.
+        """
         services = self._running.services
         today = datetime.fromtimestamp(services.clock.now(), services.zone).date()
         waivers = (waiver for waiver in self._running.config.waivers if waiver.until >= today)

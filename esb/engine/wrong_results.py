@@ -35,7 +35,10 @@ SPLIT_MESSAGE: Final[ContextVar[str]] = ContextVar("split_message", default="")
 
 
 class WrongResults:
-    """Gives each wrong result to the writer, which saves it no later than the message or outcome that it belongs to."""
+    """Stores the notices of probably wrong results, with the messages that they concern.
+
+    The store's writer saves each occurrence no later than the message or outcome that it belongs to.
+    """
 
     def __init__(self, running: RunningConfig, store: Store) -> None:
         self._running = running
@@ -47,7 +50,7 @@ class WrongResults:
         self._open: dict[str, NoticeRow] = {}
 
     async def load(self) -> None:
-        """Reads the notices of earlier runs, which a field that is back can end."""
+        """Reads the stored notices of earlier runs, so that `end` can end them when a missing field is back."""
         self._open.update((row.name, row) for row in await self._store.read(notice_table.read_notices))
 
     def today(self) -> date:
@@ -55,7 +58,7 @@ class WrongResults:
         return datetime.fromtimestamp(self._store.clock.now(), self._running.services.zone).date()
 
     def add(self, made: MadeGuess) -> None:
-        """Takes a guess while it is made. Any thread may call it."""
+        """Queues one occurrence of a guess for the next commit, unless a waiver covers it. Any thread may call it."""
         rows = self._rows
         key = (made.route, made.key)
         if key not in rows and len(rows) < MAX_NOTES:
@@ -66,7 +69,7 @@ class WrongResults:
             self._unsaved.append(Occurrence(row, made.uid, SPLIT_MESSAGE.get()))
 
     def end(self, made: MadeGuess) -> None:
-        """Ends the problem of a field that is back. Any thread may call it."""
+        """Ends the notice of a missing field, because messages have the field again. Any thread may call it."""
         name = name_notice(made)
         if name in self._open:
             self._open.pop(name, None)
@@ -84,7 +87,7 @@ class WrongResults:
         return first_not_waived(locate_guess(made, config, list_lines(config)).problems, config, self.today()) is None
 
     def apply_config(self) -> None:
-        """Judges the next guesses by the running configuration and by today's waivers."""
+        """Clears the cache of notices, so that the running configuration and today's waivers judge the next guesses."""
         self._rows = {}
         self._day = self.today()
 
@@ -95,7 +98,7 @@ class WrongResults:
                 await self._store.write(lambda transaction: None)
 
     async def maintain(self) -> None:
-        """Saves, and deletes the corrected notices whose messages have left the store."""
+        """Saves the pending occurrences, and deletes the corrected notices whose messages have left the store."""
         if self._day != self.today():
             self.apply_config()
         await self.save()
@@ -118,7 +121,7 @@ def is_problem(row: NoticeRow, config: Config) -> bool:
 
 
 def restore_guess(row: NoticeRow, uid: str = "") -> MadeGuess:
-    """The guess of a stored notice, for one of its messages."""
+    """Rebuilds the guess of a stored notice, as made for the message `uid`."""
     guess = Guess(row.meaning, row.remedy, row.place, lacks=row.lacks)
     return MadeGuess(guess=guess, text=row.text, within=row.section, route=row.route, uid=uid)
 
@@ -138,5 +141,5 @@ def _build_row(made: MadeGuess, config: Config) -> NoticeRow:
 
 
 def _storable(text: str) -> str:
-    """A lone surrogate in the name of a column would fail every commit."""
+    """Replaces lone surrogates in a text by `?`. Such a character in the name of a column would fail every commit."""
     return text.encode(errors="replace").decode()

@@ -29,7 +29,7 @@ _DONE = KnownOutcome(PlanResult(state="done"))
 
 
 def must_keep_order(messages: Sequence[Incoming]) -> bool:
-    """Whether no message of this batch may be stored behind one that is not."""
+    """Whether a batch must be stored strictly in order, so that a failed message stops all messages behind it."""
     return any(
         message.in_order or (message.position is not None and message.position != SAVED_ELSEWHERE)
         for message in messages
@@ -226,7 +226,9 @@ class Committer:
             return self.count_refusal(error)
 
     def _note_failure(self, batch: _Batch, index: int, acceptance: Acceptance, error: Exception) -> None:
-        """Replaces a message by the error of its commit. Where order is kept, the store refuses those behind it."""
+        """Records the error of a failed commit as the result of its message. In an ordered batch the store refuses the
+        messages behind it, so their queued commits are abandoned.
+        """
         batch.prepared[index] = error
         if batch.keeps_order:
             if not isinstance(error, EsbError):
@@ -236,9 +238,9 @@ class Committer:
                 self._store.bodies.remove(body_files(acceptance.message))
 
     def _refuse_rest(self, batch: _Batch, results: list[Accepted | Exception]) -> list[Accepted | Exception]:
-        """Refuses the messages without a result.
+        """Refuses the remaining messages of an ordered batch after an error, and returns all results.
 
-        Their files are removed, unless they may be stored after all.
+        Their body files are removed, unless the messages may be stored after all.
         """
         if not isinstance(results[-1], OutcomeUnknown):
             remaining = batch.prepared[len(results) :]
@@ -252,7 +254,7 @@ class Committer:
     async def count_delivered(
         self, messages: Sequence[Incoming], prepared: Sequence[Acceptance], started: float
     ) -> list[Accepted | Exception]:
-        """Commits only the accounting of messages that their targets have already."""
+        """Commits only the counts of messages that were delivered before being stored. Returns the result of each."""
         if not messages:
             return []
         delivered = [acceptance.message for acceptance in prepared]

@@ -27,7 +27,7 @@ SourcesByRoute = dict[str, list[SourceSpec]]
 
 
 class EarlierSources:
-    """Loads the last configurations of the history when a source first asks for them."""
+    """Gives a source the options that it had in earlier configurations, which are loaded on first use."""
 
     def __init__(self, store: Store, running: RunningConfig, started_at: float) -> None:
         self._store = store
@@ -49,7 +49,10 @@ class EarlierSources:
         return found
 
     async def _load_history(self) -> list[SourcesByRoute]:
-        """Leaves out a configuration that needs a plugin or a file that is gone."""
+        """Loads the sources of the last configurations that ran before this start.
+
+        A configuration is left out if it needs a plugin or a file that is gone.
+        """
         configs = []
         for change in await self._store.query(read_history, MAX_CONFIGS, self._started_at):
             if change.plan.after == self._running.config.hash:

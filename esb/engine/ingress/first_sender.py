@@ -99,9 +99,9 @@ class FirstSender:
 
 
 def _candidate(message: Incoming, acceptance: Acceptance) -> NewMessage | None:
-    """Returns the planned message, if it may be sent first.
+    """Returns the planned message if it may be delivered before it is stored, and otherwise None.
 
-    It needs an id that is the same when it comes again, and nothing but itself to be committed.
+    It needs an id that is the same when the source repeats it, and must have no key or checkpoint to commit.
     """
     if message.keep == "all" or message.maybe_sent or message.source_id is None:
         return None

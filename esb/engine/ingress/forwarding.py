@@ -37,7 +37,7 @@ class Forwarding(Protocol):
     async def forward(
         self, owner: int, route: str, source: str, messages: Sequence[Incoming], /
     ) -> Sequence[Accepted | Exception]:
-        """Returns the owner's result for each message once it has committed them."""
+        """Sends messages to the worker `owner`, and returns the result of each when that worker has committed them."""
         ...
 
     def save_checkpoint(self, source: str, message: Incoming, /) -> None:
@@ -49,19 +49,19 @@ class NoForwarding:
     """The null object for a bus that runs in one process: it accepts every message that it receives."""
 
     def is_planned_first(self, route: str) -> bool:
-        """False: no owner has to be found."""
+        """Returns False: a single process owns all messages, so no owner has to be found."""
         return False
 
     def owner_before_planning(self, route: str, message: Incoming) -> int | None:
-        """None: this process."""
+        """Returns None, which means that this process accepts the message."""
         return None
 
     def owner_after_planning(self, route: str, message: Incoming, key: str | None) -> int | None:
-        """None: this process."""
+        """Returns None, which means that this process commits the message."""
         return None
 
     async def claim_at_owner(self, progress: Progress) -> Progress:
-        """Unchanged: its commit claims the key."""
+        """Returns `progress` unchanged: in a single process, the commit of the message claims its key."""
         return progress
 
     async def forward(

@@ -15,7 +15,10 @@ class OtherStores(Protocol):
     """The other stores of this machine, for the worker that commits a message."""
 
     async def look_up(self, acceptances: Sequence[Acceptance], /) -> Sequence[Acceptance]:
-        """Returns the acceptances of one source with their `elsewhere`. Queue their commits at once, to keep order."""
+        """Searches the stores of the other workers for originals of these messages, which are all from one source.
+
+        Returns the acceptances, with `elsewhere` set for each repeat. Queue their commits at once, to keep their order.
+        """
         ...
 
     def outcome_of(self, first: FirstElsewhere, /) -> Callable[[], Awaitable[PlanResult]]:
@@ -31,7 +34,7 @@ class NoOtherStores:
     """The null object for a bus that runs in one process."""
 
     async def look_up(self, acceptances: Sequence[Acceptance]) -> Sequence[Acceptance]:
-        """Unchanged: the commit finds each repeat."""
+        """Returns the acceptances unchanged: with a single store, the commit finds each repeat."""
         return acceptances
 
     def outcome_of(self, first: FirstElsewhere) -> Callable[[], Awaitable[PlanResult]]:

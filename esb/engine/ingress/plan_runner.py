@@ -1,4 +1,7 @@
-"""Runs the plans of received messages where `esb.engine.routing.placement` wants them."""
+"""Plans received messages on the event loop, in a thread or in the pool of planner processes.
+
+`esb.engine.routing.placement` chooses among these places.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ MAX_WAITS = 8
 
 
 class Planning(Struct, eq=False):
-    """A message that is ready for its planner."""
+    """A received message during its planning, with its planner and the result so far."""
 
     incoming: Incoming
     """The message as the source has received it."""
@@ -53,7 +56,9 @@ class Planning(Struct, eq=False):
     """Adopts the answer of the pool, if that was asked."""
 
     def take_pooled(self) -> Plan | None:
-        """Adopts the plan of the pool, if there is one that counts. That is tried only once."""
+        """Returns the plan that the planner pool has made, or None if there is no usable one. Only the first call can
+        return a plan.
+        """
         adopt = self.adopt
         self.adopt = None
         return None if adopt is None else adopt()
@@ -63,7 +68,7 @@ class Planning(Struct, eq=False):
 
 
 class PlanRunner:
-    """Runs the plans of one source of a route."""
+    """Plans the messages of one source: on the event loop, in a thread or in the planner pool."""
 
     def __init__(self, route: str, context: IngressContext) -> None:
         self._owner = f"route {route}"
@@ -115,13 +120,14 @@ class PlanRunner:
     # In the pool
 
     def _enter(self, plannings: Sequence[Planning]) -> list[Planning]:
-        """Returns the messages that are worth the pool. They count for its demand until `_leave`."""
+        """Returns the messages that are worth planning in the pool, and adds them to its demand until `_leave`."""
         candidates = [one for one in plannings if self._pool.is_candidate(one.planner, one.body.size)]
         if candidates:
             self._pool.demand.enter(len(candidates), time.monotonic())
         return candidates
 
     def _leave(self, candidates: Sequence[Planning]) -> None:
+        """Takes planned messages out of the pool's demand, and records the processor time that they have used."""
         if not candidates:
             return
         if any(planning.adopt for planning in candidates):
@@ -139,7 +145,10 @@ class PlanRunner:
                 planning.renew(planning)
 
     async def _ask_pool(self, candidates: Sequence[Planning]) -> None:
-        """Sets `adopt` of the messages that the pool takes. Of their planners only the running one can be ready."""
+        """Sends messages to the planner pool, and sets `adopt` of each to a function that returns the pool's plan.
+
+        The pool can be ready only for the planner of the running configuration.
+        """
         for planner in {planning.planner for planning in candidates}:
             pooled = self._pool.find_ready(planner)
             if pooled is None or self._context.mark is not None:
@@ -152,6 +161,7 @@ class PlanRunner:
                 planning.adopt = partial(pooled.adopt, planner, planning.body, answer)
 
     async def _adopt_or_plan(self, planning: Planning) -> Plan:
+        """Returns the pool's plan for a message if there is one, and otherwise plans it in this process."""
         if planning.planner.placement.has_line_for_threads(planning.body.size):
             return await self._plan_in_bus(planning)  # `_run_in_thread` adopts the plan when its turn has come
         return planning.take_pooled() or await self._plan_in_bus(planning)

@@ -49,7 +49,7 @@ def standstill_limit(spec: SourceSpec, last_standstill_s: float) -> float:
 
 
 class PollWatch:
-    """Watches one run of a source that polls."""
+    """Watches one run of a polling source, and sets `problem` while a poll hangs."""
 
     def __init__(self, name: str, spec: SourceSpec, clock: Clock) -> None:
         self._name = name
@@ -61,11 +61,14 @@ class PollWatch:
         """Describes a poll that stands still; empty while there is none."""
 
     def wrap(self, accept: PipelinedAccept) -> PipelinedAccept:
-        """Returns the `accept` for the source."""
+        """Wraps the source's `accept`, so that the time that it waits for the bus does not count as a hanging poll."""
         return _WatchedAccept(accept, self._progress)
 
     async def follow(self, run: Run, guarded: Awaitable[None]) -> None:
-        """Awaits `guarded`, which is the `run` of the source or a guard around it."""
+        """Runs the source to its end, and checks meanwhile that its polls make progress.
+
+        `guarded` is awaited. It is the coroutine `run` of the source, or a guard around it.
+        """
 
         async def await_guarded() -> None:
             await guarded
@@ -163,7 +166,7 @@ class _WatchedAccept:
             return [self._watched(result) if isinstance(result, Accepted) else result for result in results]
 
     def _watched(self, accepted: Accepted) -> Accepted:
-        """Returns the result with a `planned` whose wait is no standstill either."""
+        """Wraps the callback `planned` of a result, so that waiting for it does not count as a hanging poll."""
         if accepted.planned is None:
             return accepted
         return replace(accepted, planned=partial(self._wait_for_plan, accepted.planned))

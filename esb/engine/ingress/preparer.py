@@ -317,9 +317,10 @@ class Preparer:
         )
 
     def _renew(self, planning: Planning) -> None:
-        """Begins again with a message that has waited for the pool during a reload, as if it had come after that.
+        """Prepares a message anew with the current planner, if the configuration was reloaded while it waited for the
+        pool.
 
-        The counts and notices of the former configuration are closed.
+        The counts and notices of the former configuration are closed by then.
         """
         former, incoming = planning.admitted
         planner = self._current_planner()

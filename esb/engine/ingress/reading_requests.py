@@ -53,7 +53,9 @@ STOPPED: Final = "the bus was stopped while its caller waited"
 
 
 class ReadingRequests:
-    """Watches these requests while their callers wait, and expires the work that is left afterwards."""
+    """Watches read-only and passed-on requests while their callers wait, and expires their remaining work
+    afterwards.
+    """
 
     def __init__(
         self,
@@ -79,9 +81,9 @@ class ReadingRequests:
     async def answer(
         self, message: NewMessage, commit: Awaitable[tuple[Stored, Reply]], is_abandoned: Callable[[], bool] | None
     ) -> tuple[Stored, Reply]:
-        """Awaits the commit and the reply of any message.
+        """Awaits the commit of a message and the reply for its caller, and returns both.
 
-        Of a request that only reads nothing is left afterwards.
+        A read-only request is watched meanwhile, and its unfinished work is expired afterwards.
         """
         reading = await self._find_reading(message.route, message.config_hash)
         if not reading.applies_to(message.source):
@@ -101,9 +103,9 @@ class ReadingRequests:
     async def await_passed(
         self, message: NewMessage, future: asyncio.Future[Reply], is_abandoned: Callable[[], bool] | None
     ) -> Reply:
-        """Waits for the reply.
+        """Waits for the reply to a request that is passed on to a target.
 
-        A write that is passed on, and was not sent, ends with the wait of its last caller.
+        A writing request that was not sent yet is expired when its last caller stops waiting.
         """
         uid = message.uid
         reading = await self._find_reading(message.route, message.config_hash)
@@ -174,7 +176,7 @@ class ReadingRequests:
         return ReadingRoute() if planner is None else planner.route.reading
 
     async def _watch(self, message: NewMessage, reading: ReadingRoute, is_abandoned: Callable[[], bool] | None) -> str:
-        """Ends the wait when it has no purpose any more, and returns the reason.
+        """Ends a request's wait for its reply when the caller has gone or all deliveries are stuck. Returns the reason.
 
         A delivery must be stuck at two checks in a row, since it may just be on its way to its lane or back.
         """
@@ -303,7 +305,7 @@ class ReadingRequests:
         *,
         targets: Iterable[str],
     ) -> None:
-        """Counts a request that has waited for these targets in vain."""
+        """Counts and logs a request that got no result from these targets, and records the failure for the status."""
         failure = self._count(message, code, reason)
         names = sorted(self._outbound.lanes.keys() & targets)
         if reason is GONE:
@@ -349,7 +351,7 @@ class ReadingRequests:
         return ended.values()
 
     def _withdraw(self, ended: Mapping[int, str], promoted: Sequence[StoredDelivery]) -> None:
-        """Takes ended deliveries out of their lanes, and gives these the deliveries that were blocked."""
+        """Takes expired deliveries out of their lanes, and enqueues the `promoted` deliveries that they had blocked."""
         self._outbound.relay.enqueue(promoted)
         for row, target in ended.items():  # in a paused lane each of them would use up a probe
             self._take_back(target, row)

@@ -34,7 +34,10 @@ from esb.plugin.targets import Reply
 
 
 class ReplyWaiter:
-    """Commits messages for one source whose `reply` is not "stored"."""
+    """Commits the messages of a source whose senders wait for a reply of the route, and returns that reply.
+
+    It serves each source whose `reply` is not "stored".
+    """
 
     def __init__(self, context: IngressContext, reply: ReplySpec, find_planner: FindPlanner) -> None:
         self._find_planner = find_planner

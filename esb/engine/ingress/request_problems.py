@@ -35,6 +35,7 @@ class Backend(Struct, frozen=True):
 
     @property
     def is_still_busy(self) -> bool:
+        """Whether the target still works on a delivery that it had when the request ended."""
         return not self.rows.isdisjoint(self.lane.outcomes.commits.under_way)
 
 
@@ -100,7 +101,10 @@ class RequestProblems:
             self._abandoned[route] = replace(failure, at=deadline, backends=backends)
 
     def add_result(self, message: NewMessage, status: int) -> None:
-        """Ends the failure of a route, unless this result did not need its targets, as one from the cache."""
+        """Records that a request got a result, which ends the recorded failure of its route.
+
+        The failure stays if this result did not need the failed targets, for example because it came from the cache.
+        """
         route = message.route
         if status < 400:
             self._working_configs[route] = message.config_hash
@@ -125,9 +129,10 @@ class RequestProblems:
         return self._failed_expressions[message.route, message.config_hash] >= FAILURES_OF_EVERY_CALLER
 
     def is_wrong_value(self, message: NewMessage, errors: Sequence[Problem], last: tuple[int, str] | None) -> bool:
-        """Whether a caller's value has stopped its request: before any target was asked, or at the last one.
+        """Whether a request has failed because of a value from its caller, and not because of a fault in the route.
 
-        `last` has the row and the target of the last delivery.
+        The value may have stopped it before any target was asked, or at the last target. `last` has the row and the
+        target of the last delivery.
         """
         if any(error.code in _FAULTS_OF_CODE for error in errors):
             return False
@@ -164,10 +169,12 @@ class RequestProblems:
         return self._outbound.lanes.get(lane.name) is not lane or lane.outcomes.outage.answers != backend.answers
 
     def _is_failing(self, backend: Backend) -> bool:
+        """Whether a target has not responded since it was observed, and is failing or down."""
         lane = backend.lane
         return not self._has_answered(backend) and (lane.outcomes.outage.has_failed or self._is_down(lane.name))
 
     def _is_silent(self, backend: Backend) -> bool:
+        """Whether a target still works on the observed deliveries, and has not responded since."""
         return backend.is_still_busy and not self._has_answered(backend)
 
 

@@ -61,9 +61,9 @@ class LeaseLost(EsbError):
 
 
 class RouteFormat:
-    """The accepted format of a route's current configuration.
+    """A callable that returns the format which a route accepts in the running configuration.
 
-    It is computed once for each configuration, so that callers can read it as often as they like.
+    The format is computed once for each configuration, so that callers can read it as often as they like.
     """
 
     def __init__(self, planner: Callable[[], Planner | None], source: SourceSpec) -> None:
@@ -233,7 +233,7 @@ def source_id_lifetimes(config: Config) -> dict[str, float]:
 
 
 def is_spare_worker(worker: int, spec: SourceSpec) -> bool:
-    """Whether this worker runs a source which the first one runs too."""
+    """Whether this worker runs an additional copy of a source that worker 1 runs too."""
     return worker > 1 and not spec.runs_on_one_node and "/" not in (spec.node or "")
 
 

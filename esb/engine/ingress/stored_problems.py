@@ -49,8 +49,10 @@ def save_problems(transaction: Transaction, found: Sequence[StoredProblem], ende
 
 
 def acknowledge_problem(transaction: Transaction, name: str, action: OperatorAction) -> bool:
-    """Turns the problem `notice NAME` into the information `acknowledged NAME`, which its source reads and ends.
-    Returns whether there was such a problem."""
+    """Acknowledges a notice that a source has reported, and returns whether the notice existed.
+
+    The problem `notice NAME` becomes the information `acknowledged NAME`, which its source reads and ends.
+    """
     problem = next((item for item in read_problems(transaction.db) if item.key == f"notice {name}"), None)
     if problem is None:
         return False
