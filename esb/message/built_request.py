@@ -11,7 +11,10 @@ TEXT_MEDIA: Final = "text/plain; charset=utf-8"
 
 
 class BuiltRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A request as people read it, without logins. Equal deliveries must give equal requests."""
+    """A request that a target builds from a delivery, in the form in which people see it and without logins.
+
+    Equal deliveries must give equal requests.
+    """
 
     body: bytes | None = None
     """The bytes that are sent instead of the delivery's body."""

@@ -1,7 +1,7 @@
-"""State that outlasts a message is kept by the bus alone, also when a process of its pool makes the plan.
+"""Keeps state that outlasts a message in the bus's own process, also when the planner pool makes the plan.
 
-In the core and in components with the trait `pure`, such state is a `Tally`, or its code calls `require_bus`.
-A cache that changes no result needs neither.
+In the core and in components with the trait `pure`, such state is a `Tally`, or its code calls `require_bus`. A cache
+that changes no result needs neither.
 """
 
 from __future__ import annotations
@@ -15,7 +15,10 @@ IS_IN_POOL: Final = ContextVar("is_in_pool", default=False)
 
 
 class NeedsBus(BaseException):
-    """Ends a planning in the pool. It is no Exception, so that no step takes it for a fault of its message."""
+    """Aborts planning in a process of the planner pool, so that the bus plans the message itself.
+
+    It is no Exception, so that no step takes it for a fault of its message.
+    """
 
 
 def require_bus() -> None:
@@ -25,13 +28,18 @@ def require_bus() -> None:
 
 
 class Tally(Protocol[C]):
-    """Counts messages. After each message a process of the pool takes the counts of its copy, and the bus adds them."""
+    """A count over messages that the processes of the planner pool can contribute to.
+
+    After each message a process of the pool takes the counts of its copy, and the bus adds them to its own.
+    """
 
     def take(self) -> C | None:
         """Returns the counts since the last call, or a false value if there are none."""
 
     def can_add(self, counts: C, /) -> bool:
-        """False if more than counting is due at this message, so that the bus must plan it itself."""
+        """Whether these counts can simply be added. False if the message causes more than counting, so the bus must
+        plan it.
+        """
 
     def add(self, counts: C, /) -> None:
-        """Counts as if the message had been planned here."""
+        """Adds the counts from the pool, as if the message had been planned in this process."""

@@ -49,9 +49,10 @@ def _list_parts(value: object) -> Sequence[object]:
 
 
 class SizedCache(Generic[K, V]):
-    """Values by key. The entries that were not used for the longest time make room. Any thread may use it.
+    """A thread-safe LRU cache that is bounded by its number of entries and by their bytes.
 
-    The newest entry stays even if it is larger than `max_bytes`, because its caller is about to use it."""
+    The newest entry stays even if it is larger than `max_bytes`, because its caller is about to use it.
+    """
 
     def __init__(self, *, max_entries: int, max_bytes: int) -> None:
         self._max_entries = max_entries
@@ -92,7 +93,10 @@ class SizedCache(Generic[K, V]):
                 self._remove(key)
 
     def discard_oldest_while(self, is_useless: Callable[[V], bool]) -> None:
-        """Stops at the first entry that stays, and so is cheap enough for each `put`."""
+        """Removes the oldest entries as long as `is_useless` is true for them.
+
+        It stops at the first entry that stays, and so is cheap enough for each `put`.
+        """
         with self._lock:
             while self._entries:
                 key = next(iter(self._entries))

@@ -35,16 +35,21 @@ _OF_ONE_ATTEMPT: Final = re.compile(
 
 
 def is_callers_fault(kind: str, exchange: Exchange | None, owner: LoginOwner) -> bool:
-    """Whether a failure of this class refuses the caller's input. A refused login does, if the target gets the
-    caller's, or esb has sent none."""
+    """Whether a failed delivery of the error class `kind` is the fault of the waiting caller's input.
+
+    A permanent failure is. A refused login is too, if the target got the caller's login or esb has sent none.
+    """
     if kind == "auth" and exchange is not None and exchange.status:
         return owner == "caller" or not (owner or exchange.logins or exchange.secrets is not None)
     return kind == "permanent"
 
 
 def refuses_value(error: BaseException, exchange: Exchange | None, *, passes_headers: bool) -> bool:
-    """Whether such a refusal is about a value that the caller can correct. An unusable response is not, nor is the
-    demand for a login from a target that gets no header of the caller."""
+    """Whether a target has refused a request because of a value that the caller can correct.
+
+    An unusable response is no such refusal. Nor is the demand for a login from a target that gets no header of the
+    caller.
+    """
     if not isinstance(error, Rejected):
         return passes_headers
     if error.is_about_values or error.answer_type or error.code in _CODES_OF_VALUES:
@@ -64,7 +69,10 @@ def asks_for_retry(status: int, headers: Mapping[str, str]) -> bool:
 
 
 def key_of_caller(key: str, headers: Mapping[str, str], passed: Sequence[str]) -> str:
-    """Binds the key of a saved response to the headers that match `passed`: a backend may know callers by them."""
+    """Returns an idempotency key, extended by a hash of the headers that match the patterns in `passed`.
+
+    A backend may know its callers by these headers, so one caller must not get the saved response of another.
+    """
     own = sorted(
         (name, value)
         for name, value in headers.items()

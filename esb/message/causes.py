@@ -47,14 +47,20 @@ RecordKind = Literal["message", "blank message", "delivery", "attempt", "pause",
 
 
 class Facts(NamedTuple):
-    """`link` is the id of a message's group, of an attempt's batch, or of an action's plan."""
+    """The cause and the link that were derived from the text of a reason.
+
+    `link` is the id of a message's group, of an attempt's batch, or of an action's plan.
+    """
 
     cause: Cause = ""
     link: str = ""
 
 
 class _Sentence(NamedTuple):
-    """A text that the bus wrote for records in these states, or in any. The group of the pattern is the link."""
+    """A pattern for a reason that earlier releases wrote, with the cause that it stands for.
+
+    It applies to records in these `states`, or to all if none is given. The group of the pattern is the link.
+    """
 
     states: Sequence[str]
     pattern: str
@@ -101,9 +107,10 @@ _SENTENCES: Final[Mapping[RecordKind, Sequence[_Sentence]]] = {
 
 
 def derive_facts(kind: RecordKind, state: str, text: str) -> Facts:
-    """Reads the text of an old row or of an older node. Only a whole sentence of the bus counts.
+    """Derives the cause and the link from the reason of an old row or of an older node.
 
-    The `state` of an attempt is its code, of a pause its actor, and of a response its status.
+    Only a whole sentence of the bus counts. The `state` of an attempt is its code, of a pause its actor, and of a
+    response its status.
     """
     for states, pattern, cause in _SENTENCES[kind]:
         if states and state not in states:
@@ -114,5 +121,8 @@ def derive_facts(kind: RecordKind, state: str, text: str) -> Facts:
 
 
 def received_cause(stated: str | None, kind: RecordKind, state: str, text: str) -> Cause:
-    """The cause in a record from another node. An older node states None; a newer one may state an unknown cause."""
+    """Returns the cause of a record from another node: the `stated` one, or else the one derived from its text.
+
+    An older node states None. A newer one may state an unknown cause, which gives "".
+    """
     return derive_facts(kind, state, text).cause if stated is None else _CAUSES.get(stated, "")

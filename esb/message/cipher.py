@@ -32,7 +32,10 @@ S = TypeVar("S", str, str | None)
 
 
 class _Nonces:
-    """Counts up from a random number. Random nonces would limit a key to 2^32 values, which is days for a busy bus."""
+    """The source of AES-GCM nonces, which counts up from a random number.
+
+    Random nonces would limit a key to 2^32 values, which is days for a busy bus.
+    """
 
     def __init__(self) -> None:
         self.restart()
@@ -46,9 +49,10 @@ _NONCES: Final = _Nonces()
 
 
 class Cipher:
-    """The cipher of a bus without `[bus] encrypt`: every value stays as it is. `KeyedCipher` is the other one.
+    """The interface for encrypting stored values, and its implementation for a bus without `[bus] encrypt`.
 
-    None and empty values are never changed. Opening returns a value unchanged that none of the keys has sealed.
+    This class leaves every value as it is; `KeyedCipher` encrypts. None and empty values are never changed. A value
+    that none of the keys has sealed is returned unchanged when it is opened.
     """
 
     is_on = False
@@ -57,21 +61,25 @@ class Cipher:
     """The id of the key that seals."""
 
     def seal(self, value: B, /) -> B:
+        """Encrypts bytes with the current key."""
         return value
 
     def open(self, value: B, /) -> B:
-        """Raises StoreCorrupt for a sealed value that was changed."""
+        """Decrypts the result of `seal`. Raises StoreCorrupt for a sealed value that was changed."""
         return value
 
     def seal_text(self, text: S, /) -> S:
+        """Encrypts a text with the current key, and returns the result as a text."""
         return text
 
     def index(self, text: S, /) -> S:
-        """Seals a text so that equal texts stay equal."""
+        """Encrypts a text deterministically, so that equal texts stay equal and a database can search for them."""
         return text
 
     def index_in(self, group: str, text: str, /) -> str:
-        """As `index`. The result begins with the index of `group`, so that a database finds all texts of a group."""
+        """Encrypts a text like `index`, behind the index of `group`, so that a database can find all texts of a
+        group.
+        """
         return text
 
     def open_text(self, text: S, /) -> S:
@@ -79,8 +87,10 @@ class Cipher:
         return text
 
     def index_forms(self, text: str, group: str = "", /) -> list[str]:
-        """All values that `index` or `index_in` has made of a text: with each key, the current one first, and without
-        a key."""
+        """Returns all forms in which `index` or `index_in` may have stored a text, for a search.
+
+        These are its form with each key, the current one first, and the plain text.
+        """
         return [text]
 
 
@@ -88,7 +98,7 @@ NO_CIPHER: Final = Cipher()
 
 
 class _KeyCipher:
-    """The algorithms with one key."""
+    """The AES-GCM and AES-SIV ciphers of one key, with the prefixes that mark its values."""
 
     def __init__(self, key: Key) -> None:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM, AESSIV
@@ -104,7 +114,7 @@ class _KeyCipher:
 
 
 class KeyedCipher(Cipher):
-    """Seals with the first of the keys, and opens with each. Threads can share it."""
+    """The cipher for `[bus] encrypt`. It encrypts with the first key, and decrypts with any. Threads can share it."""
 
     is_on = True
 

@@ -368,16 +368,17 @@ DIFFERENCES: Final[Mapping[str, FormatDifference]] = {
 
 
 def describe_difference(name: str, place: str) -> str:
-    """A place with its entry of `DIFFERENCES`, as plain text."""
+    """Returns a plain sentence which says that a place depends on the format, with the example from `DIFFERENCES`."""
     item = DIFFERENCES[name]
     example = f"{item.example} (format 1: {item.in_format_1}; format 2: {item.in_format_2})"
     return f"{place} depends on the format, like {example.replace('`', '')}"
 
 
 class ConfigFormat:
-    """The format of one configuration.
+    """The format version of one configuration (`esb = 1` or `esb = 2`), which decides which rules apply.
 
-    In format 1 it collects the differences that messages have shown."""
+    In format 1 it also collects the places at which format 2 would have given a message another result.
+    """
 
     __slots__ = ("_counts", "_places", "noted", "on_note", "version")
 
@@ -401,7 +402,7 @@ class ConfigFormat:
         return place in self._places and not is_noting_guesses()
 
     def forget(self) -> None:
-        """Lets the next message note every difference again."""
+        """Forgets all noted differences, so that the next message that shows one notes it again."""
         self.noted.clear()
         self._counts.clear()
         self._places.clear()

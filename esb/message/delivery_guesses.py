@@ -18,11 +18,14 @@ T = TypeVar("T")
 def call_before_sending(
     deliveries: Collection[Delivery], call: Callable[..., T], *arguments: Any, can_divide: bool = False
 ) -> T:
-    """Calls a function that prepares these deliveries. If one has a route with `strict`, a `note_guess` of a problem
-    raises `Rejected` there, which parks a delivery. The `deliver` of a plugin is called in this way.
+    """Calls a function that prepares deliveries, and attributes the guesses that it notes to these deliveries.
+
+    If the route of a delivery has `strict`, a `note_guess` of a problem raises `Rejected`, which parks the delivery.
+    The `deliver` of a plugin is called in this way.
 
     A problem names all the deliveries. With `can_divide` it raises `Rejected` if there are several, so that the caller
-    prepares each alone."""
+    prepares each alone.
+    """
     work = work_before_sending(deliveries)
     if can_divide and len(deliveries) > 1:
         work = replace(work, keep_doubt=_refuse_together)
@@ -30,7 +33,7 @@ def call_before_sending(
 
 
 def work_before_sending(deliveries: Collection[Delivery]) -> Work:
-    """The running work, with these deliveries as its subject."""
+    """Returns a copy of the running `Work` that attributes each guess to these deliveries."""
     is_strict = any(delivery.exchange.hold is not None for delivery in deliveries)
     return replace(WORK.get(), keep_doubt=partial(_hold_or_report, deliveries), is_strict=is_strict, is_sending=True)
 

@@ -1,4 +1,4 @@
-"""Passes on what esb has assumed for a message: to an explanation, or to the notices of the running bus."""
+"""Reports the guesses that esb has made for a message: to `esb explain`, or as notices of the running bus."""
 
 from __future__ import annotations
 
@@ -37,12 +37,16 @@ class GuessedRows(Struct, frozen=True, omit_defaults=True):
 
 
 class Guess(Struct, frozen=True):
-    """One guess: the `meaning` that was taken, and the `remedy` that ends it. `place` is a text or a path of the
-    configuration; "" stands for the running expression, step, target or source. No part has a value of the message.
+    """An assumption that esb has made about unclear data: the `meaning` that it took, and the `remedy` that ends the
+    guess.
+
+    `place` is a text or a path of the configuration; "" stands for the running expression, step, target or source. No
+    field has a value of the message.
 
     A running bus reports a guess with `is_notice`: as a problem, unless it `is_information`. A result of format 1 has
-    the name of its `difference`. `lacks` is the missing field that a notice is about; `is_over` ends it.
-    Information that `has_group` remembers its messages for a replay, as each problem does."""
+    the name of its `difference`. `lacks` is the missing field that a notice is about; `is_over` ends that notice.
+    Information that `has_group` remembers its messages for a replay, as each problem does.
+    """
 
     meaning: str
     remedy: str
@@ -73,9 +77,12 @@ class NameWatch(Protocol):
 
 
 class Work(Struct, frozen=True):
-    """The code that runs for a bus: the `place` of its step, target or source, and its message, as far as there is one.
-    `report` takes the notices of that bus. `find_uid` stands for `uid` in the work on many rows. In its place
-    `keep_doubt` takes the guesses about rows, and with `is_strict` all whose result is probably wrong."""
+    """The context to which guesses are attributed: the step, target or source that is running, and its message.
+
+    `place` is its place in the configuration. `report` takes the notices of the bus. `find_uid` replaces `uid` in work
+    on many rows. `keep_doubt` takes the guesses about rows in place of `report`, and with `is_strict` all guesses whose
+    result is probably wrong.
+    """
 
     report: Listener
     place: tuple[str | int, ...] = ()
@@ -92,11 +99,11 @@ class Work(Struct, frozen=True):
 
 
 def ignore_guess(guess: Guess) -> None:
-    """The listener for code whose result decides nothing."""
+    """Discards a guess. It is the listener for code whose result decides nothing."""
 
 
 def hide_guess(guess: Guess) -> None:
-    """The listener of a preview. A guess makes no notice there, but holds its message as in a running bus."""
+    """Discards a guess during a preview. The guess makes no notice, but still holds its message as in a running bus."""
 
 
 WORK: Final[ContextVar[Work]] = ContextVar("work", default=Work(ignore_guess))  # noqa: B039
@@ -149,7 +156,10 @@ def report_guess(guess: Guess) -> None:
 
 @contextmanager
 def replacing_guesses() -> Iterator[None]:
-    """Surrounds a source's run that replaces its earlier results. A clean run ends their notices."""
+    """Ends the notices of a source's earlier runs if the block makes no guess that is a problem.
+
+    It surrounds a run of a source that replaces its earlier results.
+    """
     work = WORK.get()
     is_clean = True
 
@@ -168,7 +178,10 @@ def replacing_guesses() -> Iterator[None]:
 
 
 def is_noting_guesses() -> bool:
-    """Whether guesses that are no notices are recorded, so that the work of finding one can be spared."""
+    """Whether a listener such as `esb explain` records all guesses, also those that make no notice.
+
+    If not, the work of finding such a guess can be spared.
+    """
     return LISTENER.get() not in (None, ignore_guess, hide_guess)
 
 
@@ -182,12 +195,18 @@ def call_with(variable: ContextVar[Any], value: Any, call: Callable[..., T], *ar
 
 
 def without_guesses(call: Callable[..., T], *arguments: Any) -> T:
-    """Calls a function whose result decides nothing, such as a rule of the other format."""
+    """Calls a function, and discards the guesses that it notes.
+
+    It is for code whose result decides nothing, such as a rule of the other format.
+    """
     return call_with(LISTENER, ignore_guess, call, *arguments)
 
 
 def call_for_sent(call: Callable[..., T], *arguments: Any) -> T:
-    """Calls a function whose guesses are about messages that have gone on. They are problems, also with `strict`."""
+    """Calls a function whose guesses concern messages that were passed on already.
+
+    Such a guess is reported as a problem, and holds no message, also with `strict`.
+    """
     return call_with(WORK, replace(WORK.get(), keep_doubt=None), call, *arguments)
 
 

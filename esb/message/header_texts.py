@@ -1,5 +1,4 @@
-"""Makes texts of the headers and media types that a plugin or a step hands over: the store and all protocols need
-texts."""
+"""Converts the headers and media types from a plugin or a step to strings, which the store and all protocols need."""
 
 from __future__ import annotations
 
@@ -16,8 +15,11 @@ from esb.message.values.scalar_format import spell_moment, spell_number
 
 
 def header_text(value: object) -> str:
-    """A value as expressions write it: `2`, `true`, a time by RFC 3339, and JSON for a list or a map. None is "". Bytes
-    are read as UTF-8, with `\\xNN` for other bytes."""
+    r"""Converts a header's value to a string, as expressions write it.
+
+    That gives `2`, `true`, a time by RFC 3339, and JSON for a list or a map. None gives "". Bytes are read as UTF-8,
+    with `\xNN` for other bytes.
+    """
     if value is None:
         return ""
     if isinstance(value, (bytes, bytearray, memoryview)):
@@ -33,7 +35,7 @@ def header_text(value: object) -> str:
 
 
 def header_texts(headers: Any) -> dict[str, str]:
-    """A map or a list of pairs, with texts as names and values. A header whose value is None is left out."""
+    """Converts a map or a list of pairs to headers whose names and values are strings. A value of None is left out."""
     return {header_text(name): header_text(value) for name, value in dict(headers or ()).items() if value is not None}
 
 
@@ -47,7 +49,9 @@ def are_texts(headers: Mapping[str, str], media_type: str) -> bool:
 
 
 def set_texts(new: Any) -> None:
-    """Converts the `headers` and the `media_type` of a Struct while it is being made."""
+    """Converts the `headers` and the `media_type` of a frozen Struct to strings, in place, while it is being
+    constructed.
+    """
     if not are_texts(new.headers, new.media_type):
         force_setattr(new, "headers", header_texts(new.headers))
         force_setattr(new, "media_type", header_text(new.media_type))

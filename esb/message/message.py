@@ -236,19 +236,25 @@ class Message(Struct, frozen=True, kw_only=True):
 
     @property
     def types_of_body(self) -> TreeTypes | None:
-        """The `types`, unless a step has made a body of another format since."""
+        """The types that the last read has declared; None if a step has made a body of another format since."""
         return self.types if self.types is not None and self.types.reading.format == self.format else None
 
     @property
     def typed_from(self) -> TypedFrom:
-        """The values of which the read may have made numbers, booleans and days, also after a map."""
+        """Which values the read may have converted to numbers, booleans and days: "texts", "any", or "" for none.
+
+        It also holds after a map.
+        """
         if self.types is not None:
             return "any" if self.types.reading.has_numbers else "texts"
         return "texts" if TREE_RULES[self.format or self.mapped_from].only_texts else ""
 
     def untyped_body(self) -> Any:
-        """The body in which each value that no step has changed is as the codec has read it. In a format with numbers
-        that holds only for an unchanged body: a step may have set the number 5 for the text "5"."""
+        """Returns the body with each unchanged value as the codec has read it, before `types` converted it.
+
+        In a format with numbers this is done only for an unchanged body: a step may have set the number 5 for the text
+        "5".
+        """
         origin = self.origin
         types = self.types_of_body
         if types is None or origin is None or origin.untyped is None or (types.reading.has_numbers and self.changed):
@@ -285,7 +291,10 @@ class Message(Struct, frozen=True, kw_only=True):
         return replace(self, body=body, changed=True, head=0, joining="", media_type=media_type, plain=plain)
 
     def annotated(self, tree: Any) -> Any:
-        """A tree that was made of the body, as it is stored or written in another format (`Decoded.annotate`)."""
+        """Returns a tree that was made of the body, with the details that the codec adds through `Decoded.annotate`.
+
+        A tree needs these when it is stored, or written in another format.
+        """
         origin = self.origin
         return tree if origin is None or origin.annotate is None or tree is origin.tree else origin.annotate(tree)
 
@@ -313,7 +322,10 @@ class Message(Struct, frozen=True, kw_only=True):
         return write_body(self)
 
     def has_found_form(self) -> bool:
-        """Whether the body would be sent with a delimiter, encoding, title or value in a form that was only found."""
+        """Whether the body would be sent unchanged in a form that esb has only detected, and that no option declares.
+
+        The form is its delimiter, its encoding, a title, or the spelling of a value.
+        """
         if self.changed or self.raw_is_json or type(self.body) is bytes or not hasattr(self.codec, "has_other_form"):
             return False
         is_found = self.origin is not None and (self.origin.found_mark or self.origin.refusal)
@@ -336,7 +348,10 @@ class Message(Struct, frozen=True, kw_only=True):
 
 
 def write_body(message: Message) -> bytes:
-    """Like `Message.written`, for bytes that may stay within the bus."""
+    """Returns the body as bytes like `Message.written`, but without the checks for a form that was only detected.
+
+    It is for bytes that may stay within the bus.
+    """
     if type(message.body) is bytes:
         return message.body
     if not message.changed:
@@ -352,7 +367,7 @@ def write_body(message: Message) -> bytes:
 
 
 def refuse_found_values(message: Message) -> None:
-    """Raises the `Decoded.refusal` of a body that would be sent as it came."""
+    """Raises the `Decoded.refusal` of a body that would be sent unchanged, with a value in an undeclared form."""
     if message.origin is None or message.origin.refusal is None:
         return
     if not (message.changed or message.raw_is_json or type(message.body) is bytes):
@@ -360,7 +375,7 @@ def refuse_found_values(message: Message) -> None:
 
 
 def note_found_form(message: Message) -> None:
-    """Notes a problem if the bytes that a receiver gets have a found form."""
+    """Notes a problem if CSV is sent on with a delimiter, an encoding or a title that esb has only detected."""
     if message.has_found_form():
         options = message.codec.describe_form(message.raw) or "its delimiter"
         remedy = f'add {{ write = "csv" }} to send one form, or write {options} in the read'
@@ -368,7 +383,7 @@ def note_found_form(message: Message) -> None:
 
 
 def with_text_headers(after: Message, before: Message) -> Message:
-    """The result of a plugin's step, which may have made its headers and its media type itself."""
+    """Returns the result of a plugin's step with its headers and media type as strings, and with lower-case names."""
     is_text = are_texts(after.headers, after.media_type)
     if is_text and after.headers is before.headers:
         return after
@@ -387,7 +402,10 @@ _OF_ONE_ROW: Final = ("raw", "part", "message")
 
 
 def _marked_cells(lines: Any, message: Message) -> Any:
-    """The head or the foot, marked like the cells of a row. With a declared mark the read has noted their doubts."""
+    """Gives the head or foot lines of a file the same decimal mark as the cells of its rows.
+
+    If the mark is declared, the read has noted their doubts already.
+    """
     marked = with_decimal_mark(lines, message.key_mark)
     is_doubted = message.origin is not None and message.origin.found_mark == "?"
     return with_doubted_comma(marked) if is_doubted else marked
@@ -482,8 +500,11 @@ class MessageScope(BodyScope):
 
 
 class RowScope(MessageScope):
-    """The variables of many rows that differ only in their bodies. Its user sets `body` for each row. The other
-    variables of a row are seldom read, and then come from the message that `own` makes."""
+    """One scope of variables for the expressions over many rows that differ only in their bodies.
+
+    Its user sets `body` for each row. The other variables of a row are seldom read, and then come from the message that
+    `own` makes.
+    """
 
     __slots__ = ("_own",)
 

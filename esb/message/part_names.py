@@ -37,7 +37,10 @@ _NAME_IN_TEXT: Final = re.compile(
 
 
 class Names(Struct, frozen=True, dict=True):
-    """The written name for each stored name that differs from it. Any other name passes unchanged."""
+    """Translates between the stored and the written names of renamed routes and targets.
+
+    It has the written name for each stored name that differs from it. Any other name passes unchanged.
+    """
 
     routes: Mapping[str, str] = {}
     targets: Mapping[str, str] = {}
@@ -50,12 +53,15 @@ class Names(Struct, frozen=True, dict=True):
 
     @cached_property
     def inverse(self) -> Names:
+        """The same translation in the other direction, from written to stored names."""
         routes = {written: stored for stored, written in self.routes.items()}
         targets = {written: stored for stored, written in self.targets.items()}
         return Names(routes, targets)
 
     def shown(self, kind: PartKind, stored: str) -> str:
-        """The written name. A target may also be `route:NAME` or `keys:NAME`."""
+        """Returns the written name for the stored name of a route or target. A target may be `route:NAME` or
+        `keys:NAME`.
+        """
         if kind == "route":
             return self.routes.get(stored, stored)
         prefix, _, route = stored.partition(":")
@@ -64,7 +70,7 @@ class Names(Struct, frozen=True, dict=True):
         return self.targets.get(stored, stored)
 
     def stored(self, kind: PartKind, written: str) -> str:
-        """The reverse of `shown`."""
+        """Returns the stored name for the written name of a route or target."""
         return self.inverse.shown(kind, written)
 
     def join_routes(self, stored: Iterable[str]) -> str:
@@ -76,7 +82,7 @@ class Names(Struct, frozen=True, dict=True):
         return ".".join(map(str, self.shown_place(tuple(part.split(".")))))
 
     def stored_part(self, part: str) -> str:
-        """The reverse of `shown_part`."""
+        """Returns a name such as `route.orders` or `target.erp.do` with the stored name in place of the written one."""
         return self.inverse.shown_part(part)
 
     def shown_place(self, place: tuple[str | int, ...]) -> tuple[str | int, ...]:
@@ -89,7 +95,7 @@ class Names(Struct, frozen=True, dict=True):
         return place
 
     def stored_place(self, place: tuple[str | int, ...]) -> tuple[str | int, ...]:
-        """The reverse of `shown_place`."""
+        """Returns a place such as `("route", "orders", "do", 0)` with the stored name in place of the written one."""
         return self.inverse.shown_place(place)
 
     def in_source(self, source: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -58,7 +58,7 @@ class HeaderType(Struct, frozen=True):
 
 
 class PassedHeader(Struct, frozen=True):
-    """A header for a target. A protocol without types sends `text`."""
+    """One header that a target passes on, with its original name and type. A protocol without types sends `text`."""
 
     name: str
     text: str
@@ -158,6 +158,7 @@ class HeaderFilter:
         return header.native == PROPERTY and header.name.startswith(BY_NAME_PREFIX) and not self._is_named(header.name)
 
     def _reason(self, header: PassedHeader, last: Mapping[str, PassedHeader], *, is_full: bool) -> str:
+        """Returns why a header is left out, or "" if it is sent."""
         if self._needs_name(header):
             return "it passes only by its name"
         if header.kind == "lost":
@@ -175,7 +176,10 @@ _decode_names = msgspec.json.Decoder(dict[str, str]).decode
 def header_forms(
     headers: Mapping[str, str], types: Mapping[str, HeaderType], properties: Mapping[str, Any] = {}
 ) -> dict[str, str]:
-    """The headers that a message gets beside those of its source, so that a target can restore names and types."""
+    """Returns the additional headers that record the original names, types and properties of a source's headers.
+
+    A target with `pass_headers` restores them from these.
+    """
     more = {name: text for name, text in headers.items() if name.startswith(PROPERTY_PREFIX)}  # an event of a topic
     more |= {PROPERTY_PREFIX + name: _spell(value) for name, value in properties.items() if value}
     forms: dict[str, _Form] = {name.lower(): (name, "text", "") for name in headers if name != name.lower()}
@@ -194,7 +198,7 @@ def _spell(value: Any) -> str:
 
 
 def with_header_names(headers: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:
-    """The headers, with these spellings of names for `pass_headers`."""
+    """Returns the headers with a record of how these names are spelled, which `pass_headers` restores."""
     forms = dict(_forms_of(headers.get(FORMS_HEADER, "{}")))
     for name in names:
         forms[name.lower()] = (name, *forms.get(name.lower(), (name, "text", ""))[1:])
@@ -206,7 +210,10 @@ def _encode(forms: Mapping[str, _Form]) -> str:
 
 
 def _matcher(patterns: Sequence[str]) -> Callable[[str], bool]:
-    """Returns whether a name matches one of the patterns. The headers of esb match none."""
+    """Returns a function that tells whether a header's name matches one of the patterns.
+
+    The headers of esb match none.
+    """
     pattern = re.compile("|".join(map(translate, patterns)) or "(?!)", re.IGNORECASE)
 
     @sized_cache(1024)
@@ -233,7 +240,7 @@ def _kafka_names_of(text: str) -> Mapping[str, str]:
 
 
 def _restored(headers: Mapping[str, str], restores: bool) -> list[PassedHeader]:
-    """The headers with their first names and types. A value that no longer fits its type is a text."""
+    """Returns the headers with their original names and types. A value that no longer fits its type is a text."""
     has_forms = restores and FORMS_HEADER in headers
     forms = _forms_of(headers[FORMS_HEADER]) if has_forms else {}
     names = _kafka_names_of(headers[KAFKA_NAMES_HEADER]) if KAFKA_NAMES_HEADER in headers else {}

@@ -33,22 +33,29 @@ def plain_text(answer: str) -> str:
 
 
 def format_words(words: str, *, is_named: bool) -> str:
-    """The end of a reason. Words that the target's configuration has named tell the cause; others may differ in each
-    answer."""
+    """Returns the suffix of a reason that quotes a target's response, or "" if there are no words.
+
+    With `is_named` they come from the field that the target's configuration names, and tell the cause. Other words may
+    differ in each response.
+    """
     words = _OPENING_QUOTE.sub("`", words)  # `quoted` does that with the closing one
     return words and f"{_NAMED if is_named else _EXCERPT}{quoted(words, MAX_WORDS_CHARS)}"
 
 
 def has_words(reason: str) -> bool:
+    """Whether a reason quotes the response of a target."""
     return _WORDS.search(reason) is not None
 
 
 def without_words(reason: str) -> str:
+    """Returns a reason without the quoted response of its target."""
     return _WORDS.sub("", reason)
 
 
 def cause_mark(reason: str) -> str:
-    """The end of a group's name for the named words in a reason; "" when it has none. It is a hash, since every user
-    sees the names of groups."""
+    """Returns a short hash of the cause that a target has named in a reason, or "" if the reason has none.
+
+    It ends the name of a group of held items. It is a hash, since every user sees the names of groups.
+    """
     causes = [_VARIES.sub("#", found["words"].strip('"')) for found in _WORDS.finditer(reason) if found["named"]]
     return f" ({hashlib.sha256(' '.join(causes).encode()).hexdigest()[:6]})" if causes else ""

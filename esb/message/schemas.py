@@ -70,7 +70,10 @@ class SchemaFiles:
         self.files: list[Path] = []
 
     def read(self, name: str, kind: SchemaKind) -> Schema:
-        """Raises the error of `find` for this file, and ValueError for its content and its references."""
+        """Reads a schema from a file, with all schemas that it refers to.
+
+        Raises the error of `find` for this file, and ValueError for its content and its references.
+        """
         path = PurePosixPath(name)
         return self._read(self._find(name), kind, [path.with_suffix(""), *path.parents], {}, ())
 

@@ -47,12 +47,15 @@ class SentSecrets:
         return self.hide(text) != text
 
     def hide(self, text: str, *, mark: str = HIDDEN) -> str:
-        """A text for people, with `***` for each secret."""
+        """Returns a text that is to be shown to people, with `mark` in place of each secret."""
         return search_for(self.values).hide(text, mark)
 
     def hide_in_content(self, content: bytes, *, is_data: bool = False, mark: str = HIDDEN) -> bytes:
-        """Content that goes on, with `***` for each secret. A short secret stays: any value could be equal to it. With
-        `is_data`, a word or a number is replaced only in a URL, and in a field that is named like a login."""
+        """Replaces the secrets in content that is passed on, such as a response.
+
+        A short secret stays, because any value could be equal to it. With `is_data`, a secret that is a word or a
+        number is replaced only in a URL, and in a field that is named like a login.
+        """
         if is_data and not search_for(self.values).may_be_in(content.decode("latin-1")):
             return content
         words = {value for value in self.values if is_data and self.could_be_data(value)}

@@ -24,7 +24,7 @@ def source_number(name: str, route: str) -> int:
 
 
 def seed_at_source(name: str, seed: str) -> str:
-    """The text of which a message's id is made, where another source of the route may have the same `seed`."""
+    """Returns the seed for a message's id, made unique to one source: another source of the route may have the same."""
     return f"{name} {seed}"
 
 

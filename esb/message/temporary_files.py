@@ -33,7 +33,10 @@ MAX_UNLOCKED_AGE_S: Final = 24 * 3600.0
 
 
 class _LockedFolder:
-    """A new folder that is removed with its last reference, or at the exit of the process. Raises OSError."""
+    """A new temporary folder that this process holds a lock on. Creating it may raise OSError.
+
+    The folder is removed with the last reference to this object, or at the exit of the process.
+    """
 
     def __init__(self, parent: Path) -> None:
         self.path = Path(tempfile.mkdtemp(prefix=PREFIX, dir=parent))

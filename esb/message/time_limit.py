@@ -14,8 +14,11 @@ EXTRA_S_PER_BYTE: Final = 1e-6
 
 
 class ThreadLimit(threading.local):
-    """`call` is the GuardedCall that this thread runs. `stops` counts the timeouts of the thread, and `reason` is the
-    text of the last one. A timeout can arrive in any line, so only this count shows one that the code has caught."""
+    """The state of the step timeout in the current thread.
+
+    `call` is the GuardedCall that this thread runs. `stops` counts the timeouts of the thread, and `reason` is the text
+    of the last one. A timeout can arrive in any line, so only this count shows one that the code has caught.
+    """
 
     call: Any = None
     stops = 0

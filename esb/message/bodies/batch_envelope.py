@@ -18,7 +18,9 @@ _ENCODING: Final = re.compile(rb"""\s*<\?xml\s[^>]{0,200}?\bencoding\s*=\s*["'](
 
 
 class BatchEnvelope(Struct, frozen=True):
-    """The bytes before and behind the bodies."""
+    """The JSON or XML document around the bodies of a batch: the bytes before them (`head`) and behind them
+    (`foot`).
+    """
 
     is_xml: bool
     head: bytes
@@ -26,7 +28,9 @@ class BatchEnvelope(Struct, frozen=True):
 
     @staticmethod
     def parse(text: str) -> BatchEnvelope:
-        """Raises ValueError unless the text is a document with one place for the bodies."""
+        """Splits an envelope at its `...`. Raises ValueError unless the text is valid JSON or XML with exactly one
+        `...`.
+        """
         text = text.strip()
         is_xml = text.startswith("<")
         gaps = [found.span(1) for found in (_XML_GAP if is_xml else _JSON_GAP).finditer(text) if found[1]]
@@ -63,7 +67,7 @@ def xml_element(body: bytes, media_type: str) -> bytes:
 
 
 def _check_xml(document: bytes) -> None:
-    """Raises ValueError."""
+    """Raises ValueError unless a document is well-formed XML in UTF-8 without a DOCTYPE."""
     from xml.parsers import expat
 
     def refuse(*_: object) -> None:

@@ -38,9 +38,11 @@ _EACH: Final = 'write header = "each" in a write of CSV if each message needs it
 
 
 class BodyLines(Struct, frozen=True):
-    """The lines of one delivery. The first `head` bytes of `data` are written only at the beginning of a file. The
-    first `header` bytes are a header of CSV, which is left out under the same header; without `is_certain` they may be
-    a row, and stay."""
+    """The body of one delivery, prepared as lines that can be appended to a file or joined into a batch.
+
+    The first `head` bytes of `data` are written only at the beginning of a file. The first `header` bytes are a CSV
+    header, which is left out if the file has the same header. Without `is_certain` these bytes may be a row, and stay.
+    """
 
     HEADER_BYTES: ClassVar[int] = 65_536
     """The length of the beginning of a file in which its header is searched."""
@@ -54,7 +56,7 @@ class BodyLines(Struct, frozen=True):
 
     @classmethod
     def of(cls, delivery: Delivery, body: bytes) -> BodyLines:
-        """Ends the last line, and puts a JSON document on one line."""
+        """Prepares the body of a delivery for appending: ends its last line, and puts a JSON document on one line."""
         if delivery.head:
             return cls(delivery.id, _with_line_end(body, ("\n", "\r")), delivery.head)
         media = ContentType.parse(delivery.media_type)
@@ -74,14 +76,19 @@ class BodyLines(Struct, frozen=True):
         return max(self.data.count(b"\n", self.header if self.is_certain else self.head), 1)
 
     def fits(self, begin: bytes) -> bool:
-        """Whether these lines are known to be CSV with the header of the file that has this beginning."""
+        """Whether these lines are known to be CSV, with the same header and encoding as the file that starts with
+        `begin`.
+        """
         if begin and marked_encoding(begin).removeprefix("utf-8") != marked_encoding(self.data).removeprefix("utf-8"):
             return False
         return self.is_certain and (not begin or _find_header(begin)[1] == _find_header(self.data)[1])
 
     def behind(self, begin: bytes, *, is_mixed: bool = False) -> bytes:
-        """The bytes to add to the file with this beginning. A file that `is_mixed` may have several headers, so that
-        rows without their own could stand under the wrong one. Raises Rejected if `strict` holds a repeated header."""
+        """Returns the bytes to append to a file that starts with `begin`, without a header that the file has already.
+
+        A file that `is_mixed` may have several headers. The header then stays, or the rows could end up under the wrong
+        one. Raises Rejected if the header would be repeated and the route has `strict`.
+        """
         if not begin:
             return self.data
         if self.header and not is_mixed and self.fits(begin):
@@ -116,7 +123,10 @@ def _with_line_end(body: bytes, ends: tuple[str, ...]) -> bytes:
 
 
 def _on_one_line(body: bytes, encoding: str, *, is_indented: bool) -> bytes:
-    """A JSON document without its line breaks. Any other body stays, and so does one that a write has indented."""
+    """Returns a JSON document without its line breaks.
+
+    Any other body is returned unchanged, and so is JSON that a write step has indented.
+    """
     with suppress(ValueError, RecursionError, msgspec.DecodeError):
         if "\n" in (text := body.decode(encoding).strip(" \t\r\n")):
             line = msgspec.json.format(text, indent=-1)

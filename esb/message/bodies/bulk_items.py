@@ -14,8 +14,11 @@ _Action = dict[Literal["create", "index", "update", "delete"], dict[str, Any]]
 
 
 def bulk_lines(delivery_id: str, body: bytes) -> bytes:
-    """The action line and the document. The body is the document, or a list of an action and its document. The default
-    `_id` makes a repeat harmless. Raises Rejected."""
+    """Returns the lines of one delivery in a `_bulk` request: the action line and the document.
+
+    The body is the document, or a list of an action and its document. The default `_id` is the delivery's id, which
+    makes a repeat harmless. Raises Rejected for any other body.
+    """
     try:
         line = msgspec.json.format(body, indent=-1)
         action: _Action = {"create": {}}
@@ -50,7 +53,9 @@ def bulk_error(delivery_id: str, result: Any) -> DeliveryError | None:
 
 
 def _describe(fault: Any) -> str:
-    """Old versions give a text, others an object with a chain of causes."""
+    """Returns the error of a `_bulk` item as text. Old servers give a text, and others an object with a chain of
+    causes.
+    """
     if not isinstance(fault, Mapping):
         return str(fault)
     text = ": ".join(str(fault[key]) for key in ("type", "reason") if fault.get(key))

@@ -8,6 +8,8 @@ from typing import Any
 
 
 class _ChunkStream(io.RawIOBase):
+    """A raw binary stream that reads from an iterator of chunks."""
+
     def __init__(self, chunks: Iterator[bytes]) -> None:
         super().__init__()
         self._chunks = chunks

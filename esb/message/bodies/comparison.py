@@ -80,8 +80,10 @@ class DocumentFormat(Struct, frozen=True):
 
 
 def compare_documents(wanted: bytes, got: bytes, format: DocumentFormat) -> list[ContentDifference]:
-    """All differences, in the order of the wanted document. Raises MessageError when a document is not in the format;
-    its text says which one."""
+    """Compares two documents by content, and returns all differences in the order of the wanted one.
+
+    Raises MessageError when a document is not in the format. Its text says which one.
+    """
     if wanted == got:
         return []
     if format.decode is None:
@@ -96,7 +98,10 @@ def compare_documents(wanted: bytes, got: bytes, format: DocumentFormat) -> list
 
 
 def read_document(body: bytes, format: DocumentFormat) -> Any:
-    """The tree that is compared, also of a document that was saved in another encoding. Raises MessageError."""
+    """Parses a document into the tree for a comparison, also if it was saved in another encoding.
+
+    Raises MessageError.
+    """
     if format.decode is None:
         return decode_text(body, format)
     if TreeRules.of(format.name).xml:
@@ -125,7 +130,10 @@ def compare_trees(wanted: Any, got: Any, format: str = "") -> list[ContentDiffer
 
 
 def format_value(value: Any) -> str:
-    """A value as JSON writes it. A text is never cut, since a mask must find its hidden values."""
+    """Returns a value as JSON for the report of a difference. A long object or list is described by its size.
+
+    A text is never cut, since a mask must find its hidden values.
+    """
     if isinstance(value, bytes):
         try:
             value = value.decode()
@@ -175,7 +183,7 @@ def _compare(wanted: Any, got: Any, path: Keys, rules: TreeRules) -> Iterator[Co
 
 
 def _compare_order(wanted: Sequence[str], got: Sequence[str], path: Keys) -> Iterator[ContentDifference]:
-    """The first field that comes too late, among those that both sides have."""
+    """Yields one difference for the first field that comes too late, among the fields that both sides have."""
     for late, early in zip(_number_common(wanted, got), _number_common(got, wanted), strict=True):
         if late != early:
             one, other = (f"{name}[{index}]" if index else name for name, index in (late, early))
@@ -184,7 +192,7 @@ def _compare_order(wanted: Sequence[str], got: Sequence[str], path: Keys) -> Ite
 
 
 def _number_common(names: Sequence[str], others: Sequence[str]) -> Iterator[tuple[str, int]]:
-    """Each name with its index among the equal ones, as often as the others have it."""
+    """Yields the names that `others` has too, each with the number of its occurrence, counted from 0."""
     limits = Counter(others)
     seen = Counter[str]()
     for name in names:
@@ -194,7 +202,10 @@ def _number_common(names: Sequence[str], others: Sequence[str]) -> Iterator[tupl
 
 
 def _shaped_like(value: Any, other: Any, rules: TreeRules) -> Any:
-    """A single element as a list of one, or a text as the text of an element, where the other side has that shape."""
+    """Gives a value the shape of `other`, so that the two can be compared.
+
+    A single element becomes a list of one item, and a text becomes an element with that text.
+    """
     if isinstance(other, list) and not isinstance(value, list):
         return [value]
     if isinstance(other, Mapping) and isinstance(value, str):
@@ -203,8 +214,10 @@ def _shaped_like(value: Any, other: Any, rules: TreeRules) -> Any:
 
 
 def _pair_items(wanted: Sequence[Any], got: Sequence[Any]) -> Iterator[tuple[Any, Any]]:
-    """The items that belong together. Equal last items are paired, so that an item that is missing before them is one
-    difference."""
+    """Pairs the items of two lists for their comparison. UNSET stands for a missing item.
+
+    Equal last items are paired with each other, so that an item that is missing before them is only one difference.
+    """
     tail = 0
     while tail < min(len(wanted), len(got)) and wanted[-1 - tail] == got[-1 - tail]:
         tail += 1
@@ -245,7 +258,10 @@ def _compare_lines(wanted: str, got: str, path: Keys) -> Iterator[ContentDiffere
 
 
 def _spellings(body: bytes, encoding: str) -> list[bytes]:
-    """The bytes that a codec may be able to read, the most likely first. Some documents declare their own encoding."""
+    """Returns a body in the encodings that its codec may be able to read, the most likely first.
+
+    The original bytes are among them, because some documents declare their own encoding.
+    """
     text = _as_text(body, encoding)
     recoded = text.encode(encoding, "backslashreplace")
     if _as_unicode(body) is None:

@@ -29,7 +29,10 @@ class Decompressor:
         self.end()
 
     def feed(self, data: bytes) -> Iterator[bytes]:
-        """Yields the content of the next bytes. Several members may follow each other, with NULs behind each."""
+        """Unpacks the next bytes, and yields their content in pieces.
+
+        Several gzip members may follow each other, with NULs behind each.
+        """
         while True:
             if self._stream is None or self._stream.eof:
                 data = data if self._stream is None else data.lstrip(b"\0")

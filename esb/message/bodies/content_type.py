@@ -57,8 +57,11 @@ class ContentType(Struct, frozen=True):
         return self.encoding.startswith(_WIDE)
 
     def to_utf_8(self, body: bytes) -> bytes:
-        """Returns a text so that a codec reads it correctly without this header: in UTF-8, unless its XML declaration
-        is right. Raises DecodeError when it is not in the charset."""
+        """Converts a body from the charset of this header to UTF-8, so that a codec reads it correctly without the
+        header.
+
+        A body with a correct XML declaration is left as it is. Raises DecodeError when the body is not in the charset.
+        """
         if not self.encoding or (self.encoding == "utf-8" and not _DECLARATION.match(body)):
             return body
         return b"".join(self.chunks_to_utf_8(lambda: (body,)))
@@ -104,8 +107,10 @@ def _encoding_named(charset: str) -> str:
 
 
 def _ascii_or_utf_8(chunks: Iterable[bytes]) -> str:
-    """Returns "ascii", "utf-8" or "". The first chunk with other letters decides: a text in another encoding is hardly
-    ever valid UTF-8."""
+    """Returns "ascii" or "utf-8" if the chunks are in that encoding, and else "".
+
+    The first chunk with a character beyond ASCII decides: a text in another encoding is hardly ever valid UTF-8.
+    """
     decoder = codecs.getincrementaldecoder("utf-8")()
     try:
         if not all(decoder.decode(chunk).isascii() for chunk in chunks):
@@ -117,6 +122,7 @@ def _ascii_or_utf_8(chunks: Iterable[bytes]) -> str:
 
 
 def _convert(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
+    """Converts chunks from an encoding to UTF-8, and corrects their XML declaration. Raises DecodeError."""
     line = 1
     try:
         for number, text in enumerate(codecs.iterdecode(chunks, encoding)):

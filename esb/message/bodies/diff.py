@@ -26,8 +26,10 @@ TreeReader = Callable[[bytes, str], Any]
 def describe_changes(
     before: bytes, after: bytes, media: tuple[str, str], read: TreeReader, mask: Mask
 ) -> tuple[str, ...]:
-    """One line for each change: changed fields when both bodies can be read, else changed text lines, else the
-    sizes."""
+    """Describes how a body has changed, with one line for each change and with hidden values masked.
+
+    It lists the changed fields when both bodies can be parsed, else the changed lines of text, else the sizes.
+    """
     old = read(before, media[0])
     new = read(after, media[1])
     mask = mask.with_values_of(before if old is None else old, after if new is None else new)
@@ -43,7 +45,10 @@ def describe_changes(
 
 
 def describe_placeholders(before: Mapping[str, str], after: Mapping[str, str], mask: Mask) -> tuple[str, ...]:
-    """One line for each changed placeholder of a target, without the quoting with which its key begins."""
+    """Describes how the values of a target's placeholders have changed, with one line for each.
+
+    A line names its placeholder without the prefix for quoting, with which the key begins.
+    """
     mask = mask.with_placeholders(before).with_placeholders(after)
     return tuple(
         mask.values(f"{{{_QUOTING.sub('', key)}}}") + _describe_change(was, now, mask.hidden_field_in(key) or "", mask)

@@ -110,7 +110,10 @@ class LineEncoding:
         return not self._is_utf8 and any(self.find_fault(line, 0) for line in lines if not line.isascii())
 
     def find_fault(self, text: str, line: int) -> str:
-        """The encoding fault of a line that was decoded with "surrogateescape"; else ""."""
+        """Describes what is wrong with the encoding of a line, or returns "" if nothing is.
+
+        The line must have been decoded with "surrogateescape".
+        """
         found = _WRONG_BYTE.search(text)
         if found is None:
             return "" if self._is_utf8 else find_misread_line(text, self._encoding, line)
@@ -124,11 +127,12 @@ class LineEncoding:
 
 
 def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False) -> Iterator[bytes]:
-    """The same bytes without the byte order mark that the decoder would leave in the text, and without a Ctrl-Z at the
-    end.
+    """Yields the chunks of a text, and checks that they can be in the declared encoding.
 
-    Raises DecodeError when the bytes are certainly in another encoding: decoding them as declared would give wrong text
-    without an error. Also when they are no text at all. `by_line`: the caller finds the faults of single lines.
+    It removes a byte order mark that the decoder would leave in the text, and a Ctrl-Z at the end.
+
+    Raises DecodeError when the bytes are no text at all, or are certainly in another encoding: decoding them as
+    declared would give wrong text without an error. With `by_line` the caller finds the faults of single lines.
     """
     stream = iter(filter(None, chunks))
     start = b""
@@ -160,7 +164,10 @@ def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False
 
 
 def decoding_error(error: UnicodeError, encoding: str, line: int, offset: int, *, is_ascii: bool) -> DecodeError:
-    """Names the encoding that is probably right. `is_ascii`: no letter before this chunk shows the declared one."""
+    """Turns a UnicodeError into a DecodeError that names the line and the encoding that is probably right.
+
+    `is_ascii` says that the text before this chunk was all ASCII, and so does not confirm the declared encoding.
+    """
     start = 0
     hint = ""
     if isinstance(error, UnicodeDecodeError):
@@ -270,8 +277,10 @@ def _reject_utf8(chunks: Iterable[bytes], encoding: str, by_line: bool) -> Itera
 
 
 def _is_fault_of_lines(chunk: bytes, encoding: str, *, is_first: bool) -> bool:
-    """Whether the check of each line finds the fault of a chunk. Several such lines at the beginning of a file are a
-    fault of the whole file."""
+    """Whether the wrong encoding in a chunk can be left to the check of single lines, which rejects only their rows.
+
+    Several wrong lines at the beginning of a file are a fault of the whole file.
+    """
     texts = [line.decode(encoding, "replace") for line in chunk.splitlines() if not line.isascii()]
     are_found = all("\ufffd" in text or _find_misread_utf8(text, encoding) for text in texts)
     return are_found and (len(texts) == 1 or not is_first)
@@ -321,7 +330,7 @@ def _wrong_encoding(actual: str, encoding: str, line: int, reason: str) -> Decod
 
 
 def cut_bytes(data: bytes, most: int) -> bytes:
-    """The first bytes, without a part of a UTF-8 character at the end."""
+    """Returns at most `most` bytes from the beginning of the data, without cutting a UTF-8 character in two."""
     end = most
     while end < len(data) and end > most - 3 and data[end] & 0xC0 == 0x80:
         end -= 1

@@ -83,6 +83,7 @@ def _score(words: tuple[bytes, ...], encoding: str) -> int:
 
 
 def _score_word(word: str, languages: tuple[str, ...]) -> int:
+    """Scores how plausible a decoded word is in one of these languages. An implausible word scores below 0."""
     letters = "".join(letter for letter in word if letter.isalpha())
     if len(letters) >= _SCRIPT_WORD_LETTERS and not any(map(str.isascii, letters)):
         if languages:
@@ -98,6 +99,7 @@ def _score_word(word: str, languages: tuple[str, ...]) -> int:
 
 
 def _score_letter(before: str, letter: str, after: str, usual: str) -> int:
+    """Scores how plausible a character beyond ASCII is between its two neighbours. Below 0 it is implausible."""
     if letter == "\ufffd" or (not letter.isprintable() and letter != "\u00a0"):
         return -5
     if letter in _QUOTES:

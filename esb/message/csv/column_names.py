@@ -9,23 +9,29 @@ from esb.message.guesses import note_guess
 
 
 class SetName(str):
-    """A name that the configuration only sets. It may be meant as a new field beside a column, so it takes that column
-    only in a header whose other names differ in their letter case too."""
+    """The name of a field that the configuration only sets, and never reads.
+
+    It may be meant as a new field beside a column in another letter case. So it matches that column only in a header
+    whose other names differ in their letter case too.
+    """
 
     __slots__ = ()
 
 
 class UsedColumns(frozenset[str]):
-    """The named columns of rows whose other columns are certainly neither read nor passed on.
+    """The complete set of columns that a route uses: it certainly neither reads nor passes on any other column.
 
-    It is also empty for a file of which no column is read, and which goes on as it came."""
+    The set is also empty for a file of which no column is read, and which goes on as it came.
+    """
 
     __slots__ = ()
 
 
 def spell_columns(header: Sequence[str], named: Collection[str]) -> list[str]:
-    """The names of a header in the letter case in which `named` has them. A name stays as it is if the header or
-    `named` has it in several spellings."""
+    """Returns the names of a header, each in the letter case in which the configuration (`named`) spells it.
+
+    A name stays as it is if the header or `named` has it in several spellings.
+    """
     missing = {name.casefold(): name for name in set(named).difference(header)}
     if missing.keys().isdisjoint(map(str.casefold, header)):
         return list(header)

@@ -34,9 +34,11 @@ def unguard_formulas(text: str, delimiter: str) -> str:
 
 
 def write_list(columns: Sequence[str], rows: Iterable[Sequence[str]], delimiter: str = ",") -> bytes:
-    """A list for download, in which text stays text. Reading it and `unguard_cell` give the values again.
+    """Returns a CSV file for download, whose cells a spreadsheet neither runs as formulas nor turns into numbers.
 
-    A comma replaces a delimiter that spreadsheets do not know."""
+    Reading it and applying `unguard_cell` gives the values again. A comma replaces a delimiter that spreadsheets do not
+    know.
+    """
     if delimiter not in _DELIMITERS:
         delimiter = ","
     lines = [delimiter.join(map(_write_cell, row)) + "\r\n" for row in (columns, *rows)]

@@ -74,7 +74,10 @@ class CsvDialect(NamedTuple):
         return bool(cells) and all(cell[0] == " " for cell in cells)
 
     def may_have_late_quote(self, text: str) -> bool:
-        """A quick search in any number of records, which spares most of them `find_late_quote`."""
+        """Whether a text of any number of records may have white space before the opening quote of a cell.
+
+        This quick test spares most records the slower `find_late_quote`.
+        """
         quote = self.quote
         if not quote or quote not in text:
             return False
@@ -115,7 +118,10 @@ class CsvDialect(NamedTuple):
 
     @staticmethod
     def without_reason(text: str) -> str:
-        """A line of `NAME.bad.csv` as it was before it was rejected, without its line end. It need not be valid CSV."""
+        """Returns a line of `NAME.bad.csv` as it was before its rejection: without the added line number and reason.
+
+        The line end is removed too. The line need not be valid CSV.
+        """
         text = text.rstrip("\r\n")
         found = _ADDED_CELLS.search(text)
         is_added = found is not None and f"line {found[2]}" in found[3]
@@ -266,8 +272,11 @@ class CsvReader:
             yield CsvRecord(cells, text, self.line - count + 1)
 
     def read_block(self) -> tuple[list[list[str]], list[str]] | None:
-        """The cells and the texts of the next records, if each is one line without a fault. Else None: the iterator
-        reads them. Can be called between any two records."""
+        """Reads up to `BLOCK_LINES` records at once, and returns their cells and their texts.
+
+        Returns None unless each is one line without a fault; the iterator then reads them. Can be called between any
+        two records.
+        """
         if self.line < self._next_block_line or self._lines_again or not self._decoded_lines:
             return None
         lines = list(islice(self._decoded_lines, BLOCK_LINES))
@@ -356,7 +365,10 @@ class CsvReader:
         return ends_with_first_line(self._record_lines, after, dialect.delimiter, dialect.quote, self.width)
 
     def _next_line(self) -> str | None:
-        """The next line of the stream. An error is raised when the lines before it have been read."""
+        """Returns the next line of the stream for a look-ahead, or None at its end.
+
+        A DecodeError is postponed until the lines before it have been read.
+        """
         try:
             return next(self._stream, None)
         except DecodeError as error:
@@ -364,8 +376,11 @@ class CsvReader:
             return None
 
     def _faulty_record(self, fault: str, is_first_line: bool | None) -> CsvRecord:
-        """A record that the parser refused. If only its first line is wrong, the others are read again. If that is
-        unknown, it ends with its line only if it has one line and its quotes are paired."""
+        """Returns the faulty record for the lines that the parser has refused.
+
+        If only its first line is wrong, the other lines are read again. If that is unknown, the reading can go on only
+        behind a single line whose quotes are paired.
+        """
         lines = list(self._record_lines)
         quote = self._dialect.quote
         self._record_lines.clear()
@@ -441,7 +456,10 @@ def _double_lone_escapes(text: str, dialect: CsvDialect) -> str:
 
 
 def _note_lone_escapes(text: str, dialect: CsvDialect) -> None:
-    r"""The backslash of `C:\temp` belongs to the value, and that of `O\'Brien` does not."""
+    r"""Notes a guess if a record has an escape character before an ordinary one, because its meaning is unclear.
+
+    The backslash of `C:\temp` belongs to the value, and that of `O\'Brien` does not.
+    """
     cells = (cell for cell in dialect.split_raw(text) if not dialect.is_null(cell))
     if any(_double_lone_escapes(cell, dialect) != cell for cell in cells):
         remedy = 'write lone_escape = "keep" or "drop"'
@@ -449,7 +467,7 @@ def _note_lone_escapes(text: str, dialect: CsvDialect) -> None:
 
 
 def _has_unclear_escapes(text: str, dialect: CsvDialect) -> bool:
-    r"""Whether a record has a cell such as `\\server\share`."""
+    r"""Whether a cell has the escape character both doubled and single, as in `\\server\share`."""
     doubled = dialect.escape * 2
     cells = dialect.split_raw(text) if doubled in text else ()
     return any(doubled in cell and _double_lone_escapes(cell, dialect) != cell for cell in cells)

@@ -56,7 +56,7 @@ def _line_kind(line: str, delimiter: str, quote: str, width: int) -> Literal["ro
 
 
 def _closing_quote(line: str, start: int, delimiter: str, quote: str) -> int:
-    """The index of the quote that ends a cell; -1 when there is none. Two quotes are one letter of the text."""
+    """Returns the index of the quote that ends a cell, or -1. A doubled quote is a character of the text."""
     at = line.find(quote, start)
     while at >= 0:
         end = at

@@ -18,7 +18,10 @@ FlatRows = Sequence[Mapping[str, Any]]
 
 
 def list_numbers(trees: Sequence[Any]) -> list[Any] | None:
-    """The values of the rows that are no strings. None unless each tree has only single values of the types of JSON."""
+    """Returns the values of these rows that are not strings: numbers, booleans and nulls.
+
+    Returns None unless each row is flat, with only single values of the types of JSON.
+    """
     try:
         "".join(chain.from_iterable(trees))  # raises for a name that is no string
         values = [value for tree in trees for value in dict.values(tree) if type(value) is not str]
@@ -28,15 +31,19 @@ def list_numbers(trees: Sequence[Any]) -> list[Any] | None:
 
 
 def are_read_back(numbers: Sequence[Any]) -> bool:
-    """Whether a reader of their JSON gives the same types and digits. It makes an integer of a decimal without a point,
-    and a decimal of an integer beyond 64 bits."""
+    """Whether these numbers keep their types and digits when they are written as JSON and read again.
+
+    The reader turns a decimal without a point into an integer, and an integer beyond 64 bits into a decimal.
+    """
     largest = max(map(abs, [value for value in numbers if type(value) is int]), default=0)
     return largest < 2**63 and bool(_ARE_FRACTIONS(" ".join([str(it) for it in numbers if type(it) is Decimal])))
 
 
 class KeptRows:
-    """The bodies and rows of the newest parts, until their first attempt. The key is what the store has: the body
-    itself, or the name of its file."""
+    """Caches the parsed rows of the newest parts until their first attempt, so that a target need not parse them again.
+
+    An entry has the body and its rows. Its key is what the store has: the body itself, or the name of its file.
+    """
 
     def __init__(self) -> None:
         self._parts: dict[bytes | str | None, tuple[bytes, FlatRows]] = {}

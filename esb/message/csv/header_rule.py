@@ -50,8 +50,11 @@ class HeaderRule:
         comment: str = "",
         by_width: bool = False,
     ) -> FoundHeader:
-        """The form of CSV that begins with this text. A given `delimiter` or number of lines `above` is kept. With
-        `by_width` the most cells decide where the names do not; else a comma comes first."""
+        """Finds the delimiter and the number of title lines of a CSV file that begins with this text.
+
+        A given `delimiter` or number of lines `above` is kept. Where the column names do not decide, the comma is
+        preferred; with `by_width` the delimiter that gives the most cells is.
+        """
         lines = io.StringIO(text.lstrip("\ufeff"), newline="").readlines()
         start = above or 0
         stated = _SEPARATOR_LINE.match("".join(lines[:1]))
@@ -85,7 +88,7 @@ class HeaderRule:
         return len(self._named.intersection([cell.strip().casefold() for cell in cells]))
 
     def count_titles(self, rows: Sequence[Sequence[str]]) -> int:
-        """The number of rows above the header; 0 if one of them may be data."""
+        """Returns the number of title rows above the header; 0 if one of them may be data."""
         at = next((at for at, cells in enumerate(rows) if self.count_names(cells)), 0)
         if not at or self.count_names(rows[at]) < min(len(self._named), 2):
             return 0
@@ -94,9 +97,10 @@ class HeaderRule:
 
     @staticmethod
     def note_titles(rows: Sequence[Sequence[str]], width: int, setting: str) -> None:
-        """Reports the rows that were passed over. The `setting` would skip them.
+        """Notes the guess that these rows above the header were skipped as titles. The hint suggests writing `setting`.
 
-        One that looks like data is only information too: `Customer`, `4711` is a usual title of a workbook."""
+        A row that looks like data is only information too: `Customer`, `4711` is a usual title of a workbook.
+        """
         remedy = f"write {setting} if each file has this title; if the line is data, move it below the header"
         if all(HeaderRule.is_title(_filled(cells), width) for cells in rows):
             note_guess("a title above the header is passed over", remedy, is_information=True)
@@ -105,7 +109,10 @@ class HeaderRule:
 
     @staticmethod
     def is_title(cells: Sequence[str], width: int) -> bool:
-        """Whether a line has fewer values than the header, and a label (`Date:`) or at most one sign of a row."""
+        """Whether a line above a header of `width` columns looks like a title, and not like a row.
+
+        A title has fewer values than the header, and either a label (`Date:`) or at most one sign of a row.
+        """
         filled = _filled(cells)
         if len(filled) >= width:
             return False

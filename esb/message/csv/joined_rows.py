@@ -37,7 +37,10 @@ RowPlace = tuple[int, int | None, bool, int | None]
 
 
 class Layout(Struct, frozen=True, array_like=True):
-    """The rows are the items of a JSON array, or follow a `head` of so many bytes with which each of them begins."""
+    """Describes where each row is in a joined body, so that the body can be divided again.
+
+    The rows are the items of a JSON array, or follow a `head` of so many bytes with which each of them begins.
+    """
 
     is_array: bool
     head: int
@@ -45,7 +48,7 @@ class Layout(Struct, frozen=True, array_like=True):
     checksum: int
 
     def divide(self, joined: bytes) -> list[bytes]:
-        """The body of each row. Raises BodyDamaged for other bytes than those that were joined."""
+        """Divides a joined body into the body of each row. Raises BodyDamaged if it differs from what was joined."""
         if zlib.crc32(joined) != self.checksum:
             raise BodyDamaged("the body of a part of many rows has changed, so its rows cannot be told apart")
         head = joined[: self.head]
@@ -55,7 +58,10 @@ class Layout(Struct, frozen=True, array_like=True):
 
 
 def join_bodies(bodies: Sequence[bytes]) -> tuple[bytes, Layout]:
-    """One body for all. A first line that they share, such as the header of CSV, is kept once."""
+    """Joins the bodies of rows into one, and returns it with its layout.
+
+    A first line that they share, such as the header of CSV, is kept once.
+    """
     is_array = bodies[0].startswith((b"{", b"["))
     line = None if is_array else _FIRST_LINE.match(bodies[0][:-1])
     head = line[0] if line and all(map(bytes.startswith, bodies, repeat(line[0]))) else b""
@@ -65,18 +71,23 @@ def join_bodies(bodies: Sequence[bytes]) -> tuple[bytes, Layout]:
 
 
 def name_row(index: int, line: int | None) -> str:
-    """The place of a row, for a person. A line does not tell the rows apart where it has several."""
+    """Returns the place of a row for a person: `line 5`, or `row 5` if the line is unknown or may have several rows."""
     return f"line {line}" if line and line >= index else f"row {index}"
 
 
 def to_steps(numbers: Sequence[int]) -> list[int]:
-    """The differences between numbers, which take one byte each. `accumulate` gives the numbers back."""
+    """Delta-encodes numbers: returns the differences between them, which take one byte each.
+
+    `accumulate` reverses it.
+    """
     return list(map(sub, numbers, [0, *numbers]))
 
 
 class PartRows(Struct, frozen=True, array_like=True):
-    """The rows of a part, in its decision log. A row without a line has 0. Each of the business `keys` has equally
-    many values for each row."""
+    """The record of which rows a joined part contains, as it is stored in the part's decision log.
+
+    A row without a line has the line 0. Each of the business `keys` has equally many values for each row.
+    """
 
     index_steps: list[int]
     line_steps: list[int]
@@ -84,15 +95,18 @@ class PartRows(Struct, frozen=True, array_like=True):
     keys: tuple[str, ...] = ()
 
     def places(self, count: int | None, has_last: bool) -> list[RowPlace]:
-        """The `DecisionLog.part` of each row."""
+        """Returns the place of each row in its file, in the form of `DecisionLog.part`."""
         last = sum(self.index_steps) if has_last else 0
         pairs = zip(accumulate(self.index_steps), accumulate(self.line_steps), strict=True)
         return [(index, count, index == last, line or None) for index, line in pairs]
 
 
 class DeliveryRows(Struct, frozen=True, array_like=True):
-    """The rows of a delivery, among its values. `whole` is the uid of the split message. A row that has left its part
-    has a `line` and no `layout`, and keeps its id by the `round` of that part."""
+    """The record of which rows of a split a delivery carries, as it is stored among the delivery's values.
+
+    `whole` is the uid of the split message. A row that has left its part has a `line` and no `layout`, and keeps its id
+    by the `round` of that part.
+    """
 
     whole: str
     index_steps: list[int]
@@ -113,10 +127,12 @@ class DeliveryRows(Struct, frozen=True, array_like=True):
 
     @classmethod
     def of(cls, values: Mapping[str, str], key: str = ROWS_KEY) -> DeliveryRows | None:
+        """Decodes the record from the values of a delivery. Returns None if they have none."""
         text = values.get(key)
         return None if text is None else msgspec.msgpack.decode(zlib.decompress(b64decode(text)), type=cls)
 
     def added_to(self, values: Mapping[str, str], key: str = ROWS_KEY) -> dict[str, str]:
+        """Returns the values of a delivery with this record encoded under `key`."""
         return {**values, key: b64encode(zlib.compress(msgspec.msgpack.encode(self))).decode()}
 
 
@@ -127,24 +143,29 @@ def has_joined_rows(values: Mapping[str, str]) -> bool:
 
 
 def count_joined(values: Mapping[str, str]) -> int:
-    """The rows that the delivery with these values sends, less one."""
+    """Returns how many rows a delivery sends beyond the one that it is counted as; 0 for a delivery without rows."""
     rows = DeliveryRows.of(values)
     return 0 if rows is None else len(rows.index_steps) - len({*rows.left, *rows.unchanged}) - 1
 
 
 def with_rows(values: Mapping[str, str], **changes: tuple[int, ...]) -> Mapping[str, str]:
-    """The values of a delivery with these fields of its `DeliveryRows`, if it has any."""
+    """Returns the values of a delivery with these fields of its `DeliveryRows` changed. Values without rows stay."""
     rows = DeliveryRows.of(values)
     return values if rows is None else msgspec.structs.replace(rows, **changes).added_to(values)
 
 
 class _Decisions(Struct):
+    """The two fields of a decision log that say which rows a part contains."""
+
     rows: PartRows | None = None
     part: tuple[int, int | None, bool, int | None] | None = None
 
 
 def _read_decisions(trace: bytes | None) -> _Decisions:
-    """A damaged log reads as an empty one, so that its message can be listed."""
+    """Decodes the rows and the place of a part from its decision log.
+
+    A damaged log reads as an empty one, so that its message can be listed.
+    """
     try:
         return msgspec.msgpack.decode(trace, type=_Decisions) if trace else _Decisions()
     except (msgspec.DecodeError, TypeError, ValueError):

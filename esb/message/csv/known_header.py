@@ -16,9 +16,11 @@ _SEARCHED_NAMES: Final = 8
 
 
 class KnownHeader:
-    """The `names` in the header of CSV or of a sheet. A column is unclear if it has no name, or shares its name.
+    """The header of a CSV file or a sheet. It finds unclear columns, and a second header among the rows.
 
-    `named` are the `Context.named_columns`. A second header does no harm to a route that uses no column."""
+    A column is unclear if it has no name, or shares its name. `named` are the `Context.named_columns`. A second header
+    does no harm to a route that uses no column.
+    """
 
     def __init__(self, names: Sequence[str], named: Collection[str] = ()) -> None:
         self._names = names
@@ -36,7 +38,7 @@ class KnownHeader:
         return [at for at, name in enumerate(self._names) if not name.strip() or times[name] > 1]
 
     def distinct_names(self) -> list[str]:
-        """A name for each column: `a,,a` gives `a_1`, `column_2` and `a_2`."""
+        """Returns a unique name for each column: the header `a,,a` gives `a_1`, `column_2` and `a_2`."""
         names = list(self._names)
         taken = set(names)
         numbers = {name: count(1) for name in names}
@@ -60,12 +62,15 @@ class KnownHeader:
         return bool(read) and read <= self._known - unclear
 
     def missing_names(self, named: Collection[str]) -> list[str]:
-        """The columns for whose lack `has_all_used` is false."""
+        """Returns the columns that the route reads and the header lacks. They make `has_all_used` false."""
         used = named if isinstance(named, UsedColumns) else ()
         return sorted(name for name in used if type(name) is not SetName and _fold(name) not in self._known)
 
     def has_header_among(self, rows: Sequence[Sequence[str]], text: str) -> bool:
-        """Whether one of these rows needs `check_row`. Each has a cell for each name. `text` is that of all."""
+        """Whether one of these rows may be a second header, and so needs `check_row`.
+
+        Each row must have a cell for each name. `text` is the text of all rows.
+        """
         if any(map(self._names_in, rows[:1])):
             return True
         column = [row[self._number_at] for row in rows]
@@ -83,8 +88,10 @@ class KnownHeader:
         return min(cells) >= "0" and max(cells)[0] <= "9"
 
     def check_row(self, cells: Sequence[str], line: int, number: int = 0) -> None:
-        """Raises DecodeError for a header in another order. With the `number` of its row, one in another spelling is
-        noted."""
+        """Checks that a row is no second header. Raises DecodeError for a header with the columns in another order.
+
+        If the row's `number` is given, a header in another spelling is noted as a guess.
+        """
         cell = cells[self._number_at] if 0 < len(cells) == len(self._names) else ""
         if cell[:1].isdigit() and not self._has_numbers:
             self._is_below_numbers = True
@@ -153,7 +160,10 @@ class KnownHeader:
         return 2 * len(shared) >= len(filled) and bool(words) and len(shared) + len(words) > 3
 
     def _names_in(self, cells: Sequence[str]) -> list[str]:
-        """The folded cells of a line with two of the names, and without a number or a date; else none."""
+        """Returns the cells of a line in lower case if it may be a header, and otherwise an empty list.
+
+        It may be a header if it has two of the column names, and no number or date.
+        """
         if len(cells) > len(self._names) > 1:
             cells = self._without_last_row(cells)
         for at, cell in enumerate(cells):
@@ -166,7 +176,10 @@ class KnownHeader:
         return found if len(shared) > 1 and any(map(str.isalpha, "".join(shared))) else []
 
     def _without_last_row(self, cells: Sequence[str]) -> Sequence[str]:
-        """A header continues the last row of a file that had no line end."""
+        """Returns the cells of a second header without the row that stands before it on the same line.
+
+        That happens when files are joined, and the first one has no line end after its last row.
+        """
         row = cells[: len(self._names) - 1]
         joint, *others = cells[len(row) :]
         if not any(others) or not self._known.isdisjoint(map(_fold, row)):

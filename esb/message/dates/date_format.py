@@ -34,7 +34,7 @@ _OFFSET_AFTER_TIME: Final = re.compile(r"(?::00)*(?:[.,]0+)? ?(?:UTC|GMT)?(Z(?![
 
 
 class Part(Struct, frozen=True):
-    """A directive such as `%-d` as it is written, with its `letter`, or a literal text without one."""
+    """One part of a date format: a directive such as `%-d` with its `letter`, or a literal text without a letter."""
 
     text: str
     letter: str = ""
@@ -43,8 +43,11 @@ class Part(Struct, frozen=True):
 
 
 class ParsedFormat(Struct, frozen=True, cache_hash=True):
-    """`letters` are those of its directives. `zone` is the one that its literal text names, as in `%H:%MZ`.
-    `has_time`: it has more than a day."""
+    """A date format, split into its parts.
+
+    `letters` are those of its directives. `zone` is the time zone that its literal text names, as in `%H:%MZ`.
+    `has_time` says that it has a time of day.
+    """
 
     text: str
     parts: tuple[Part, ...]
@@ -55,7 +58,10 @@ class ParsedFormat(Struct, frozen=True, cache_hash=True):
 
 @sized_cache(1000)
 def parse_format(text: str) -> ParsedFormat:
-    """Splits any text. A directive that does not exist is a part too: `faults` reports it."""
+    """Splits a date format into its parts.
+
+    It never fails: an unknown directive is a part too, which `faults` reports.
+    """
     parts = _split(text)
     letters = frozenset(part.letter for part in parts if part.letter)
     has_own_zone = not letters.isdisjoint(("z", ":z", "Z", "s")) or letters.isdisjoint(HOURS)

@@ -1,4 +1,4 @@
-"""Finds what a date format cannot mean, and the format that was probably meant."""
+"""Finds the mistakes in a date format, and the format that was probably meant."""
 
 from __future__ import annotations
 
@@ -59,7 +59,10 @@ def find_fault(text: str, *, is_read: bool) -> Fault | None:
 
 
 def _hint_for_pattern(text: str) -> str:
-    """The hint for a pattern of another product. It has a format only if each run of letters has one meaning."""
+    """Returns the hint for a date pattern in the syntax of another product, such as `dd.MM.yyyy`.
+
+    The hint suggests a format only if each run of letters has a single meaning.
+    """
     meant = _translate(text) if re.search("yy|YY|MM|dd|DD|HH|hh|mm|JJ", text) else ""
     while found := next(_misplaced(parse_format(meant)), None):
         if found[1] == meant:
@@ -89,12 +92,12 @@ def _translate(text: str) -> str:
 
 
 def _with(form: ParsedFormat, wrong: Part, right: str) -> str:
-    """The format with another text for one part."""
+    """Returns the text of a format with the part `wrong` replaced by `right`."""
     return "".join(right if part is wrong else "%%" if part == Part("%") else part.text for part in form.parts)
 
 
 def _mistakes(form: ParsedFormat, is_read: bool) -> Iterator[tuple[str, str]]:
-    """Each mistake, with the format that does not have it."""
+    """Yields a description of each mistake in a date format, with the format in which that mistake is corrected."""
     letters = form.letters
     for part in form.parts:
         if not part.letter:
@@ -125,7 +128,9 @@ def _exists(part: Part, is_read: bool) -> bool:
 
 
 def _misplaced(form: ParsedFormat) -> Iterator[tuple[str, str]]:
-    """The directives that differ from the meant ones in their case."""
+    """Yields the directives that have the wrong letter case, such as `%M` for the month, each with the corrected
+    format.
+    """
     directives = [Part(""), *(part for part in form.parts if part.letter), Part("")]
     months = sum(part.letter in _MONTHS for part in directives)
     for before, part, after in zip(directives, directives[1:], directives[2:], strict=False):
@@ -142,6 +147,7 @@ def _misplaced(form: ParsedFormat) -> Iterator[tuple[str, str]]:
 
 
 def _reading_fault(form: ParsedFormat) -> Fault | None:
+    """Returns the fault of a format that reads a field twice, or a day without a year; None if it does neither."""
     shown = f'the date format "{form.text:.60}"'
     seen = set[str]()
     for part in (part for part in form.parts if part.letter):

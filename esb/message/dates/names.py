@@ -13,8 +13,11 @@ _TAG: Final = re.compile(r"([a-z]{2})(?:[-_][A-Za-z]{2})?")
 
 
 class Language(Struct, frozen=True, cache_hash=True):
-    """Names, separated by spaces. Weekdays begin with Monday. `months_after_day` are for languages that decline the
-    month in a date. `also_read` are other spellings of months, with their numbers."""
+    """The names of the months and weekdays in one language, separated by spaces.
+
+    Weekdays begin with Monday. `months_after_day` are for languages that decline the month in a date. `also_read` are
+    other spellings of months, with their numbers.
+    """
 
     months: str
     short_months: str

@@ -33,11 +33,14 @@ _MAX_CACHED_CHARACTERS: Final = 40
 
 
 class UnknownZone(ValueError):
-    """The name that `%Z` has read does not tell the offset."""
+    """The time zone that `%Z` has read is unknown or ambiguous, so its offset cannot be told."""
 
 
 class ReadDate(Struct, frozen=True):
-    """`moment` has an offset if the text has one. `nanosecond` is the rest below its microsecond."""
+    """A time that was read from a text.
+
+    `moment` has an offset if the text has one. `nanosecond` is the rest below its microsecond.
+    """
 
     moment: datetime
     nanosecond: int = 0
@@ -194,7 +197,10 @@ def _since_1970(seconds: int, microsecond: int) -> datetime:
 
 
 def _counted_day(fields: Mapping[str, str], year: int, language: Language) -> date | None:
-    """The day by its number in the year, or by week and weekday. None if the week is only a remark."""
+    """Returns the day that is given by its number in the year, or by week and weekday.
+
+    Returns None if the fields have a week that does not determine the day.
+    """
     if "j" in fields:
         day = date(year, 1, 1) + timedelta(int(fields["j"]) - 1)
         if day.year != year:
@@ -223,7 +229,10 @@ def _hour(fields: Mapping[str, str]) -> int:
 
 
 def _named_zone(name: str, local: datetime, zone: tzinfo) -> tzinfo:
-    """CST is in America and in China, so an abbreviation counts only where `zone` has it at that time."""
+    """Returns the time zone for a name that `%Z` has read. Raises UnknownZone.
+
+    An abbreviation counts only if `zone` uses it at that time, because CST is both in America and in China.
+    """
     if name.upper() in _UTC_NAMES:
         return UTC
     for moment in (local.replace(tzinfo=zone, fold=fold) for fold in (0, 1)):

@@ -44,7 +44,10 @@ class DateWriter:
         self._needs_time = not form.letters <= _OF_DAYS
 
     def write(self, value: date, zone: tzinfo) -> str:
-        """A time as the clocks of `zone` show it. A day is the same in every zone. Raises ValueError."""
+        """Formats a day, or a time as the clocks of `zone` show it.
+
+        A day is the same in every zone. Raises ValueError.
+        """
         shown = value
         if self._needs_time or type(value) is not date:
             shown = shown_in(moment_in(value, zone), zone)

@@ -23,7 +23,10 @@ _COMPARISONS: Final = (
 
 
 def mask_constants(text: str, hides: Callable[[str], bool]) -> str:
-    """`hides` tells whether the name of a field is hidden. The rest of the text stays as it is."""
+    """Returns a text with `***` in place of each constant that a condition compares with a hidden field.
+
+    `hides` tells whether the name of a field is hidden. The rest of the text stays as it is.
+    """
 
     def replace(found: re.Match[str]) -> str:
         if not any(map(hides, re.findall(r"[\w.-]+", found["field"]))):

@@ -100,7 +100,7 @@ def searchable_text(body: bytes) -> str:
 
 
 def decode_reversibly(body: bytes) -> tuple[str, Callable[[str], bytes]]:
-    """The text of any bytes, and the function that makes the same bytes of it."""
+    """Decodes any bytes without loss. Returns the text, and the function that encodes it back in the same way."""
     if wide := _wide_charset(body):
         with suppress(UnicodeError):
             decoder = codecs.getincrementaldecoder(wide)("surrogatepass")
@@ -118,7 +118,7 @@ def with_single_bytes(text: str) -> str:
 
 
 def fold_signs(text: str) -> str:
-    """The text with one character for all quotes, and for the spaces of forms. Its length stays."""
+    """Normalises a text for a search: all quotes become `"`, and the `+` of forms becomes a space. Its length stays."""
     return text.replace("+", " ").replace("'", '"').replace("`", '"')
 
 
@@ -135,8 +135,11 @@ def find_encoded(
     *,
     in_base64: bool = True,
 ) -> Iterator[tuple[int, int, T]]:
-    """The search for secrets and hidden values. Applies `find` to the text, and again after each round of unescaping.
-    Yields each value behind its span in `text`; for Base64 that is the whole word."""
+    """Searches a text for secrets or hidden values, also where they are escaped or in Base64.
+
+    It applies `find` to the text, and again after each round of unescaping. It yields the start and the end of each hit
+    in `text`, and its value. For Base64 the hit is the whole word.
+    """
     yield from find(text)
     if not nesting:
         return
@@ -180,7 +183,7 @@ class Unescaped:
 
 
 def unescape(text: str) -> str:
-    """The text of `Unescaped` alone."""
+    """Returns a text with its escapes replaced by their characters, like `Unescaped` but without the positions."""
     return _ESCAPE.sub(lambda found: _unescape(found[0]), text)
 
 

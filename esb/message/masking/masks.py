@@ -61,12 +61,12 @@ _MAX_NESTING: Final = 2
 
 
 def _fold(text: str) -> str:
-    """The text in lower case, with one character for all quotes and for the spaces of forms. Its length stays."""
+    """Normalises a text for a search: lower case, one kind of quote, and a space for `+`. Its length stays."""
     return fold_signs(text).replace("İ", "i").replace("ς", "σ").lower()
 
 
 def _most_similar(values: Sequence[str], text: str) -> tuple[int, str]:
-    """The one of the sorted values that has the longest beginning in common with a text, after that length."""
+    """Finds the sorted value that has the longest prefix in common with a text. Returns that length and the value."""
     at = bisect_left(values, text)
     return max((count_equal(value, text), value) for value in values[max(at - 1, 0) : at + 1])
 
@@ -85,7 +85,7 @@ class KnownValues:
                 self._long.setdefault(text[:MIN_CUT_CHARS], []).append(text)
 
     def with_values(self, origins: Iterable[Origin]) -> KnownValues:
-        """These values and some more, each of at least `MIN_VALUE_CHARS`."""
+        """Returns a search for these values and for further ones, each of at least `MIN_VALUE_CHARS` characters."""
         more = {_fold(text): origin for origin in origins for text in (origin[1], origin[1].upper())}
         return self if more.keys() <= self._origins.keys() else KnownValues({**more, **self._origins})
 
@@ -160,7 +160,10 @@ class Mask:
         return NamedFields(self.hides, self.alias)
 
     def alias(self, name: str, value: Any) -> str:
-        """The replacement of a field's value. A replacement stays: a stored text is masked again for display."""
+        """Returns the text that is shown in place of a hidden field's value.
+
+        A value that is such a replacement already stays, because a stored text is masked again for display.
+        """
         return value if isinstance(value, str) and _ALIAS.fullmatch(value) else self._alias(name, value)
 
     def secret_values(self) -> frozenset[str]:
@@ -200,7 +203,9 @@ class Mask:
         )
 
     def with_all_values_of(self, *bodies: bytes) -> Mask:
-        """A mask that hides each value of these bodies, for steps may have made them of unknown hidden values."""
+        """Returns a mask that also hides every value of these bodies, since steps may have derived them from hidden
+        values.
+        """
         texts = (text for body in bodies for text in _BETWEEN_VALUES.split(shorten_words(searchable_text(body))))
         return self._with_origins(("", unescape(text)) for text in texts)
 
@@ -302,7 +307,7 @@ class Mask:
         return {name: self._header(name, value) for name, value in headers.items()}
 
     def _header(self, name: str, value: str) -> str:
-        """A value in XML, such as header blocks, has fields of its own."""
+        """Masks the value of one header. If it is XML, such as a header block, its hidden elements are masked too."""
         if self.hides(name):
             return self.alias(name, value)
         return self.text(value) if value.startswith("<") else self._leaf(_SCHEME.sub(rf"\1\2{HIDDEN}", value))
@@ -324,7 +329,7 @@ class Mask:
         return self._leaf(tree) if isinstance(tree, str) else tree
 
     def _leaf(self, text: str) -> str:
-        """A text of a tree or a header. A URL has fields of its own."""
+        """Masks one string of a tree or one header. If it is a URL, its hidden query fields are masked too."""
         return self.values(self._fields.mask_pairs(text) if "?" in text else text)
 
     def source(self, source: Mapping[str, Any]) -> dict[str, Any]:

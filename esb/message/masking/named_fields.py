@@ -39,7 +39,10 @@ _YAML_KEY: Final = re.compile(r"""^([ -]{0,80})["']?([\w .-]{1,64})["']?:(?: +|(
 
 
 class NamedFields:
-    """`hides` tells whether a name is hidden; `alias` returns the replacement of a field's value."""
+    """Finds hidden fields in a text by their names, and replaces their values.
+
+    `hides` tells whether a name is hidden. `alias` returns the replacement of a field's value.
+    """
 
     def __init__(self, hides: Callable[[str], bool], alias: Callable[[str, Any], str]) -> None:
         self._hides = hides
@@ -77,7 +80,7 @@ class NamedFields:
         return _PAIR.sub(replace, text) if "=" in text else text
 
     def _hidden_key(self, name: str) -> str | None:
-        """The hidden one of the keys in the name of a form's field, such as `user[birthday]`."""
+        """Returns the hidden key within the name of a form's field, such as `birthday` in `user[birthday]`, or None."""
         name = unquote_plus(name)
         return next((key for key in (name, *re.split(r"[][.]", name)) if self._hides(key)), None)
 
@@ -179,7 +182,10 @@ def _filled_width(cells: Sequence[str]) -> int:
 
 
 def _read_rows(text: str, delimiter: str) -> Iterator[list[str]]:
-    """The rows of a CSV text. A row that cannot be read, for example because of a very long cell, is one mask."""
+    """Yields the rows of a CSV text.
+
+    A row that cannot be read, for example because of a very long cell, becomes `***`.
+    """
     rows = csv.reader(io.StringIO(text, newline=""), delimiter=delimiter)
     while True:
         try:

@@ -27,12 +27,18 @@ _CUT: Final = re.compile(r"(?:[\\%&]#?\w{0,5})?(?:\.\.\.|\Z)")
 
 
 def spell_in_url(value: str) -> str:
-    """A secret for a URL. It comes from the operator, so it may be several segments of a path."""
+    """Escapes a secret for a URL.
+
+    It comes from the operator, so its slashes stay and may make several path segments.
+    """
     return quote(value, safe="/:@", errors="replace")
 
 
 class SecretSearch:
-    """With `min_cut_chars` a beginning of that length counts as the secret where a text is cut."""
+    """Finds a set of secrets in texts and bytes, in any escaped form, and replaces them.
+
+    With `min_cut_chars`, a prefix of that length counts as the secret where a text is cut.
+    """
 
     def __init__(self, secrets: frozenset[str], min_cut_chars: int | None = None) -> None:
         values = set(filter(None, secrets))
@@ -46,8 +52,10 @@ class SecretSearch:
         self._are_long = all(len(value) >= MIN_SECRET_CHARS for value in values)
 
     def may_be_in(self, text: str) -> bool:
-        """The quick test for a success: whether the text has all runs of letters and digits of a secret. Servers do
-        not usually escape these. Bytes can be given as Latin-1."""
+        """Whether a text may contain a secret: a quick test, which looks for all runs of letters and digits of one.
+
+        Servers do not usually escape these characters. Bytes can be given as Latin-1.
+        """
         if "\0" in text:  # UTF-16 and UTF-32
             text = text.replace("\0", "")
         for words in self._words:  # noqa: SIM110 - a generator costs more than the search of a short text
@@ -61,7 +69,7 @@ class SecretSearch:
         return self.may_be_in(_ESCAPED_LETTER.sub(lambda found: unescape(found[0]), text.replace("\0", "")))
 
     def hide(self, text: str, mark: str = HIDDEN) -> str:
-        """A text for people, with the mark for each secret."""
+        """Returns a text that is to be shown to people, with `mark` in place of each secret."""
         if not self._words or not self._may_be_escaped_in(text):
             return text
         narrow = text.replace("\0", "")  # an adapter may have read UTF-16 as UTF-8
@@ -73,14 +81,19 @@ class SecretSearch:
         return self._replace_encoded(self.hide(text), HIDDEN, in_base64=self._are_long) if self._words else text
 
     def hide_in_bytes(self, data: bytes, mark: str = HIDDEN) -> bytes:
-        """The mark is written in the charset of the data. All other bytes stay."""
+        """Returns the bytes with `mark` in place of each secret, written in the charset of the data. All other bytes
+        stay.
+        """
         if not self._words or not self._may_be_escaped_in(data.decode("latin-1")):
             return data
         text, encode = decode_reversibly(data)
         return encode(self._replace(text, mark))
 
     def _replace(self, text: str, mark: str) -> str:
-        """The usual spellings come first: most texts need no unescaping then."""
+        """Replaces each secret by `mark`.
+
+        The usual spellings are tried first, so that most texts need no unescaping.
+        """
         for spelling in self.spellings:
             text = text.replace(spelling, mark)
         return self._replace_encoded(text, mark, in_base64=False) if self._may_be_escaped_in(text) else text

@@ -1,4 +1,4 @@
-"""Reads shapes from JSON Schema, which field lists, Avro, Protobuf and OpenAPI become."""
+"""Reads shapes from JSON Schema. Field lists, Avro, Protobuf and OpenAPI are converted to JSON Schema before."""
 
 from __future__ import annotations
 
@@ -44,11 +44,16 @@ _MAX_NESTED_PARTS: Final = 60
 
 
 def json_shape(schema: Any, name: str = "", read: Callable[[str], Any] = lambda uri: None) -> Shape:
-    """The shape of a body. `name` is the schema's file, and `read` gives the schema at another address."""
+    """Returns the shape of a body that a JSON Schema describes.
+
+    `name` is the schema's file, and `read` gives the schema at another address.
+    """
     return _JsonShapes(FOLDER_URI + name, schema, read).shape_of(schema, FOLDER_URI + name)
 
 
 class _JsonShapes:
+    """Builds and caches the shapes of one JSON Schema and of the documents that it refers to."""
+
     def __init__(self, uri: str, schema: Any, read: Callable[[str], Any]) -> None:
         self._documents = {uri: schema}
         self._read = read
@@ -56,7 +61,10 @@ class _JsonShapes:
         self._is_old_draft = isinstance(schema, Mapping) and "/draft-0" in str(schema.get("$schema"))
 
     def shape_of(self, schema: Any, base: str, above: tuple[int, ...] = ()) -> Shape:
-        """`above` are the schemas that this one is a part of, without a field between them."""
+        """Returns the shape of a schema or subschema, whose references are relative to the address `base`.
+
+        `above` has the ids of the schemas that this one is a part of, without a field between them.
+        """
         key = id(schema)
         if not isinstance(schema, Mapping) or key in above or len(above) > _MAX_NESTED_PARTS:
             return UNKNOWN_SHAPE

@@ -18,7 +18,10 @@ Branches = Sequence[Sequence[str]]
 
 
 class Field(Struct, frozen=True, eq=False):
-    """A field by its name in a tree: the local name of an element, `@name` for an attribute, or a key of JSON."""
+    """One field of a type in a schema, with how often it may occur.
+
+    `name` is its name in a tree: the local name of an element, `@name` for an attribute, or a key of JSON.
+    """
 
     name: str
     find_shape: Callable[[], Shape]
@@ -35,7 +38,10 @@ class Field(Struct, frozen=True, eq=False):
 
 
 class Shape(Struct, frozen=True, eq=False, kw_only=True):
-    """One type. A schema gives the same object each time, so shapes can be keys. Without arguments it is unknown."""
+    """One type of a schema: the type of its value, its limits and its fields. `Shape()` is the unknown type.
+
+    A schema gives the same object each time, so shapes can be keys.
+    """
 
     type: ValueType = ""
     """The type of a single value, or of the text beside attributes; "" when there is none, or it is not certain."""
@@ -68,6 +74,7 @@ class Shape(Struct, frozen=True, eq=False, kw_only=True):
 
     @property
     def known(self) -> bool:
+        """Whether the schema says anything about this type."""
         return bool(self.closed or self.type or self.codes or self.is_list or self.fields())
 
     def field(self, name: str) -> Field | None:
@@ -82,7 +89,10 @@ class Shape(Struct, frozen=True, eq=False, kw_only=True):
         return self.closed and self.field(name) is None and all(shape.closed for shape in self.subtypes().values())
 
     def open_choices(self, given: Collection[str]) -> Iterator[Branches]:
-        """The choices of which these names complete no branch, without the fields that all branches need."""
+        """Yields the required choices of which the `given` field names complete no branch.
+
+        The branches are yielded without the fields that all of them need.
+        """
         declared = self.fields()
         for choice in self.choices():
             possible = (branch for branch in choice if all(name in declared for name in branch))  # none is abstract
@@ -174,7 +184,7 @@ def _by_name(parts: Sequence[Shape]) -> Mapping[str, Sequence[Field]]:
 
 
 def either_field(same: Sequence[Field]) -> Field:
-    """One field for several declarations of a name, of which one holds."""
+    """Merges several alternative declarations of a name into one field that allows each of them."""
     least = min(field.least for field in same)
     most = max(field.most for field in same)
     return replace(same[0], find_shape=partial(_shape_of_fields, either, same), least=least, most=most)

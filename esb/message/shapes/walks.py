@@ -1,4 +1,4 @@
-"""Walks over a shape whose effort grows with a document or with the number of types, not with that of paths."""
+"""Lists and searches the fields of a shape, with an effort that does not grow with its number of paths."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ _MAX_DEPTH: Final = 40
 
 
 def declared_fields(shape: Shape, leaves: Iterable[Keys]) -> dict[Keys, bool]:
-    """The fields of each object that a document has, in their order, and whether the document has them too. `leaves`
-    are the paths of its values. Of the root elements of XML Schema only one counts."""
+    """Returns the paths of the fields that the schema declares for the objects of a document, in the schema's order.
+
+    Each path maps to whether the document has that field. `leaves` are the paths of the document's values. Of the root
+    elements of an XML Schema only one counts.
+    """
     present = {leaf[:end] for leaf in leaves for end in range(1, len(leaf) + 1)}
     return {path: path in present for path in _fields_below(shape, (), present)}
 
@@ -30,7 +33,7 @@ def _fields_below(shape: Shape, above: Keys, present: Collection[Keys]) -> Itera
 
 
 def first_paths(shape: Shape) -> Iterator[Keys]:
-    """Each field of each type once, by its shortest path."""
+    """Yields the shortest path to each field of each type in a shape."""
     seen = {shape.fields}
     waiting = deque[tuple[Shape, Keys]]([(shape, ())])
     while waiting:

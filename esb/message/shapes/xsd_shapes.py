@@ -64,6 +64,8 @@ def xsd_shape(contents: SchemaContents, roots: Sequence[str] = ()) -> Shape:
 
 
 class _XsdShapes:
+    """Builds and caches the shapes of the elements, attributes and types of some XML Schemas."""
+
     def __init__(self, contents: SchemaContents) -> None:
         self._contents = contents
         self._shapes: dict[Node, Shape] = {}
@@ -222,7 +224,7 @@ def _branches(particle: Particle) -> Iterator[list[str]]:
 
 
 def _by_local_name(fields: Iterator[Field]) -> Mapping[str, Field]:
-    """A tree has one name for the elements of several namespaces."""
+    """Returns the fields by their local names. Elements of one name in several namespaces are merged, as in a tree."""
     found: dict[str, Field] = {}
     for field in fields:
         if (other := found.get(field.name)) is not None:

@@ -19,8 +19,11 @@ _MIN_SIMILARITY: Final = 0.8
 
 
 def find_similar_name(name: str, owner: Any, owner_name: str = "") -> str:
-    """The field of `owner` that has content and is probably meant by the absent `name`; else "". That is also the only
-    child of an owner that is named like a list, such as `Item` in `Lines`."""
+    """Returns the field of `owner` that has content and is probably meant by the absent `name`, or "".
+
+    That is a field with a similar name, or the only child of an owner that is named like a list, such as `Item` in
+    `Lines`.
+    """
     if not isinstance(owner, dict):
         return ""
     keys = tuple(map(str, islice(owner, _MAX_COMPARED_NAMES)))
@@ -67,14 +70,17 @@ def is_misspelling(name: str, other: str) -> bool:
 
 @sized_cache(1024)
 def is_list_of(owner: str, name: str) -> bool:
-    """Whether a name is that of a list of the other: `Lines`, `OrderLines`, `LineList` or `ArrayOfLine` of `Line`."""
+    """Whether `owner` is named like a list of `name`: `Lines`, `OrderLines`, `LineList` or `ArrayOfLine` for `Line`."""
     item = _letters(name)
     endings = (f"{item}s", f"{item}es", f"{item[:-1]}ies", f"{item}list", f"arrayof{item}", f"listof{item}")
     return len(item) > 1 and _letters(owner).endswith(endings)
 
 
 def check_absent_list(tree: Any, keys: Sequence[str], place: str = "body", *, is_file: bool) -> None:
-    """Raises MessageError when the last key is absent beside a similar name, or beside other rows of a file."""
+    """Raises MessageError if an absent list probably has another name, and so must not count as empty.
+
+    That is so if a field with a similar name stands beside the missing key, or if a file has rows at another place.
+    """
     if isinstance(tree, list):
         for branch in tree:
             check_absent_list(branch, keys, place, is_file=is_file)

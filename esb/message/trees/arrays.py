@@ -1,4 +1,4 @@
-"""The option `arrays` of a read: a list is a list with none, one or many items, in each format."""
+"""The option `arrays` of a read, which makes a field a list in each format, whether it has no, one or many items."""
 
 from __future__ import annotations
 
@@ -65,8 +65,11 @@ class Arrays(Struct, frozen=True):
 
 
 def with_list(owner: Any, spelled: str, *, is_xml: bool) -> Any:
-    """An object in which one field is a list: of one item for a single value, and empty for null or for an element
-    without content. A field that is absent stays absent, unless its name ends with `ALWAYS`."""
+    """Returns an object in which the field `spelled` is a list.
+
+    A single value becomes a list of one item. Null, and an element without content, give an empty list. A field that is
+    absent stays absent, unless its name ends with `ALWAYS`.
+    """
     name = spelled.removesuffix(ALWAYS)
     if is_xml and _is_empty(owner):
         return {ImpliedName(name): []}

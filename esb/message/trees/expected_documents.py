@@ -1,6 +1,7 @@
-"""The rule for "this is not the expected document". Pure functions.
+"""Decides whether a partner's document is unexpected, by comparing it with the partner's earlier ones. Pure functions.
 
-It needs evidence: the same document is an outage of one partner, and the usual answer of another."""
+The decision needs such evidence, because the same document is an outage of one partner and the usual answer of another.
+"""
 
 from __future__ import annotations
 
@@ -36,8 +37,11 @@ Kind = Literal["data", "web page", "report of an error"]
 
 
 class Evidence(Struct, frozen=True):
-    """The good documents of a partner: their `kind`, and digests of the `names` around their list. Each is None before
-    the first such document."""
+    """What the good documents of a partner have looked like: their `kind`, and digests of the `names` around their
+    list.
+
+    Each is None before the first such document.
+    """
 
     kind: Kind | None = None
     names: frozenset[int] | None = None
@@ -73,14 +77,20 @@ def judge_kind(evidence: Evidence, kind: Kind) -> str:
 
 
 class ListPlace(Struct, frozen=True):
-    """The `owners` are the objects of a document on the `path` to its list. `value` is None if it lacks the list."""
+    """The place in a document at which its list is expected.
+
+    `owners` are the objects on the `path` to the list. `value` is the list, or None if the document lacks it.
+    """
 
     path: Sequence[str]
     owners: Sequence[Mapping[str, Any]]
     value: Any
 
     def other_fields(self) -> dict[int, tuple[str, Any]]:
-        """The name and value of each field beside the path, by a digest. A name may be personal data."""
+        """Returns the name and the value of each field beside the path, by a digest of its depth and name.
+
+        Only the digests are stored, because a name may be personal data.
+        """
         return {
             crc32(ascii((depth, name)).encode()): (name, value)
             for depth, owner in enumerate(self.owners)
@@ -97,7 +107,7 @@ class ListPlace(Struct, frozen=True):
 
 
 def find_list(tree: Any, path: Sequence[str]) -> ListPlace:
-    """Follows a path through objects. A list on the way counts as the list."""
+    """Returns the place of the list at a path in a document. A list earlier on the path counts as that list."""
     owners: list[Mapping[str, Any]] = []
     value = tree
     for name in path:
@@ -123,7 +133,7 @@ def judge_names(evidence: Evidence, place: ListPlace, read_names: Collection[str
 
 
 def with_names(evidence: Evidence, place: ListPlace) -> Evidence:
-    """The evidence after a good document."""
+    """Returns the evidence, extended by the field names of a good document."""
     known = evidence.names or frozenset()
     new = place.other_fields().keys() - known
     return replace(evidence, names=known.union(islice(new, MAX_NAMES - len(known))))
@@ -141,7 +151,7 @@ def _is_suspect(name: str, value: Any) -> bool:
 
 
 def _has_content(value: Any) -> bool:
-    """`"count": 0` is a way to say that a list is empty, and `"success": false` is not."""
+    """Whether a value says anything beyond "the list is empty". `"count": 0` does not, and `"success": false` does."""
     if isinstance(value, dict):
         return any(map(_has_content, value.values()))
     if isinstance(value, str):

@@ -15,8 +15,10 @@ ONE_ITEM: Final = "[]"
 
 
 class BodyScope(dict[str, Any]):
-    """Variables that know how their body was read. This class has the answers for plain variables, which are no
-    message; `MessageScope` describes the members."""
+    """The variables of an expression, with properties that say how the body was read.
+
+    This class has the defaults for plain variables that belong to no message. `MessageScope` describes the properties.
+    """
 
     __slots__ = ()
 
@@ -83,10 +85,11 @@ def body_scope(scope: object) -> BodyScope:
 
 
 class ItemScope(InnerScope):
-    """`item`, and all variables of the outer scope. `item_names` are the names of the path that the item comes from.
+    """The variables of an expression over one item of a list: `item`, and all variables of the outer scope.
 
-    `memo` keeps what is the same for all items, and `origins` has the paths of the named values. Both are those of the
-    outer scope unless they are set."""
+    `item_names` are the names of the path that the item comes from. `memo` keeps what is the same for all items, and
+    `origins` has the paths of the named values. Both are those of the outer scope unless they are set.
+    """
 
     __slots__ = ("item_names", "memo", "origins")
     memo: dict[Any, Any]
@@ -106,7 +109,10 @@ class ItemScope(InnerScope):
 
 
 def full_names(scope: Any, names: tuple[str, ...]) -> tuple[str, ...]:
-    """The names of a path, with those of `item` or of a named value in its place. A computed value has none."""
+    """Expands a path that begins with `item` or with a named value into the full path that it stands for.
+
+    The result is empty for a computed value.
+    """
     if not names or names[0] == "body":
         return names
     if names[0] != "item":

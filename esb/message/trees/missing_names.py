@@ -10,8 +10,10 @@ from esb.message.values.value_rules import has_no_value
 
 
 def find_other_case(owner: Any, name: Any, *, is_removed: bool = False) -> str:
-    """The field of `owner` that has a value, and is `name` in another letter case. It is "" too outside of a route, and
-    if the running route names both spellings."""
+    """Returns the field of `owner` that is `name` in another letter case and has a value, or "" if there is none.
+
+    It also returns "" outside of a route, and if the running route names both spellings.
+    """
     if not isinstance(owner, dict) or not isinstance(name, str):
         return ""
     watch = WORK.get().watch
@@ -26,6 +28,9 @@ def find_other_case(owner: Any, name: Any, *, is_removed: bool = False) -> str:
 
 
 def refuse_other_case(owner: Any, name: Any, place: str, *, is_removed: bool = False) -> None:
-    """Raises ExpressionError if `find_other_case` finds a field. A MissingField would only make a case false."""
+    """Raises ExpressionError if `owner` has the missing `name` in another letter case.
+
+    It raises no MissingField, because that would only make a case false.
+    """
     if other := find_other_case(owner, name, is_removed=is_removed):
         raise ExpressionError(f'{place} is missing; did you mean "{other}"?', code=MissingField.code, place=place)

@@ -26,7 +26,10 @@ _NUMBER: Final = re.compile(r"-?[0-9]{1,40}(\.[0-9]{1,40})?")
 
 
 class PathChoice(Struct, frozen=True):
-    """One pair of brackets. With neither `index` nor `value` it is `[*]`."""
+    """A selector in a path that chooses items of a list, such as `[0]` or `[type=ship]`.
+
+    With neither `index` nor `value` it is `[*]`.
+    """
 
     text: str
     """The text between the brackets, for a format that reads it in its own way."""
@@ -92,7 +95,7 @@ class PathChoice(Struct, frozen=True):
         return self.negated != bool(list(equal))
 
     def matching(self, items: Sequence[Any], zone: tzinfo, *, numbered: bool) -> list[Any]:
-        """The items for which `matches_value` holds. Most have a plain text in a field of their own."""
+        """Returns the items for which `matches_value` holds, with a fast path for a plain text in a direct field."""
         is_own_field = len(self.field) == 1 and not numbered
         matches = []
         for item in items:

@@ -1,4 +1,4 @@
-"""Finds the path that a user means who has written it as in JSONPath, XPath or another option. Pure.
+"""Finds the right spelling of a path that a user has written in the syntax of JSONPath, XPath or another option. Pure.
 
 A field of JSON or a column may have any name, so most of these spellings are only unlikely. XML limits its names.
 """
@@ -59,8 +59,12 @@ ANY_NAMES: Final = FormatNames()
 
 
 class Misspelling(Struct, frozen=True):
-    """`name` is the part of a path that is taken for the name of a field. `meant` is the right spelling, or "" when it
-    is not known. `is_certain`: no document can have this name. `lacks_root`: the name stands alone, in XML."""
+    """A probable mistake in a path, with its correction.
+
+    `name` is the part of the path that would be taken for the name of a field. `meant` is the right spelling, or ""
+    when it is not known. `is_certain` says that no document can have this name. `lacks_root` says that a path into XML
+    does not begin with the root element.
+    """
 
     name: str
     meant: str
@@ -147,14 +151,20 @@ def _rewrite(text: str, *rewrites: _Rewrite) -> str:
 
 
 def _misspelt_name(text: str) -> Misspelling | None:
-    """A path in the place of a name. Columns such as `No.` and `Name / Title` are no paths."""
+    """Returns the misspelling if a path is written where a single name is expected, and else None.
+
+    Columns such as `No.` and `Name / Title` are no paths.
+    """
     path = _rewrite(text.strip(), _QUOTES, (_ITEM, ""), (r"\[\*\]|\.\*$|[./](?:#text|text\(\))$", ""))
     name = re.split(r"(?<!\s)[./@:](?=\S)", path)[-1]
     return None if name == text else Misspelling(text, name)
 
 
 def _misspelt_parameter(text: str) -> Misspelling | None:
-    """A query parameter may have any name. For an item of a list there is no right spelling."""
+    """Returns the misspelling in a parameter that begins with `body.`, or None. A query parameter may have any name.
+
+    For an item of a list there is no right spelling.
+    """
     found = find_body_misspelling(text, ANY_NAMES) if text.startswith("body.") else None
     return Misspelling(found.name, "") if found is not None and "[" in found.meant else found
 

@@ -20,7 +20,7 @@ NewValue = Callable[[Any], Any]
 
 
 class TreeEdit(Struct, frozen=True):
-    """One path with the rules of its tree. `text` and `root` are for errors."""
+    """Sets or removes the values at one path, by the rules of the tree's format. `text` and `root` are for errors."""
 
     text: str
     root: str

@@ -96,7 +96,11 @@ class TreeRules(Struct, frozen=True, kw_only=True):
         return path.drop(body, has_positions=self.numbered, xml=self.xml)
 
     def _in_messages(self, body: Any, path: TreePath, edit: Callable[..., Any], *arguments: Any) -> Any:
-        """Edits several messages by the path of one, or one by the path of several. None for any other path."""
+        """Applies an edit whose path does not fit the number of messages in the body. Returns None for any other path.
+
+        A path for one message is applied to each of several. A path into the list of messages is applied to a single
+        one.
+        """
         name = path.keys[0] if path.keys else ""
         if (messages := self.messages_of(body, name)) is not None:
             return self.with_messages(body, [edit(one, path, *arguments) for one in messages])
@@ -121,6 +125,8 @@ _declared: Final[dict[str, Callable[[], TreeRules]]] = {"": lambda: TreeRules(ty
 
 
 class _RulesByFormat(dict[str, TreeRules]):
+    """The tree rules by the name of their format, each loaded at its first use."""
+
     def __missing__(self, format: str) -> TreeRules:
         rules = self[format] = _declared.get(format, TreeRules)()
         return rules

@@ -41,11 +41,16 @@ _OF_SHAPE: Final[Mapping[str, FieldType]] = {
 
 
 class Reading(Struct, frozen=True, eq=False):
-    """The way in which one read step gives types. `has_numbers`: the format writes a number otherwise than a text.
-    `keeps_spelling`: the types are only for the route, and an unchanged document is sent as it came. `has_counts`: the
-    shape is a schema, which names each object that may repeat. A field list need not, and its texts are the user's
-    own word. `respelled` has the names of the fields of which the shape has ever made a value with other letters.
-    `has_one_form`: the shape also decides which fields are lists. `prefixes` are those of the names, by namespace."""
+    """The settings by which one read step gives types to its trees.
+
+    - `has_numbers`: the format writes a number otherwise than a text.
+    - `keeps_spelling`: the types are only for the route, and an unchanged document is sent as it came.
+    - `has_counts`: the shape is a schema, which names each object that may repeat. A field list need not, and its texts
+      are the user's own word.
+    - `has_one_form`: the shape also decides which fields are lists.
+    - `prefixes` are those of the names, by namespace.
+    - `respelled` has the names of the fields of which the shape has ever made a value with other characters.
+    """
 
     format: str
     convert: Convert
@@ -60,14 +65,19 @@ class Reading(Struct, frozen=True, eq=False):
     def place(
         self, shape: Shape, paths: Paths, repeats: bool | None = None, name: str = "", arrays: Arrays = _NO_ARRAYS
     ) -> TreeTypes:
-        """The same object for equal places, since a shape can contain itself."""
+        """Returns the `TreeTypes` for a place in a tree. Equal places share one object, since a shape can contain
+        itself.
+        """
         key = (shape, paths, repeats, name, arrays)
         return self.places.get(key) or self.places.setdefault(key, TreeTypes(self, *key))
 
 
 class TreeTypes:
-    """The declarations for one place of a tree, and for the places below it. `repeats` is None when no shape says
-    whether the field may repeat. `name` is that of a field with a number or a boolean."""
+    """The declared types and lists for one place of a tree and for the places below it. `apply` gives them to a tree.
+
+    `repeats` is None when no shape says whether the field may repeat. `name` is that of a field with a number or a
+    boolean.
+    """
 
     def __init__(
         self,
@@ -106,7 +116,10 @@ class TreeTypes:
         arrays: Sequence[str] | Literal["shape"] = (),
         namespaces: Mapping[str, str] = {},
     ) -> TreeTypes:
-        """The place of the whole body. `contract` is that of `shape`, or None."""
+        """Returns the types that a read step declares for the whole body.
+
+        `contract` is that of its `shape`, or None.
+        """
         shape, has_counts = (UNKNOWN_SHAPE, False) if contract is None else (contract.shape, contract.kind != "toml")
         keeps_spelling = not (has_numbers and (types or arrays))
         prefixes = {uri: key for key, uri in namespaces.items()}
@@ -114,8 +127,11 @@ class TreeTypes:
         return reading.place(shape, tuple(types.items()), arrays=Arrays.of(() if arrays == "shape" else arrays))
 
     def give(self, read: _Read) -> _Read:
-        """A `Decoded` or a `Part` with the types. Raises DecodeError, also for a value in a form that the codec has
-        found, because a shape declares the forms itself."""
+        """Returns a `Decoded` or a `Part` whose tree has the declared types.
+
+        Raises DecodeError, also for a value in a form that the codec has only detected, because a shape declares the
+        forms itself.
+        """
         refusal = read.refusal  # type: ignore[attr-defined]  # as for `tree`
         if refusal is not None and self._shape.known:
             raise refusal
@@ -132,7 +148,7 @@ class TreeTypes:
         return found
 
     def at(self, keys: Iterable[str]) -> TreeTypes | None:
-        """The place at a path of names; None when nothing is declared there."""
+        """Returns the types that are declared at a path of names; None when nothing is declared there."""
         place: TreeTypes | None = self
         for key in keys:
             place = place and place._field(key)
@@ -140,7 +156,9 @@ class TreeTypes:
 
     @property
     def has_lost_letters(self) -> bool:
-        """Whether the shape has made a number or a boolean of a text such as `03` here, in any message so far."""
+        """Whether the shape has dropped characters of this field in any message so far, as in making the number 3 of
+        `03`.
+        """
         return not self._is_declared and self._name in self.reading.respelled
 
     def is_text_at(self, keys: Iterable[str]) -> bool:
@@ -177,7 +195,10 @@ class TreeTypes:
         return typed
 
     def _in_form(self, value: Any) -> Any:
-        """A value with its lists. An element that may have attributes or children is an object, also without them."""
+        """Returns a value in which the declared fields are lists.
+
+        An XML element that may have attributes or children becomes an object, also if it has none.
+        """
         if self._rules.xml and isinstance(value, str) and self._shape.fields():
             value = {TEXT_KEY: value} if self._shape.type or value.strip() else value if self._lists else {}
         elif self._rules.xml and type(value) is dict and self._shape.type == "text" and self._shape.fields():
@@ -227,7 +248,10 @@ class TreeTypes:
         return field
 
     def _find_field(self, key: str) -> TreeTypes | None:
-        """A key is a name, the text of its owner, a column with dots, or the list of the rows or messages."""
+        """Returns the types that are declared for a key of an object, or None.
+
+        The key is a name, the text of its owner, a column with dots, or the list of the rows or messages.
+        """
         if (self._type or self._is_declared) and key == ("1" if self._rules.numbered else TEXT_KEY):
             text = replace(self._shape, fields=dict, content=None) if self.reading.has_one_form else self._shape
             return TreeTypes(self.reading, text, self._paths, None, self._name)
@@ -244,7 +268,7 @@ class TreeTypes:
         return self.reading.place(shape, paths, arrays=arrays) if paths or arrays or shape.known else None
 
     def _of_element(self, element: dict[str, Any]) -> TreeTypes:
-        """The place of an element by its `xsi:type`."""
+        """Returns the types for the subtype that an XML element names in `xsi:type`, or else these types."""
         name = element.get("@xsi:type") or element.get("@type")
         if not isinstance(name, str) or ("@xsi:type" not in element and "@type" in self._shape.fields()):
             return self

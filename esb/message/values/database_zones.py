@@ -21,10 +21,11 @@ _NO_TIME: Final = (MINYEAR, MAXYEAR)
 
 
 class DatabaseZones(Struct, frozen=True):
-    """The zones of a time without an offset: in a message, and in a column.
+    """Converts times between a message and a database, each of which has its zone for times without an offset.
 
-    Both are UTC unless `time_zone` names one.
-    `has_time_texts`: the database keeps times as texts. `is_in_doubt`: the bus may misread those."""
+    Both zones are UTC unless `time_zone` names one. `has_time_texts` says that the database keeps times as texts.
+    `is_in_doubt` says that the bus may misread its times.
+    """
 
     bus: tzinfo = UTC
     database: tzinfo = UTC
@@ -33,7 +34,11 @@ class DatabaseZones(Struct, frozen=True):
 
     @staticmethod
     def of(bus_zone: str, name: str | None, *, has_time_texts: bool, may_doubt: bool) -> DatabaseZones:
-        """`name` is the zone of the database. `may_doubt`: no warning asks for it, so a time makes a notice."""
+        """Returns the zones for a bus in `bus_zone` and a database in the zone `name`, which is None if it is not
+        configured.
+
+        `may_doubt` says that no warning asks for the zone, so that a time without an offset makes a notice.
+        """
         bus = ZoneInfo(bus_zone)
         if name is None:
             return DatabaseZones(is_in_doubt=may_doubt and bus.utcoffset(None) != UTC.utcoffset(None))
@@ -41,10 +46,14 @@ class DatabaseZones(Struct, frozen=True):
 
     @property
     def is_named(self) -> bool:
+        """Whether the configuration names the zone of the database."""
         return self.database is not UTC
 
     def moment(self, time: datetime) -> datetime:
-        """A time of a message, with an offset. Raises ValueError."""
+        """Returns a time of a message with an offset, which is that of the bus if it has none.
+
+        Raises ValueError for a time that occurs twice or never because the clocks change.
+        """
         if time.tzinfo is not None:
             return time
         moment = time.replace(tzinfo=UTC if time.year in _NO_TIME else self.bus)
@@ -60,12 +69,17 @@ class DatabaseZones(Struct, frozen=True):
         return (time if is_kept else self.moment(time).astimezone(self.database)).replace(tzinfo=None)
 
     def written(self, value: Any) -> Any:
-        """A value for a place without a type: the text of a time is converted by `clock`. Raises ValueError."""
+        """Converts the text of a time to the database's zone, for a column without a known type. Other values stay.
+
+        Raises ValueError as `clock` does.
+        """
         is_time = isinstance(value, str) and _TIME_TEXT(value) and value[5:7] != "00" and value[8:10] != "00"
         return str(self.clock(datetime.fromisoformat(value))) if is_time else value
 
     def read(self, rows: Sequence[Sequence[Any]]) -> Sequence[Sequence[Any]]:
-        """Rows whose times have an offset, if the bus would read them in another zone without it."""
+        """Returns rows from the database with an offset on each time, if the zones of the bus and the database
+        differ.
+        """
         if self.is_in_doubt and rows and any(map(_lacks_offset, rows[0])):
             meaning = "a time of the database is taken for one of the bus, though it may be in UTC"
             note_guess(meaning, "write the zone of the database in time_zone", is_information=True)
@@ -95,7 +109,7 @@ class DatabaseZones(Struct, frozen=True):
 
 
 def _lacks_offset(value: Any) -> bool:
-    """CURRENT_TIMESTAMP of SQLite gives UTC as such a text."""
+    """Whether a value is a time without an offset, also as the text in which SQLite's CURRENT_TIMESTAMP gives UTC."""
     return bool(_SQLITE_CLOCK(value)) if type(value) is str else isinstance(value, datetime) and value.tzinfo is None
 
 

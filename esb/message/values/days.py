@@ -28,8 +28,10 @@ def read_day_or_time(text: str) -> date:
 
 
 def time_text(text: str, formats: Sequence[str] = ()) -> TimeText:
-    """A day or a time of ISO 8601, or of one of these formats, with hyphens. It keeps its offset. Raises ValueError,
-    also when the formats disagree."""
+    """Parses a day or a time, by ISO 8601 or by one of these formats, and returns it as a `TimeText` with hyphens.
+
+    It keeps its offset. Raises ValueError, also when the formats give different results.
+    """
     written = text.strip()
     if not formats:
         value = read_day_or_time(written)
@@ -59,7 +61,7 @@ def _reader_of(format_text: str) -> Callable[[str], date]:
 
 
 def as_day_or_time(value: Any) -> date | None:
-    """A day, a timestamp, or a text that begins like `2026-12-24` and is one of them. None for any other value."""
+    """Returns a value as a `date` or `datetime`, if it is one or is a text such as `2026-12-24`. Else returns None."""
     if not isinstance(value, str):
         return value if isinstance(value, date) else None
     try:
@@ -86,7 +88,10 @@ def shown_in(moment: datetime, zone: tzinfo) -> datetime:
 
 
 def moment_in(value: date, zone: tzinfo) -> datetime:
-    """A time with an offset. A day begins in the zone, and a time without an offset is one of the zone."""
+    """Returns a day or a time as a time with an offset.
+
+    A day gives its midnight in the zone, and a time without an offset is taken as a time of the zone.
+    """
     if not isinstance(value, datetime):
         return datetime(value.year, value.month, value.day, tzinfo=zone)
     return datetime.combine(value, value.time(), zone) if value.tzinfo is None else value

@@ -86,8 +86,11 @@ def is_number(value: Any) -> bool:
 
 
 def read_number(value: Any) -> int | float | Decimal | None:
-    """A number, with the shortest digits of a double, or the number of a text by its decimal mark. A text without a
-    mark has a point, or else the only mark that fits: `0,00` and `1,000.00` have one reading, `1,000` has two."""
+    """Returns the number that a value stands for, or None if it is no number or has two readings.
+
+    A float gives its shortest digits. A text is read by its decimal mark. A text without a mark has a point, or else
+    the only mark that fits: `0,00` and `1,000.00` have one reading, and `1,000` has two.
+    """
     if not isinstance(value, str):
         is_finite_double = isinstance(value, float) and value - value == 0
         return Decimal(repr(float(value))) if is_finite_double else value if is_number(value) else None
@@ -114,8 +117,11 @@ def _number_with(text: str, mark: str) -> Decimal | None:
 
 
 def read_day(value: Any) -> date | None:
-    """A day or a timestamp, or that of ISO 8601 (also `20260115`, as a text or a number) or of `15.01.2026`. A time has
-    an offset only if the text has one."""
+    """Returns the day or the timestamp that a value stands for, or None.
+
+    It reads ISO 8601 (also `20260115`, as a text or a number) and `15.01.2026`. A time has an offset only if the text
+    has one.
+    """
     if isinstance(value, date):
         return value
     text = value.strip() if isinstance(value, str) else str(value).removesuffix(".0") if is_number(value) else ""
@@ -142,7 +148,7 @@ def read_clock(value: Any) -> time | None:
 
 
 def read_truth(value: Any) -> bool | None:
-    """True or false for a boolean, for these words in any case of letters, and for 1 and 0."""
+    """Returns the boolean that a value stands for, or None. It reads `true` and `false` in any letter case, 1 and 0."""
     if isinstance(value, str):
         return _TRUTHS.get(value.strip().lower()) if len(value) < _MAX_CHARS else None
     return bool(value) if isinstance(value, (int, Decimal, float)) and value in (0, 1) else None
@@ -184,7 +190,10 @@ def resembles_time(text: str) -> bool:
 
 
 def resembles_value(text: str) -> bool:
-    """Whether a trimmed text may equal a text with other letters, or have another order than theirs."""
+    """Whether a trimmed text looks like a number, a time or a boolean.
+
+    Only such a text may equal one with other characters, or sort differently from its characters.
+    """
     lower = text.lower()
     if lower in _TRUTHS or lower in _LIKE_TRUTH:
         return True
@@ -203,5 +212,8 @@ def resembles_value(text: str) -> bool:
 
 
 def is_word(text: str) -> bool:
-    """Whether a text begins with a letter, has no blank at its end, and resembles no value. Quick ways ask this."""
+    """Whether a text is a plain word: it begins with a letter, ends without a blank, and resembles no other value.
+
+    The fast paths of comparisons ask this.
+    """
     return text[:1].isalpha() and not text[-1].isspace() and not resembles_value(text)

@@ -23,12 +23,12 @@ _TRUTHS: Final = {True: ("1", 1, "X", "Y", "J"), False: ("0", 0, "N")}
 
 
 def is_typed_key(value: Any) -> bool:
-    """Whether a read may have made this value of a text with other letters."""
+    """Whether a value is a number, a boolean or a time, which a read may have made of a text with another spelling."""
     return type(value) in _TYPES
 
 
 def sent_spellings(value: Any, keys: Container[Any]) -> list[Any]:
-    """The keys of which a read makes this value, and which have another key themselves."""
+    """Returns those `keys` that are other spellings of a typed value, such as `0100` and `+100` for the number 100."""
     text = str(value)
     if type(value) is bool:
         return [spelling for spelling in _TRUTHS[value] if spelling in keys]
@@ -40,8 +40,10 @@ def sent_spellings(value: Any, keys: Container[Any]) -> list[Any]:
 
 
 def choose_key(own: K, others: list[K], rows: Mapping[K, Any], typed_from: TypedFrom) -> K:
-    """The key that the sender has written, among the `own` one of a value and the `others` in `rows`. Raises
-    ExpressionError if they have different rows. A number of JSON is its own key, if there is one."""
+    """Chooses the key of `rows` that the sender has probably written: a value's `own` key, or one of the `others`.
+
+    Raises ExpressionError if these keys have different rows. A number of JSON takes its own key, if the table has it.
+    """
     if not others or (own in rows and typed_from != "texts"):
         return own
     if not typed_from:

@@ -30,7 +30,7 @@ _THOUSANDS: Final = re.compile(r"\s*[+-]?[1-9][0-9]{0,2}\.[0-9]{3}-?\s*").fullma
 
 
 class TypedText(str):
-    """A text of which more is known than its letters. This class itself gives it no type."""
+    """The base class of strings that carry knowledge from their reader. This class itself gives a string no type."""
 
     __slots__ = ("has_doubted_comma", "repeats")
     has_doubted_comma: bool
@@ -46,7 +46,10 @@ class DeclaredText(TypedText):
 
 
 class SchemaText(DeclaredText):
-    """A declared string that only a schema declares. It may be an amount or a time with a fixed form."""
+    """A string that is declared only by a schema, and not by the user.
+
+    It may be an amount or a time with a fixed form.
+    """
 
     __slots__ = ()
 
@@ -64,7 +67,10 @@ class TimeText(TypedText):
 
 
 class NumberText(TypedText):
-    """A text of a file that has a decimal mark. It can still be a code; read as a number, it has that mark."""
+    """A string from a file that carries the file's decimal mark.
+
+    It can still be a code. When it is read as a number, that mark applies.
+    """
 
     __slots__ = ()
     mark: ClassVar[str]
@@ -82,27 +88,36 @@ class _WithThousands(NumberText):
             _WithThousands.has_made_thousands = True
 
     def __reduce__(self) -> tuple[object, ...]:
-        """The copy in another process must pass `__init__` too."""
+        """Makes pickle call `__init__`, so that the other process also sets `has_made_thousands`."""
         return type(self), (str(self),), self.__getstate__()
 
 
 class _CommaText(_WithThousands):
+    """A string from a file with a decimal comma."""
+
     __slots__ = ()
     mark = ","
 
 
 class _PointText(NumberText):
+    """A string from a file with a decimal point."""
+
     __slots__ = ()
     mark = "."
 
 
 class _UnclearText(_WithThousands):
+    """A string from a file whose decimal mark is not known."""
+
     __slots__ = ()
     mark = "?"
 
 
 class ImpliedName(TypedText):
-    """The key of the empty list in an element of XML that has no content. Such an element still has no value."""
+    """The key of an empty list that `arrays` has added to an XML element without content.
+
+    Such an element still has no value.
+    """
 
     __slots__ = ()
 
@@ -166,8 +181,10 @@ def with_decimal_mark(value: Any, mark: str) -> Any:
 
 
 def with_mark_of(source: Any, made: Any) -> Any:
-    """A text, or a list of texts, that was cut from a text or joined with it, with the decimal mark of that text. A
-    text in which one mark has replaced the other gets that mark."""
+    """Gives a text, or a list of texts, the decimal mark of the `source` that it was cut from or joined with.
+
+    A text in which one mark has replaced the other gets the new mark.
+    """
     if type(made) is list:
         return [with_mark_of(source, item) for item in made]
     if not isinstance(made, str) or ("," not in made and "." not in made):
@@ -183,8 +200,10 @@ def with_mark_of(source: Any, made: Any) -> Any:
 
 
 def with_doubted_comma(value: Any) -> Any:
-    """A cell with a decimal mark that knows that its delimiter was found, so that `decimal()` doubts its `1,250`.
-    Also takes lists of cells."""
+    """Marks a cell whose file's delimiter was only detected, so that `decimal()` treats its `1,250` as doubtful.
+
+    It also takes lists of cells.
+    """
     if type(value) is list:
         return list(map(with_doubted_comma, value))
     if not isinstance(value, TypedText):
@@ -195,7 +214,7 @@ def with_doubted_comma(value: Any) -> Any:
 
 
 def has_doubted_comma(value: Any) -> bool:
-    """Whether a value comes from `with_doubted_comma`."""
+    """Whether a cell comes from a file whose delimiter was only detected, as marked by `with_doubted_comma`."""
     return getattr(value, "has_doubted_comma", False)
 
 
@@ -226,8 +245,11 @@ def decimal_mark_of(value: Any) -> str:
 
 
 def with_repeat(value: Any, repeats: bool) -> Any:
-    """A single text or element that knows whether its field may repeat. Give a text its type first. Any other value is
-    unchanged: it has no letters or keys that could be counted in its place."""
+    """Returns a single text or element with a mark that says whether its field may repeat. `may_repeat` reads it.
+
+    Give a text its type first. Any other value is unchanged: it has no characters or keys that could be counted in its
+    place.
+    """
     if isinstance(value, dict):
         return {key if type(key) is ImpliedName else _field_name(key, repeats): item for key, item in value.items()}
     if not isinstance(value, str):
@@ -270,7 +292,10 @@ def plain_tree(tree: Any) -> Any:
 
 
 def tree_from(codec: object, tree: Any) -> Any:
-    """A tree that a codec has read. The strings of a codec without `wants_types` get its `decimal_mark` here."""
+    """Returns a tree that a codec has read, with the codec's `decimal_mark` on its strings.
+
+    A codec with `wants_types` marks its strings itself.
+    """
     return with_decimal_mark(tree, mark_to_add(codec)) if getattr(codec, "decimal_mark", "") else tree
 
 
@@ -285,5 +310,8 @@ def tree_for(codec: object, tree: Any) -> Any:
 
 
 def _wants_types(codec: object) -> bool:
-    """Only the class can say so: a codec that wraps another one may show the attributes of that one."""
+    """Whether the class of a codec sets `wants_types`.
+
+    The instance is not asked, because a codec that wraps another one may show the attributes of that one.
+    """
     return getattr(type(codec), "wants_types", False) is True

@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 
 class UnclearValue(ExpressionError):
-    """A value that may or may not equal another one."""
+    """The error for a comparison with a text that resembles the other value, but may mean something else."""
 
     def __init__(self, subject: str, meaning: str, hint: str) -> None:
         super().__init__(f"{subject} resembles {meaning}, but may mean something else; {hint}", code="M770")
@@ -65,7 +65,10 @@ def are_equal(left: Any, right: Any, zone: tzinfo = UTC) -> bool:
 
 
 def _are_equal_strings(left: str, right: str, zone: tzinfo) -> bool:
-    """Two strings of a schema with other letters may be the positions 1.1 and 1.10. No two codes spell one time."""
+    """Whether two strings of a schema with different characters are equal, which they are only as the same time.
+
+    As numbers they may be two codes, such as the positions 1.1 and 1.10. They are then unequal, and make a notice.
+    """
     with suppress(UnclearValue):
         if without_guesses(are_equal, left, right, zone):
             if all(read_day(text) or read_clock(text) for text in (left, right)):
@@ -76,7 +79,10 @@ def _are_equal_strings(left: str, right: str, zone: tzinfo) -> bool:
 
 
 def _equals_declared(text: str, other: Any, zone: tzinfo) -> bool:
-    """A declared text with other letters is unequal. Beside a value that it spells, one of the two is a mistake."""
+    """Whether a declared string equals another value. It never equals a string with other characters.
+
+    Raises UnclearValue if it is only another spelling of the value, because one of the two types is then a mistake.
+    """
     if isinstance(other, str):
         return False
     if is_number(other) and str(other) == text:
@@ -92,7 +98,10 @@ def _is_boolean(value: Any) -> bool:
 
 
 def _are_equal_truths(boolean: Any, other: Any) -> bool:
-    """`N` differs from true as a code and as a boolean. `X` differs only as a code."""
+    """Whether a value equals a boolean. Raises UnclearValue for a text that may be a code or that boolean.
+
+    `N` differs from true both as a code and as a boolean. `X` differs only as a code, and so is unclear.
+    """
     if (truth := read_truth(other)) is not None:
         return truth is read_truth(boolean)
     likely = readings.likely_truth(letters_of(other))
@@ -105,6 +114,7 @@ def _are_equal_truths(boolean: Any, other: Any) -> bool:
 
 
 def _are_equal_readings(left: Any, right: Any, zone: tzinfo) -> bool:
+    """Whether two values are the same number, day or time of day. Raises UnclearValue where that is unclear."""
     one = read_number(left)
     other = read_number(right)
     if one is not None and other is not None:
@@ -133,7 +143,10 @@ def _are_equal_readings(left: Any, right: Any, zone: tzinfo) -> bool:
 
 
 def _may_be_codes(left: Any, right: Any) -> bool:
-    """`0100` beside `100.00`, and `038.10` beside `038.1`, can be one number or two codes. Zero is always zero."""
+    """Whether two strings that are equal as numbers may be two different codes.
+
+    Examples are `0100` beside `100.00`, and `038.10` beside `038.1`. Zero is always zero.
+    """
     if not (isinstance(left, str) and isinstance(right, str) and read_number(left)):
         return False
     padded = [text for text in (left.strip(), right.strip()) if _PADDED.match(text)]
@@ -141,7 +154,7 @@ def _may_be_codes(left: Any, right: Any) -> bool:
 
 
 def _may_be_number(text: str, number: Any) -> bool:
-    """`1,000` may be 1 or 1000, but it is not 0 in any reading."""
+    """Whether a text without a single reading may mean this number. `1,000` may be 1 or 1000, but never 0."""
     resembles = readings.resembles_amount(text) or (is_number(number) and readings.has_unit(text))
     return resembles and _significant_digits(text) == _significant_digits(key_of(read_number(number)))
 
@@ -167,7 +180,7 @@ def equal_among(values: Iterable[T], is_equal: Callable[[T], bool]) -> Iterator[
 
 
 class ValueIndex:
-    """Finds the equal values of a list, without a comparison for each of them."""
+    """An index over a list, which finds the items that equal a value without comparing each of them."""
 
     def __init__(self, values: Iterable[Any], zone: tzinfo = UTC) -> None:
         self._values = list(values)
@@ -180,7 +193,7 @@ class ValueIndex:
         """Whether a listed value may be a number, a time or a boolean. If none may, only the same letters are equal."""
 
     def find(self, value: Any) -> list[int]:
-        """The places of the equal values, in order. Raises as `equal_among` does."""
+        """Returns the indexes of the items that equal a value, in order. Raises UnclearValue as `equal_among` does."""
         if isinstance(value, str) and readings.is_word(value):
             return self._places.get(value, [])
         traces = self._traces(value, is_listed=False) if self._has_readings else {letters_of(value)}
@@ -190,7 +203,10 @@ class ValueIndex:
         return list(equal_among(sorted(places), lambda place: are_equal(value, self._values[place], self._zone)))
 
     def _traces(self, value: Any, *, is_listed: bool) -> set[Hashable]:
-        """Two values that are equal, or unclear beside each other, share one of these."""
+        """Returns the hash keys under which a value is indexed or searched.
+
+        Two values that are equal, or unclear beside each other, share at least one of these keys.
+        """
         text = letters_of(value)
         if not text or readings.is_word(text):
             return {text}

@@ -38,8 +38,11 @@ _AS_DAYS: Final = 'read them with their format: date(x, "%d/%m/%Y"), or write st
 
 
 def order_keys(values: Sequence[Any], zone: tzinfo, operator: str) -> Sequence[Any]:
-    """Values that Python orders by their meaning. Each given one has a value. Texts that cannot be read like the other
-    values are returned as they are. Raises ExpressionError for texts whose letters would give a wrong order."""
+    """Returns a sort key for each value, so that numbers, days and times are ordered by their meaning.
+
+    None of the values may be empty. Texts that cannot be read like the other values are returned as they are. Raises
+    ExpressionError for texts whose characters would give a wrong order.
+    """
     kinds = set(map(type, values))
     are_texts = all(issubclass(kind, str) for kind in kinds)
     if DeclaredText in kinds or SchemaText in kinds:
@@ -76,7 +79,9 @@ def order_keys(values: Sequence[Any], zone: tzinfo, operator: str) -> Sequence[A
 
 
 def is_limit_of_letters(limit: Any) -> bool:
-    """Whether a value of the configuration is a word such as `M`, beside which a text has no other order."""
+    """Whether a limit in the configuration is a word such as `M`, with which a text is compared only by its
+    characters.
+    """
     return isinstance(limit, str) and (limit.isalpha() or readings.is_word(limit))
 
 
@@ -97,7 +102,11 @@ def _read_all(read: Any, values: Sequence[Any]) -> list[Any] | None:
 
 
 def _declared_letters(values: Sequence[str], zone: tzinfo, operator: str) -> list[str]:
-    """The letters of `20260115` are behind those of `2026-06-01`, which nobody means."""
+    """Returns the sort keys for strings of which some are declared: their trimmed characters.
+
+    Raises ExpressionError for a date beside a declared string in another form, since `20260115` would sort behind
+    `2026-06-01`.
+    """
     texts = [text.strip() for text in values]
     if any(type(value) is not DeclaredText and as_day_or_time(value) for value in values) and not _begin_alike(texts):
         raise _no_order(operator, "a date, and a declared string in another form", _AS_DAYS)
@@ -111,8 +120,11 @@ def _declared_letters(values: Sequence[str], zone: tzinfo, operator: str) -> lis
 
 
 def _schema_letters(values: Sequence[str], zone: tzinfo, operator: str) -> list[str]:
-    """Strings of a schema may be codes, amounts or times, so they have an order only where all of these agree. Only a
-    sort may take `6.00` and `6.0000` in any order."""
+    """Returns the sort keys for strings of a schema: their trimmed characters.
+
+    They may be codes, amounts or times, so it raises ExpressionError unless all these readings give the same order.
+    Only a sort may take `6.00` and `6.0000` in any order.
+    """
     texts = [text.strip() for text in values]
     keys = without_guesses(order_keys, list(map(undeclared, values)), zone, operator)
     pairs = pairwise(key for _, key in sorted(dict(zip(texts, keys, strict=True)).items()))
@@ -123,7 +135,10 @@ def _schema_letters(values: Sequence[str], zone: tzinfo, operator: str) -> list[
 
 
 def _check_numbers(texts: Sequence[str], numbers: Sequence[Any], operator: str) -> None:
-    """As numbers, 199912312359 is greater than 20000101, and 11.2025 greater than 02.2026."""
+    """Raises ExpressionError if strings that are ordered as numbers look like times, and as such have another order.
+
+    As numbers, 199912312359 is greater than 20000101, and 11.2025 is greater than 02.2026.
+    """
     is_compact = len(set(map(len, texts))) > 1 and all(map(_COMPACT_TIME.fullmatch, texts))
     if is_compact or all(map(_MONTH_AND_YEAR.fullmatch, texts)):
         as_times = sorted(texts, key=lambda text: text if is_compact else text[3:] + text)

@@ -55,8 +55,10 @@ def has_no_value(value: Any) -> bool:
 
 
 def note_empty_key(value: Any, place: str = "", remedy: str = _GIVE_KEY, *, overwrites: bool = False) -> None:
-    """Makes a notice if a key, or one of a list of keys, has no value: unrelated items would share it. Call it where
-    such a key is not refused. It is a problem if one such item `overwrites` the other."""
+    """Makes a notice if a key, or one of a list of keys, has no value, because unrelated items would share it.
+
+    Call it where such a key is not refused. The notice is a problem if one such item `overwrites` the other.
+    """
     if _lacks_value(value):
         note_guess(
             "a key without a value is the same key for all that have none",
@@ -147,8 +149,11 @@ def usual_spellings(text: str) -> list[str]:
 
 
 def with_keys(tree: Any, decimal_mark: str = "", is_typed: bool = False) -> Any:
-    """A tree with the key of each value in its place, and without the fields that have no value. The store has digests
-    of it, so the types of texts do not count. With `is_typed` a declared text has its letters, behind a quote."""
+    """Normalises a tree for a digest: each value is replaced by its key, and fields without a value are left out.
+
+    The store has such digests, so the types of texts do not count. With `is_typed` a declared text keeps its
+    characters, behind a quote.
+    """
     if isinstance(tree, dict):
         return {str(name): key for name, item in tree.items() if (key := with_keys(item, decimal_mark, is_typed))}
     if isinstance(tree, (list, tuple)):
@@ -198,7 +203,10 @@ def _key_of_tree(value: Any, decimal_mark: str) -> str:
 
 
 def _keys_in(value: Any, decimal_mark: str) -> Any:
-    """A list of one has the key of its item, since XML cannot tell them apart. Attributes of a text do not count."""
+    """Returns a tree with each value replaced by its key.
+
+    A list of one item has the key of that item, since XML cannot tell them apart. Attributes of a text do not count.
+    """
     value = element_text(_without_layout(value))
     if isinstance(value, (list, tuple)):
         keys = [_keys_in(item, decimal_mark) for item in value]

@@ -31,8 +31,10 @@ def operand_text(value: Any) -> Any:
 
 
 def note_cut_text(element: Any, key: Any) -> None:
-    """Gives a notice if `key` reads the `#text` of an element such as `Do <b>not</b>`. Only a text behind a child shows
-    that the children are a part of the text, so this one ends before them."""
+    """Makes a notice if `key` reads the `#text` of an element such as `Do <b>not</b>`, which ends before the child.
+
+    The reader takes children for a part of the text only if more text follows behind one.
+    """
     if key != TEXT_KEY or type(element) is not dict or key not in element or operand_text(element) is not element:
         return
     if any(value for name, value in element.items() if name != key and not is_attribute(name)):

@@ -1,4 +1,7 @@
-"""A tree that was read from XML and is stored as JSON. The losses of a plain copy stand in for its documents."""
+"""Finds what a copy loses of an XML tree that was stored as JSON, so that its XML is gone.
+
+The losses that a plain copy would have are stored with the tree, in place of its documents.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,10 @@ from esb.message.xml.xml_losses import Loss, Losses, Markup, confirm_losses
 
 
 class StoredTree(XmlDocument, kw_only=True, eq=False):
-    """A source of copies that has no XML any more. It may have objects and JsonML side by side."""
+    """An `XmlDocument` for a tree that was stored as JSON: it has the possible `losses` in place of the XML.
+
+    The tree may have objects and JsonML side by side.
+    """
 
     losses: Losses = ()
 

@@ -1,4 +1,4 @@
-"""Reads XML for a comparison, and indents it. The tree of the codec does not do for that: it has no namespaces."""
+"""Reads XML for a comparison, and indents it. The codec's tree is not enough for that, because it has no namespaces."""
 
 from __future__ import annotations
 

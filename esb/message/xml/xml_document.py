@@ -65,7 +65,7 @@ class XmlDocument(Struct, kw_only=True, eq=False):
 
     @property
     def markup(self) -> Markup:
-        """The details that the tree lacks."""
+        """The namespaces and the order of elements, which the tree lacks. They are parsed at the first use."""
         if self._markup is None:
             self._markup = Markup(self.parse(document.raw) for document in (self, *self.alike))
         return self._markup
@@ -97,7 +97,10 @@ class XmlDocument(Struct, kw_only=True, eq=False):
             yield from find_lost_orders(self.markup, result, copied)
 
     def can_lose(self, copied: Collection[str]) -> bool:
-        """False if these names certainly lose nothing: they are texts, or attributes without a prefix."""
+        """Whether a copy of these names can lose a namespace or an order.
+
+        Texts and attributes without a prefix cannot.
+        """
         has_elements = not all(name.startswith(("@", "#")) for name in copied)
         return has_elements or self._may_have_prefix(copied)
 
@@ -146,8 +149,10 @@ class XmlDocument(Struct, kw_only=True, eq=False):
 
 
 class _NameIndex:
-    """The identities of the names and the objects of a tree. They are collected only when another tree has an equal
-    name."""
+    """Recognises the names that another tree has copied from this one, by the identity of their string objects.
+
+    The identities are collected only when the other tree has an equal name.
+    """
 
     def __init__(self, elements: Sequence[Any]) -> None:
         self._elements = elements
@@ -155,7 +160,11 @@ class _NameIndex:
         self._ids: set[int] = set()
 
     def find_in(self, elements: Sequence[Any]) -> set[str]:
-        """Python has only one string for each letter, so such a name counts only within an object of this tree."""
+        """Returns the names in these elements that were copied from the indexed tree.
+
+        Python has only one string object for each single letter, so such a name counts only within an object of this
+        tree.
+        """
         if self._names.isdisjoint(chain.from_iterable(elements)):
             return set()
         ids = self._ids = self._ids or set(map(id, chain(self._elements, *self._elements)))

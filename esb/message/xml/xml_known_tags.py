@@ -1,8 +1,9 @@
-"""Names and orders an XML document by the tags of earlier documents, with one lookup for each run of tags.
+"""The fast path that gives an XML document the namespaces and the order of its schema, by caching the result for each
+tag.
 
 The new spelling of a tag depends only on the start tags around it. So `Renamer` and `Sorter` are asked once for each
-place, with a document of only these tags. The prefix of a new namespace depends on the whole document; a mark stands
-for it until the end.
+place, with a document of only these tags. After that, each run of tags takes one lookup. The prefix of a new namespace
+depends on the whole document; a mark stands for it until the end.
 """
 
 from __future__ import annotations
@@ -42,8 +43,11 @@ _DECIDING_ATTRIBUTE: Final = re.compile(rb"(?:\sxmlns(?::[^\s=]*+)?|[\s:]type)=\
 
 
 class _Place(Struct, eq=False):
-    """An element below certain start tags, or the document itself. `path` has the forms of these tags and its own.
-    `start` and `end` are its new tags; `start` has blank values. `uris` need new prefixes."""
+    """The cached result for an element below certain start tags, or for the document itself.
+
+    `path` has the forms of these tags and its own. `start` and `end` are its new tags; `start` has blank values. `uris`
+    need new prefixes.
+    """
 
     parent: _Place | None = None
     path: tuple[bytes, ...] = ()
@@ -59,9 +63,11 @@ class _Place(Struct, eq=False):
 
 
 class _Step(Struct, eq=False):
-    """A tag behind a certain other tag. `place` is its element, and `inside` the element that is open behind it: the
-    same one, or its parent. `is_in_turn`: it certainly needs no move before the preceding element. A run of tags
-    is a step too, with the places of its last tag."""
+    """The cached result for a tag that follows a certain other tag, or for a run of tags.
+
+    `place` is its element, and `inside` the element that is open behind it: the same one, or its parent. `is_in_turn`
+    says that it certainly needs no move before the preceding element. A run has the places of its last tag.
+    """
 
     written: bytes
     place: _Place
@@ -72,8 +78,11 @@ class _Step(Struct, eq=False):
 
 
 class _Walk(Struct):
-    """The way through one document. `filled` has its steps with values of attributes, by the places of the step
-    before and the tag. They end with the walk, because the message may be erased."""
+    """The state of one pass over the tags of a document.
+
+    `filled` has its steps with values of attributes, by the places of the step before and the tag. They are dropped
+    with the walk, because the message may be erased.
+    """
 
     naming: Naming
     most_places: int
@@ -81,7 +90,10 @@ class _Walk(Struct):
 
 
 class KnownTags:
-    """The forms of the tags that documents of one schema have had. It may be used by several threads."""
+    """Gives XML documents the order and the namespaces of a schema, from a cache of the tags of earlier documents.
+
+    It may be used by several threads.
+    """
 
     def __init__(self, contents: SchemaContents, shape: Shape) -> None:
         self._contents = contents
@@ -103,7 +115,10 @@ class KnownTags:
         return self._apply(document, naming, joins_tags=self._was_in_turn)
 
     def _apply(self, document: bytes, naming: Naming, *, joins_tags: bool) -> bytes:
-        """Runs of tags are quicker, but only single tags can be sorted."""
+        """Renames and sorts a document. With `joins_tags` it first tries whole runs of tags, which is quicker.
+
+        Only single tags can be sorted, so it begins again without runs if the document is out of order.
+        """
         pieces = split_document(document, joins_tags=joins_tags)
         steps = self._walk(pieces[1::2], naming)
         distinct = dict.fromkeys(steps)
@@ -299,7 +314,10 @@ def _end_step(place: _Place, tag: bytes) -> _Step:
 
 
 def _split_values(tag: bytes) -> tuple[bytes, tuple[bytes, ...]]:
-    """The form of a tag or run, and the values that are blank in it. Values that decide on names or types stay."""
+    """Splits a tag or run into its form, in which the values of attributes are blank, and these values.
+
+    Values that decide on names or types stay in the form.
+    """
     parts = tag.split(b'"')
     if len(parts) % 2 == 0 or _BLANK in tag:
         raise UnusualDocument

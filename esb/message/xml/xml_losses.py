@@ -1,4 +1,4 @@
-"""Compares an XML document with another that has copied parts of it. Pure functions."""
+"""Finds the namespaces and the order of elements that an XML document has lost in copying parts of another. Pure."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ Names = tuple[str, ...]
 
 
 class Loss(NamedTuple):
-    """A detail that a copy lacks. It has local names and their namespace, and no value of the message."""
+    """A namespace or an order of elements that a copy of XML has lost.
+
+    It has local names and their namespace, and no value of the message.
+    """
 
     kind: Literal["order", "attribute namespaces", "element namespaces"]
     names: Names
@@ -56,7 +59,7 @@ class Markup:
 
     @property
     def attributes(self) -> dict[tuple[str, str], set[str]]:
-        """The namespaces for each name and value."""
+        """The namespaces of the attributes, by their local name and value."""
         if self._attributes is None:
             attributes = defaultdict(set)
             pairs = (pair for element in self._walk() for pair in element.items())
@@ -68,7 +71,7 @@ class Markup:
 
     @property
     def parents(self) -> dict[Names, list[Any]]:
-        """The elements with enough children to be interleaved, by the names of these."""
+        """The elements that have at least three children, and so may be interleaved, by the names of their children."""
         if self._parents is None:
             parents = defaultdict(list)
             for element in self._walk():
@@ -103,8 +106,10 @@ def find_lost_attribute_namespaces(source: Markup, result: Markup, copied: Colle
 def find_lost_element_namespaces(
     source: Markup, result: Markup, copied: Collection[str], inherited: Collection[str]
 ) -> Iterator[Loss]:
-    """An element may come into an `inherited` namespace by its new place alone; any other namespace was chosen for
-    it."""
+    """Finds the `copied` elements that have lost their namespace, and are now in an `inherited` one.
+
+    An element comes into an inherited namespace by its new place alone. Any other namespace was chosen for it.
+    """
     for name, uris in source.elements.items():
         others = result.elements.get(name, uris) - uris
         if name in copied and "" not in uris and not others.isdisjoint(inherited):
@@ -156,7 +161,10 @@ def _list_interleaved(source: Markup, copied: Collection[str]) -> list[Interleav
 
 
 def _grouped_texts(markup: Markup, names: Collection[str], counts: Collection[Names]) -> set[str]:
-    """The text of the children of these names, wherever they are not interleaved, and sorted are one of `counts`."""
+    """Returns the joined text of the children with these names, for each element in which they are not interleaved.
+
+    An element counts only if the sorted names of these children are among `counts`.
+    """
     texts = set()
     for children, parents in markup.parents.items():
         kept = [name for name in children if name in names]
@@ -171,7 +179,9 @@ def _text_of_children(parent: Any, names: Collection[str]) -> str:
 
 
 def _alternating_names(names: Names) -> list[str]:
-    """The names from the first to the last one that comes again behind another."""
+    """Returns the stretch of a sequence of names in which they alternate: from the first to the last that comes
+    again.
+    """
     runs = [name for name, _ in groupby(names)]
     times = Counter(runs)
     places = [place for place, name in enumerate(runs) if times[name] > 1]

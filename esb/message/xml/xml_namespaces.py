@@ -72,8 +72,11 @@ class _Open(Struct):
 
 
 class Renamer:
-    """Collects the `edits` of one document in UTF-8, while a parser walks it. `new_prefix` names a namespace
-    that has no prefix yet. A root in another namespace than the schema's leaves the document as it is."""
+    """Gives the names of one XML document in UTF-8 the namespaces of its schema, as `edits` collected during parsing.
+
+    `new_prefix` names a namespace that has no prefix yet. A root in another namespace than the schema's leaves the
+    document as it is.
+    """
 
     def __init__(
         self, contents: SchemaContents, shape: Shape, document: bytes, naming: Naming, new_prefix: Callable[[str], str]
@@ -91,8 +94,11 @@ class Renamer:
     def start(
         self, at: int, tag: str, attributes: Mapping[str, str], content: Content | None, scope: Scope, declared_as: str
     ) -> tuple[str, Node | None]:
-        """The right tag of the element at an offset, and the complex type that its attribute `type` names. `content` is
-        that of its parent. Raises EncodeError if the schema has the name in several namespaces there."""
+        """Handles the start tag at an offset. Returns its right tag, and the complex type that its attribute `type`
+        names.
+
+        `content` is that of its parent. Raises EncodeError if the schema has the name in several namespaces there.
+        """
         parent = self._open[-1]
         given = _namespace_of(tag)
         name = local_name(tag)

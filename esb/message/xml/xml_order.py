@@ -23,8 +23,11 @@ _DECLARED_ENCODING: Final = re.compile(rb"""<\?xml\s[^>]*?encoding\s*=\s*["']([\
 
 
 class ElementOrder:
-    """The order of elements by some `xs:schema` elements of lxml, among which are all that they include and import. It
-    may be used by several threads."""
+    """Sorts the elements of XML documents into the order that their XML Schema demands.
+
+    It takes the `xs:schema` elements of lxml, among which are all that they include and import. It may be used by
+    several threads.
+    """
 
     def __init__(self, schemas: Iterable[Any], roots: Sequence[str] = ()) -> None:
         """`roots` are the tags that the shape allows as the root; none means each global element."""
@@ -40,11 +43,15 @@ class ElementOrder:
         namespaces: Literal["keep", "inner", "all"] = "keep",
         is_new: bool = False,
     ) -> bytes:
-        """The document in order. Elements that the schema lacks come last in their parent, and elements within a text
-        stay. `declared_as` is the tag of the root's declaration, if that is not its own. With `namespaces` the names
-        get those of the schema: below a root that has its namespace, or with "all" also a root without one. `is_new`:
-        the document is written from a tree, so no sender has chosen its namespaces. Raises EncodeError for an unknown
-        root and when the order is unclear, and DecodeError."""
+        """Returns the document with its elements in the order of the schema.
+
+        Elements that the schema lacks come last in their parent, and elements within a text stay. `declared_as` is the
+        tag of the root's declaration, if that is not its own. With `namespaces` the names get those of the schema:
+        below a root that has its namespace, or with "all" also a root without one. `is_new` says that the document is
+        written from a tree, so no sender has chosen its namespaces.
+
+        Raises EncodeError for an unknown root and when the order is unclear, and DecodeError.
+        """
         from xml.parsers import expat
 
         try:

@@ -19,13 +19,17 @@ _TEXT_AND_TAG: Final = re.compile(
 
 
 class UnusualDocument(Exception):
-    """The document is left to a parser, which also words all errors and notices."""
+    """The fast path cannot handle this XML document. A real parser takes over, which also reports all errors and
+    notices.
+    """
 
 
 def split_document(document: bytes, *, joins_tags: bool = False) -> list[bytes]:
-    """Texts and tags in turn, with a text at both ends. A tag is without its brackets. Comments and the like count as
-    text. The texts and values are well-formed; the tags and their nesting may not be. With `joins_tags` a run of
-    tags without a text may be one piece. Raises UnusualDocument."""
+    """Splits an XML document into texts and tags in turn, with a text at both ends. Raises UnusualDocument.
+
+    A tag is without its brackets. Comments and the like count as text. The texts and values are well-formed; the tags
+    and their nesting may not be. With `joins_tags` a run of tags without a text may be one piece.
+    """
     prolog = _PROLOG.match(document)
     assert prolog is not None
     root = document[prolog.end() :]

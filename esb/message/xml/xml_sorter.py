@@ -20,7 +20,10 @@ NO_TEXT: Final = re.compile(rb"(?>\s++|<!--.*?-->|<\?.*?\?>)*+", re.DOTALL)
 
 
 class _Element(Struct):
-    """`start` is the offset of the start tag. `end` is that of the end tag, or the one behind `<a/>`."""
+    """A parsed element with its byte offsets.
+
+    `start` is the offset of the start tag. `end` is that of the end tag, or the one behind `<a/>`.
+    """
 
     tag: str
     start: int
@@ -30,7 +33,10 @@ class _Element(Struct):
 
 
 class Sorter:
-    """Sorts one document. The children of an element are moved at its end, which changes no offset outside of it."""
+    """Sorts the elements of one XML document by its schema.
+
+    The children of an element are moved when the parser reaches its end, which changes no offset outside of it.
+    """
 
     def __init__(
         self, contents: SchemaContents, document: bytes, declared_as: str, renamer: Renamer | None = None
@@ -120,7 +126,10 @@ class Sorter:
             self._move(element, order)
 
     def _move(self, parent: _Element, order: list[int]) -> None:
-        """Each child takes along the white space and the comments before it."""
+        """Moves the children of an element into this order, unless there is text between them.
+
+        Each child takes along the white space and the comments before it.
+        """
         result = self._result
         pieces = []
         first = position = start_tag(self._document, parent.start).end()

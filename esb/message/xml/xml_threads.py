@@ -12,7 +12,9 @@ from typing import Any
 
 @cache
 def prepare_lxml() -> None:
-    """Call it when a module that uses lxml is imported. Without it a schema can lose its includes and imports.
+    """Works around a race in lxml by which a schema loses its includes and imports while another thread parses.
+
+    Call it when a module that uses lxml is imported.
 
     libxml2 has one loader of files for the whole process. lxml sets its own while it parses, and afterwards puts back
     the one that it found: a thread that ends thus takes the resolvers away from a thread that compiles a schema. Here

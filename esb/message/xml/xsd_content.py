@@ -18,7 +18,10 @@ Node = Any
 
 
 class Content:
-    """The children of a complex type: their order, and the declaration of each name. Its use may be a reference."""
+    """The content model of a complex type: the order of its children, and the declaration of each name.
+
+    `uses` has the node at which each name is used, which may be a reference.
+    """
 
     def __init__(self, particle: Particle, elements: dict[str, tuple[Node, Node]]) -> None:
         self.particle = particle
@@ -48,7 +51,10 @@ class Content:
 
 
 class SchemaContents:
-    """The contents of the types of some `xs:schema` elements, among which are all that they include and import."""
+    """An index over some XML Schemas, which finds their declarations and the content model of each type.
+
+    It takes the `xs:schema` elements, among which are all that they include and import.
+    """
 
     def __init__(self, schemas: Iterable[Node]) -> None:
         self._named: dict[tuple[str, str], list[Node]] = defaultdict(list)
@@ -71,7 +77,10 @@ class SchemaContents:
                 self._substitutes[head].append(node)
 
     def find(self, kind: str, tag: str, *, besides: Iterable[Node] = ()) -> Node | None:
-        """A global declaration. An included schema without a namespace takes any, so the local name is enough."""
+        """Returns the global declaration of this kind and tag, or None.
+
+        An included schema without a namespace takes any, so a match of the local name is enough.
+        """
         found = (*self._named.get((kind, tag), ()), *self._named.get((kind, f"{ANY}{local_name(tag)}"), ()))
         return next((node for node in found if node not in besides), None)
 
@@ -148,6 +157,7 @@ def _tag(namespace: str, name: str) -> str:
 
 
 def declared_tag(node: Node) -> str:
+    """Returns the tag that a node of a schema declares: `{namespace}name`, or the bare name if it is unqualified."""
     name = node.get("name") or node.get("ref", "").rpartition(":")[2]
     return _tag(_schema_of(node).get("targetNamespace", "") if _is_qualified(node) else "", name)
 
@@ -172,4 +182,5 @@ def children_of(node: Node) -> list[Node]:
 
 
 def kind_of(node: Node) -> str:
+    """Returns the kind of a node of a schema, such as `element` for `xs:element`."""
     return str(node.tag).removeprefix(_XS)

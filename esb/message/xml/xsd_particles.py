@@ -49,9 +49,11 @@ class Particle(Struct, frozen=True):
         return Particle(kind, least, most, tuple(parts), dict(names), required)
 
     def room(self, name: str) -> float:
+        """Returns how often a name can occur in all occurrences of this particle."""
         return self.names[name] * self.most
 
     def need(self, name: str) -> int:
+        """Returns how often a name must occur in all occurrences of this particle."""
         return self.required.get(name, 0) * self.least
 
     @property
@@ -76,8 +78,10 @@ def arrange(particle: Particle, children: list[Child]) -> list[Child]:
 
 
 def ranks_of(particle: Particle) -> dict[str, int]:
-    """The numbers by which `arrange` sorts children, if all have one. A name has none if it is in a repeated group or
-    in several places."""
+    """Returns a rank for each name, by which children can be sorted as `arrange` would, if all of them have one.
+
+    A name has no rank if it is in a repeated group or in several places.
+    """
     parts = list(_parts_in_turn(particle))
     if len(parts) > 1 and any(_has_all(part) for part in parts):
         return {}
@@ -113,7 +117,10 @@ def _arrange_once(group: Particle, children: list[Child]) -> list[Child]:
 
 
 def _share(parts: Sequence[Particle], children: list[Child]) -> list[list[Child]]:
-    """The children of each part. A name that several parts have fills the first, as far as the others can spare it."""
+    """Distributes children among the parts of a group, and returns the children of each part.
+
+    A name that several parts have fills the first, as far as the others can spare it.
+    """
     shares: list[list[Child]] = [[] for _ in parts]
     for name, same in _by_name(children).items():
         *earlier, last = owners = [at for at, part in enumerate(parts) if name in part.names]
