@@ -78,7 +78,7 @@ def _mail_of(item: Notification, channel: Channel, now: float) -> EmailMessage:
     owners = [owner for owner in item.owners if not channel.owners or owner in channel.owners]
     recipients = mail_addresses(channel.to or owners)
     if not recipients:
-        raise NotSent("no owner has a mail address; write to = [...]")
+        raise NotSent("no owner has a mail address. Write to = [...] in the section of this channel")
     return compose_mail(item, channel.from_ or "", recipients, formatdate(now))
 
 
@@ -117,7 +117,7 @@ def _describe_failure(error: Exception, channel: Channel) -> str:
         case TimeoutError():
             return f"no response within {channel.timeout}"
         case ssl.SSLError() | aiohttp.ClientSSLError():
-            return "TLS failed; check the certificate of the server, and ca"
+            return "TLS failed. Check the certificate of the server, and the channel's key ca"
         case smtplib.SMTPRecipientsRefused():
             return f"the mail server refused {', '.join(error.recipients)}"
         case smtplib.SMTPAuthenticationError():
@@ -125,7 +125,7 @@ def _describe_failure(error: Exception, channel: Channel) -> str:
         case smtplib.SMTPResponseException():
             return f"the mail server answered with {error.smtp_code}"
         case smtplib.SMTPNotSupportedError():
-            return "the mail server offers no STARTTLS or no login; starttls = false sends without TLS"
+            return "the mail server offers no STARTTLS or no login. To send without TLS, write starttls = false"
         case OSError(errno=int(number)):
             return os.strerror(number).lower() if number > 0 else "the host name is not known"
         case ValueError():

@@ -203,7 +203,9 @@ async def channel_problems(control: ControlBus) -> list[ProblemJson]:
         {
             "component": f"notify.{name}",
             "state": "down",
-            "reason": f"a notification was not sent and is tried again: {error}; esb alerts test {name}",
+            "reason": (
+                f"a notification was not sent and is tried again: {error}. Test the channel with esb alerts test {name}"
+            ),
         }
         for name, error in sorted(errors.items())
     ]

@@ -182,7 +182,7 @@ class TargetQuestion:
         return Verdict("later", text)
 
     def _begin_wait(self, row: StoredDelivery) -> None:
-        text = f"it may have arrived; {self._asked} is asked after {self._wait}"
+        text = f"it may have arrived, so {self._asked} is asked after {self._wait}"
         entry = self._entry(row, QUESTION_WAIT_CODE, text, self._context.clock.now())
         self._put_back(row, WAITS_TO_ASK, self._wait, entry)
 
@@ -209,13 +209,15 @@ class TargetQuestion:
                 self._put_back(row, MAY_REPEAT, 0.0, entry, maybe_sent=False)
         elif verdict.kind == "later" and age <= policy.transient.max_age + self._wait:
             wait = min(max(float(policy.transient.first), age - self._wait), float(policy.transient.cap))
-            entry = self._entry(row, NOT_ANSWERED, f"{finding}; it is asked again", started)
+            entry = self._entry(row, NOT_ANSWERED, f"{finding}. It is asked again", started)
             if row.is_released:  # a receipt that says "possibly sent" would end the release
                 self._put_back(row, RELEASED_NOTE, wait, entry, maybe_sent=False)
             else:
                 self._put_back(row, WAITS_TO_ASK, wait, entry)
         elif row.is_released:
-            entry = self._entry(row, STILL_UNKNOWN, f"{finding}; it is sent, because it was released", started)
+            entry = self._entry(
+                row, STILL_UNKNOWN, f"{finding}. The delivery is sent, because it was released", started
+            )
             self._put_back(row, MAY_REPEAT, 0.0, entry)
         else:
             outcomes.failures.end(

@@ -83,7 +83,7 @@ class AnswerRules:
         try:
             return Verdict("arrived", answered, Reply(body=self._json.encode(self._response.evaluate(variables))))
         except EsbError as error:
-            return Verdict("arrived", f"{answered}; `response` cannot be computed: {error}")
+            return Verdict("arrived", f"{answered}, but `response` cannot be computed: {error}")
 
 
 def _fault(condition: Program, variables: Mapping[str, Any], is_refusal: bool) -> str:

@@ -95,7 +95,7 @@ class CallerLimits:
                 await asyncio.sleep(0 if attempt < LOCK_SPINS else LOCK_DELAY_S)
                 continue
             if grant.is_shared:
-                self._log("A633", "it has too many callers: the newest ones share one limit")
+                self._log("A633", "the source has too many callers to count each one. The newest ones share one limit")
             return grant
         raise Busy("the limits cannot be checked now: another worker holds them")
 

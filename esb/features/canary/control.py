@@ -249,7 +249,10 @@ async def start(bus: Bus, act: OperatorAction, config_hash: str = "", *, dry: bo
                 )
             )
         if config_hash and config_hash != trial.config.hash:
-            raise TrialChanged(f"{trial.spec.candidate} has changed in the meantime: esb canary start")
+            raise TrialChanged(
+                f"{trial.spec.candidate} has changed in the meantime, so no trial was started. "
+                "Run esb canary start again"
+            )
         if not dry:
             install(bus, trial)
             bus.cluster.membership.announce(UNDONE, trial.config.hash, act.why, act.actor, on=False)

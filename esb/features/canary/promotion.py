@@ -15,9 +15,9 @@ from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.features.canary.slot import CanarySlot
 from esb.features.canary.trial import CanaryTrial
 
-FILE_PROMOTED = "the configuration on disk is not the running one: {0} was promoted; mv {0} {1}"
+FILE_PROMOTED = "the configuration on disk is not the running one: {0} was promoted. To make them agree, run mv {0} {1}"
 VERSION_PROMOTED = (
-    "the configuration on disk is not the running one: version {0} was promoted; change the file, then esb plan"
+    "the configuration on disk is not the running one: version {0} was promoted. Change the file, then run esb plan"
 )
 CANNOT_PROMOTE = "it cannot be promoted"
 PROMOTION_CHECK_S = 5.0
@@ -42,7 +42,7 @@ def running_trial(bus: Bus) -> CanaryTrial:
 
 def _require_trial(bus: Bus, trial: CanaryTrial) -> None:
     if running_trial(bus) is not trial:
-        raise NoCanary("another configuration is on trial now: esb canary status")
+        raise NoCanary("another configuration is on trial now. See esb canary status")
 
 
 async def _require_same_access(bus: Bus, trial: CanaryTrial) -> None:
@@ -51,7 +51,11 @@ async def _require_same_access(bus: Bus, trial: CanaryTrial) -> None:
         return
     if names := await asyncio.to_thread(list_access_changes, bus.config, trial.config, bus.registry):
         message = f"{trial.spec.candidate} would change users, keys or limits of access: {', '.join(names)}"
-        raise ConfigError(Problem("E292", message, "give it the running values, then esb canary start"))
+        raise ConfigError(
+            Problem(
+                "E292", message, "copy these settings from the running configuration into it, then run esb canary start"
+            )
+        )
 
 
 async def promote(bus: Bus, act: OperatorAction, *, dry: bool = False) -> Plan:
@@ -60,8 +64,8 @@ async def promote(bus: Bus, act: OperatorAction, *, dry: bool = False) -> Plan:
     trial = running_trial(bus)
     if trial.promoted_by is None and not trial.evidence.total.compared:
         raise NoCanary(
-            "no message was compared yet, so there are no trial results; esb apply applies a "
-            "configuration without a trial"
+            "no message was compared yet, so there are no trial results. "
+            "Wait for messages, or use esb apply to apply the configuration without a trial"
         )
     plan = trial.plan
     await _require_same_access(bus, trial)

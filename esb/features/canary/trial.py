@@ -287,7 +287,7 @@ class CanaryTrial:
             return
         why = exceeded_limit(self._limits, self.evidence.total)
         if why:
-            log.error("the trial of configuration %s was ended: %s; esb canary status", self.config.hash[:12], why)
+            log.error("the trial of configuration %s was ended: %s. See esb canary status", self.config.hash[:12], why)
             await self.undo(OperatorAction(what="canary undo", actor="bus", why=why))
 
     async def undo(self, act: OperatorAction) -> None:
@@ -306,7 +306,7 @@ class CanaryTrial:
 
         When the bus itself ends a trial, status shows an alarm until another configuration or another trial runs.
         """
-        alarm = f"the trial of {self.spec.candidate} was undone: {act.why}; esb canary status"
+        alarm = f"the trial of {self.spec.candidate} was undone: {act.why}. See esb canary status"
         self.alarm = alarm if act.actor == "bus" else ""
         self._end("undone", act.why)
 

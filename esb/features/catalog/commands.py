@@ -68,7 +68,7 @@ def _name_buses(catalogs: Sequence[Catalog]) -> dict[str, Catalog]:
     for item in catalogs:
         name = item.config.bus.name if counts[item.config.bus.name] == 1 else item.config.folder.resolve().name
         if name in named:
-            raise CommandError(f'two configurations are called "{name}"; give each its own [bus] name', 2)
+            raise CommandError(f'two configurations are called "{name}". Give each its own [bus] name', 2)
         named[name] = item
     return named
 
@@ -79,7 +79,7 @@ def _write_site(folder: Path, files: Mapping[str, bytes]) -> None:
     earlier = {str(page.relative_to(folder)) for page in pages if GENERATOR.encode() in page.read_bytes()}
     for name in files:
         if str(Path(name).with_name("index.html")) not in earlier and (folder / name).exists():
-            raise CommandError(f"{folder / name} exists and is not part of a catalog; name another folder", 2)
+            raise CommandError(f"{folder / name} exists and is not part of a catalog. Name another folder", 2)
     write_files(folder, files)
     gone = earlier - set(files)
     for name in gone:

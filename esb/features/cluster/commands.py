@@ -69,7 +69,7 @@ def forget(name: str, reason: str | None, may_be_alive: bool, yes: bool, file: P
     if yes:
         _print_loss(response)
     for source, can_reset in response.get("sources", {}).items():  # an older bus names none
-        advice = f"; to read it again: esb sources reset {source}" if can_reset else ""
+        advice = f". To read it again: esb sources reset {source}" if can_reset else ""
         print_line(f"source {source} does not repeat what that node has read{advice}", err=True)
     print_response(response, as_json, lambda result: print_line(f"removed {result['forgotten']}"))
     print_next(response)
@@ -85,7 +85,8 @@ def _print_loss(node: ForgottenNode) -> None:
         lost = "These, and what it accepted later,"
     print_line(f"{lost} are lost, unless its disk or its mirror comes back.", err=True)
     if routes := ", ".join(node.get("homes", ())):  # an older bus has none
-        print_line(f"It is the home of {routes}: the next home lacks its once keys and newest values.", err=True)
+        print_line(f"It is the home of {routes}.", err=True)
+        print_line("The next home lacks its once keys and newest values, so it may let repeats through.", err=True)
 
 
 def _confirm_loss(*, needs_yes: bool) -> None:
@@ -96,9 +97,11 @@ def _confirm_loss(*, needs_yes: bool) -> None:
         if not click.confirm("Forget this node?", err=True):
             raise CommandError("the node was not removed", 1)
     elif needs_yes:
-        raise CommandError("the node was not removed: there is no terminal to ask on; --yes accepts the loss", 2)
+        raise CommandError("the node was not removed: there is no terminal to ask on. Add --yes to accept the loss", 2)
     else:
-        print_line("! there is no terminal to ask on; with esb = 2 this command needs --yes", err=True)
+        print_line(
+            "! there is no terminal to ask on, so the node is removed. With esb = 2 this command needs --yes", err=True
+        )
 
 
 @click.command(epilog="Example: esb reclaim erp")

@@ -15,6 +15,7 @@ from esb.admin.request_types import Action, Named, NoParameters, TargetAction
 from esb.admin.serializers import Forgotten, LossJson, NodeJson, NodeList, WithNext, format_time
 from esb.config.toml.diagnostics import suggest_word
 from esb.engine.ingress.source_runner import sources_of
+from esb.errors import with_hint
 from esb.features.cluster.status import find_membership, find_node, list_homes
 
 if TYPE_CHECKING:
@@ -139,14 +140,13 @@ def _find_absent(peers: "Membership", request: ForgetNodeRequest) -> "Member":
         raise BadRequest(f"several nodes have the name {name!r:.60}: write {' or '.join(item.id for item in absent)}")
     if not named:
         names = [peers.member_list.display_name(item) for item in peers.member_list.members.values()]
-        raise UnknownName(
-            f"there is no other node {name!r:.60}; {suggest_word(name, names) if names else 'none is defined'}"
-        )
+        raise UnknownName(with_hint(f"there is no other node {name!r:.60}", suggest_word(name, names) if names else ""))
     if not absent:
         raise BadRequest(f"node {name} is running: stop it first")
     if peers.state_of(absent[0]) == "unknown" and not request.get("unheard"):
         raise NodeStateUnknown(
-            f"the state of node {name} is {_unknown_reason(peers)}; --though-it-may-live removes it anyway"
+            f"the state of node {name} is {_unknown_reason(peers)}. It may still be running. "
+            "To remove it anyway, add --though-it-may-live"
         )
     return absent[0]
 
@@ -161,7 +161,7 @@ async def reclaim_deliveries(control: ControlBus, request: TargetAction) -> Recl
     """Makes deliveries due again that the broker had for a target, with the same ids. The target may have left the
     configuration."""
     if (node := find_node(control.require_bus())) is None:
-        raise BadRequest("this bus runs without a broker: no deliveries are in one")
+        raise BadRequest("this bus runs without a broker, so there are no deliveries to reclaim")
     target = check_name("target", request["target"], {*control.config.targets, *node.removed_targets}, control.names)
     count = await node.sent_deliveries.reclaim([target], confirmed=True)
     await control.record_action(parse_action(request, "reclaim"), f"target {target}")

@@ -42,7 +42,9 @@ def dead_node_problems(bus: Bus) -> list[ProblemJson]:
     responses have one problem."""
     if (peers := find_membership(bus)) is None:
         return []
-    reason = "the node does not respond and was not stopped: start it or its standby; esb nodes shows since when"
+    reason = (
+        "the node does not respond and was not stopped. Start it or its standby. esb nodes shows when it was last seen"
+    )
     called = [peers.member_list.display_name(item) for item in peers.silent_members]
     return [{"component": f"node {name}", "state": "down", "reason": reason} for name in called]
 
@@ -96,7 +98,7 @@ def _lost_deposits(loss: deposits.Loss, node: str, names: Names) -> ProblemJson:
         "component": f"inbox.{loss.route}",
         "state": "degraded",
         "title": f"Route {route} has lost messages that waited for its home",
-        "reason": f"the broker has lost {messages}: ask the senders to send again; to acknowledge: {acknowledge}",
+        "reason": f"the broker has lost {messages}. Ask the senders to send again. To acknowledge: {acknowledge}",
         "command": acknowledge,
         "cause": str(loss.last_at),
     }
@@ -126,7 +128,7 @@ def _absent_home(home: HomeJson, names: Names) -> ProblemJson:
         "component": f"home.{home['routes'][0]}",
         "state": "down",
         "title": f"The home of {names.join_routes(home['routes'])} is down",
-        "reason": f'{waiting} for node {home["node"]}: start it, or move the home with node = "NAME" in the source',
+        "reason": f'{waiting} for node {home["node"]}. Start it, or move the home with node = "NAME" in the source',
         "command": "esb nodes",
     }
 

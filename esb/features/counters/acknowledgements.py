@@ -87,7 +87,7 @@ async def close_acknowledgements(control: ControlBus, request: CloseAcksRequest)
 
     count = await control.access.commit(close)
     if not count:
-        raise NotFound("no such interchange is open: see esb acks")
+        raise NotFound("no such interchange is open. See esb acks")
     return {"closed": count, "next": "esb acks"}
 
 

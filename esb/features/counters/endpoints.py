@@ -73,7 +73,9 @@ async def set_counter(control: ControlBus, request: SetCounterRequest) -> Counte
 
     before, is_set = await control.access.commit(change)
     if not is_set:
-        raise BadRequest(f"the next number is {before}, so {number} may have been given; --lower sets it anyway")
+        raise BadRequest(
+            f"the next number is {before}, so {number} may have been given already. To set it anyway, add --lower"
+        )
     await _retry_waiting(control)
     return {"name": name, "number": number, "before": before, "next": "esb counters"}
 
@@ -107,7 +109,7 @@ async def _require_owner(control: ControlBus) -> None:
     except EsbError as error:
         raise NotFound(f"the counters are not available: {error}") from error
     if not is_here:
-        raise NotFound("the worker or node that has the counters does not respond: see esb nodes")
+        raise NotFound("the worker or node that has the counters does not respond. See esb nodes")
 
 
 async def _retry_waiting(control: ControlBus) -> None:

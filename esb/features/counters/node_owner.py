@@ -93,8 +93,8 @@ class NodeOwner:
         except Disconnected as error:
             raise Busy("the broker is not available") from error
         except TimeoutError:
-            hint = f"start it or its standby, or run esb nodes forget {name} if it will never come back"
-            raise Busy(f"node {name} has them and does not respond: {hint}") from None
+            hint = f"Start it or its standby, or run esb nodes forget {name} if it will never come back"
+            raise Busy(f"node {name} has them and does not respond. {hint}") from None
         finally:
             del self._pending[call.id]
 
@@ -116,7 +116,7 @@ class NodeOwner:
         counters = {item.name: item.last for item in await self._store.query(numbers.read_counters)}
         if not (await self.request(Merge(self._members.local.name, counters))).refusal:
             await self._save_owner(owner)
-            log.error("node %s has the counters now; check them with esb counters", self._members.name_of(owner))
+            log.error("node %s has the counters now. Check them with esb counters", self._members.name_of(owner))
 
     async def _known_owner(self) -> str:
         if self._saved_owner is None:

@@ -113,8 +113,8 @@ class Numberer(SendWrapper):
         mark = numbering.mark.decode()
         if not self._has_warned:
             self._has_warned = True
-            hint = "to give it the numbers, name it in the to of the route"
-            log.warning("%s gets copies with %s in place of their control numbers; %s", delivery.target, mark, hint)
+            hint = 'To give it the numbers, name it in "to" of the route'
+            log.warning("%s gets copies with %s in place of their control numbers. %s", delivery.target, mark, hint)
         return f"a copy: {mark} in place of its numbers"
 
     async def _insert_numbers(

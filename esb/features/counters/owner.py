@@ -137,7 +137,7 @@ class CounterClient(CounterService):
         except (EsbError, TimeoutError) as error:
             reason = str(error) or "their owner does not respond"
             self._is_away.set()
-            self._health("counters", "degraded", f"deliveries wait for them: {reason}")
+            self._health("counters", "degraded", f"deliveries wait for the counters: {reason}")
             raise Unnumbered(f"the counters are not available: {reason}") from error
         if self._is_away.is_set():
             self._is_away.clear()

@@ -252,4 +252,4 @@ def describe_progress(db: sqlite3.Connection, activity: str = "") -> str:
     rows = f"{100 * at.rows // total}% ({at.rows} of {total} rows)" if at.total and total else "0%"
     text = f"converting to the key {keys.current}: {rows}{f', {activity}' if activity else ''}"
     needed = [name for name in keys.earlier if name != NO_KEY]
-    return f"{text}; keep the key {' and the key '.join(needed)} until it is done" if needed else text
+    return f"{text}. Keep the key {' and the key '.join(needed)} until it is done" if needed else text

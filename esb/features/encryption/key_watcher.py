@@ -101,7 +101,10 @@ async def encrypt_data_folder(store: Store, conversion: Conversion, health: Call
         try:
             await _convert_retired(file.parent, store)
         except StoreError as error:
-            reason = f"{describe(error)}; keep the earlier keys and restart, or move {file.parent} away"
+            reason = (
+                f"the store of a removed worker cannot be converted: {describe(error)}. "
+                f"Keep the earlier keys and restart, or move {file.parent} away"
+            )
             health(f"encryption.retired.{file.parent.name}", "degraded", reason)
         else:
             health(f"encryption.retired.{file.parent.name}", "up", "")
@@ -157,7 +160,7 @@ class KeyWatcher:
             except EsbError as error:
                 self._has_failed = True
                 self._seen = None
-                reason = f"the changed key is tried again: {describe(error)}"
+                reason = f"the store cannot take the changed key, which is tried again: {describe(error)}"
                 self._running.services.health(HEALTH_COMPONENT, "degraded", reason)
             else:
                 if self._has_failed and (self._seen is None or self._is_in_use(self._seen)):

@@ -40,7 +40,9 @@ async def encryption_problems(control: ControlBus) -> list[ProblemJson]:
 async def _describe_conversion(control: ControlBus) -> str:
     conversion = None if control.bus is None else control.bus.parts.find(Conversion)
     reason = await control.query(describe_progress, "" if conversion is None else conversion.activity)
-    return f"{reason}; it waits: {conversion.error}" if reason and conversion and conversion.error else reason
+    return (
+        f"{reason}. The conversion waits: {conversion.error}" if reason and conversion and conversion.error else reason
+    )
 
 
 def _describe_secret(config: Config, stored: StoreKeys, running: Cipher | None) -> str:
@@ -52,7 +54,7 @@ def _describe_secret(config: Config, stored: StoreKeys, running: Cipher | None) 
     if missing := stored.missing_in(wanted.keys):
         return (
             f"the next start will fail: the store needs the key {' and the key '.join(missing)}, which the secret of"
-            " [bus] encrypt no longer has; put it back, on a line behind the new one"
+            " [bus] encrypt no longer has. Put it back, on a line behind the new one"
         )
     action = "start the bus" if running is None else "wait until the bus has taken it"
     if wanted.key_id != stored.current:
@@ -70,4 +72,7 @@ def _describe_temporary_files(config: Config) -> str:
         return ""
     if not folder.is_relative_to(bus_data_folder(config.data_folder).resolve()):
         return ""
-    return f"temporary files are not encrypted, and their folder {folder} is in the data folder: set TMPDIR to another"
+    return (
+        f"temporary files are not encrypted, and their folder {folder} is in the data folder. "
+        "Set TMPDIR to another folder"
+    )

@@ -54,14 +54,27 @@ def _find(file: Path | None, subject: str, also: Sequence[str] = ()) -> Found:
 def _require_all(*responses: Mapping[str, object]) -> None:
     """Ends with 3 when a worker or node is missing in one of the responses."""
     if missing := dict.fromkeys(line for response in responses for line in describe_absent(response)):
-        raise CommandError("\n".join(["not complete; repeat the command when all can be reached:", *missing]), 3)
+        raise CommandError(
+            "\n".join(
+                ["not complete: a worker or node was not reached. Repeat the command when these are back:", *missing]
+            ),
+            3,
+        )
 
 
 def _require_empty(inboxes: Sequence[Place]) -> None:
     """Exits with 3 if an inbox has messages, because they are in no store yet and were not searched."""
     if inboxes:
         lines = [f"{inbox['name']}: {inbox['what']}" for inbox in inboxes]
-        raise CommandError("\n".join(["not complete; repeat the command when the inboxes are empty:", *lines]), 3)
+        raise CommandError(
+            "\n".join(
+                [
+                    "not complete: some messages are in no store yet. Repeat the command when these inboxes are empty:",
+                    *lines,
+                ]
+            ),
+            3,
+        )
 
 
 @subject.command(epilog="Example: esb subject find customer=4711")
@@ -103,13 +116,13 @@ def _describe(found: Found | Receipt, verb: str, dropped: str) -> list[str]:
     lines = [f"{verb}: {', '.join(things)}"]
     for item in found["targets"]:
         if item["dropped"]:
-            late = f"; {item['queued']} of them may arrive all the same" if item["queued"] else ""
+            late = f". {item['queued']} of them may arrive all the same" if item["queued"] else ""
             lines.append(f"{dropped}: {counted(item['dropped'], 'delivery', 'deliveries')} to {item['target']}{late}")
     if counts["waiting"]:
         rest = "also found, and cannot be erased yet" if verb == "found" else "not erased yet"
         lines.append(f"{rest}: {counted(counts['waiting'], 'message')}, under a hold or needed by other people")
     if found["other_spellings"]:
-        lines.append("! other messages have this value in other capitals; they count as another subject")
+        lines.append("! other messages have this value in other capitals. They count as another subject")
     return lines
 
 
@@ -171,11 +184,11 @@ def erase(
     print_response(result, as_json, lambda _: _print_receipt(receipt, missing, state))
     _require_all(found, erased, proof)
     if not is_done:
-        raise CommandError("not complete yet: the running bus finishes it as soon as it can; see esb subject holds", 1)
+        raise CommandError("not complete yet: the running bus finishes it as soon as it can. See esb subject holds", 1)
     if proof["remains"]:
         options = " ".join(f"--accept {item['name']}" for item in proof["remains"])
-        advice = f"erase a message with --also ID, or accept what is left with a --reason and {options}"
-        raise CommandError(f"C812 not complete: the value is left, or a place was not searched; {advice}", 1)
+        advice = f"Erase a message with --also ID, or accept what is left with a --reason and {options}"
+        raise CommandError(f"C812 not complete: the value is left, or a place was not searched. {advice}", 1)
 
 
 def _finish_search(file: Path | None, request: Mapping[str, object], last: Proof) -> Proof:
@@ -183,7 +196,7 @@ def _finish_search(file: Path | None, request: Mapping[str, object], last: Proof
     several requests.
     """
     while not last["is_searched"]:
-        print_line("the messages are erased; the search for what is left goes on", err=True)
+        print_line("the messages are erased. The search for what is left goes on", err=True)
         response: Proof = call_api(file, "POST", "/subject/search", request)
         last = response
     return last
@@ -193,7 +206,9 @@ def _confirm(found: Found) -> None:
     print_lines(_describe(found, "found", "would be dropped"), err=True)
     _print_unseen(found["not_seen"])
     if not can_ask():
-        raise CommandError("nothing was erased: there is no terminal to ask on; --yes erases without a question", 2)
+        raise CommandError(
+            "nothing was erased: there is no terminal to ask on. Add --yes to erase without a question", 2
+        )
     if not click.confirm("Erase this for good?", err=True):
         raise CommandError("nothing was erased", 1)
 

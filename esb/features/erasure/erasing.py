@@ -62,10 +62,10 @@ MAX_EXPORTED: Final = 10_000
 _RECEIPT: Final = re.compile(r"[0-9a-f]{12,32}")
 
 _ALWAYS: Final = {
-    "backups": "backups and copies of the data folder from before the erasure; erase again after a restore",
+    "backups": "backups and copies of the data folder from before the erasure. Erase again after a restore",
     "logs": "log lines, traces, notifications of alerts, recordings and exports",
     "other values": "a name or other value of the person in notes, the audit log, tables, and messages without the key",
-    "sources": "what the sources keep, such as files, mailboxes and tables; a repeat is accepted as a new message",
+    "sources": "what the sources keep, such as files, mailboxes and tables. A repeat is accepted as a new message",
 }
 
 
@@ -192,7 +192,7 @@ async def list_unseen(control: ControlBus, key: str, late: LateKeys, value: str 
         f"the route has no key {key}": [route for route, _ in stored if route not in reached],
         "they lack the key, and cannot be read to compute it": +late.unreadable,
         "they lack the key, and their bodies are deleted": late.pruned,
-        f"they lack the key, and are too many to compute it now: esb subject keys {key}": late.skipped,
+        f"they lack the key, and are too many to compute it now. Run esb subject keys {key}": late.skipped,
     }
     routes = sorted({route for some in causes.values() for route in some})
     places: list[Place] = [
@@ -206,7 +206,7 @@ async def list_unseen(control: ControlBus, key: str, late: LateKeys, value: str 
         places.append({"name": "tokens", "what": f"they cannot be computed: {'; '.join(problems)}"})
     others = sources.tokens.finder_of_others(value)(repr([keys.get(key) for keys in late.keys.values()]).encode())
     for head in sorted(others.union(*(await control.query(find_other_tokens, sources.tokens, key, value)).values())):
-        what = f"messages have them as {key}, and the search did not use their key; {UNUSED_KEY_ADVICE}"
+        what = f"messages have them as {key}, and the search did not use their key. {UNUSED_KEY_ADVICE}"
         places.append({"name": f"tokens of {head}", "what": what})
     return places
 
@@ -231,7 +231,9 @@ async def export_subject(control: ControlBus, request: ExportRequest) -> Exporte
     plan, effects, _ = await control.query(_survey, sources, subject, request.get("links", []))
     own = [item for _, item in sorted(plan.family.own.items()) if not item.is_erased]
     if len(own) > MAX_EXPORTED:
-        raise BadRequest(f"the subject has {len(own)} messages in one store; an export takes {MAX_EXPORTED}")
+        raise BadRequest(
+            f"the subject has {len(own)} messages in one store, but an export takes at most {MAX_EXPORTED}"
+        )
     unmasking = {"unmask": subject.removed_from(request["unmask"])} if "unmask" in request else {}
     redactor = await control.redactor({**request, **unmasking}, f"subject by {subject.name}")  # type: ignore[typeddict-item]
     await _record(control, request, "export subject", subject, plan)
@@ -372,7 +374,7 @@ def _list_unreached(control: ControlBus, outcome: Outcome) -> Mapping[str, str]:
         if outcome.plan.waiting:
             places["other nodes"] = "their receipts and keys of the messages that are erased later, until they expire"
     if (bus_data_folder(control.config.data_folder) / RETIRED_FOLDER).is_dir():
-        places["retired stores"] = f"the folder {RETIRED_FOLDER} in the data folder; it can be deleted"
+        places["retired stores"] = f"the folder {RETIRED_FOLDER} in the data folder. You can delete it"
     if has_encrypted_fields(control.config):
         places["encrypted fields"] = "the value is not found where a message has it only in an encrypted field"
     return {**places, **_ALWAYS}

@@ -89,7 +89,9 @@ class HoldComparison:
             self._compared = names, members
             self._due = now + (PROBLEM_INTERVAL_S if self._problem else COMPARE_INTERVAL_S)
         if self._problem:
-            raise EsbError(f"{self._problem}: place or release it again")
+            raise EsbError(
+                f"{self._problem}. The messages there are not protected. Place the hold again, or release it again"
+            )
 
 
 def _read_names(response: bytes) -> set[str]:

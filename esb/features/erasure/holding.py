@@ -104,11 +104,13 @@ async def place_hold(control: ControlBus, request: HoldRequest) -> Placed:
         known = {item.name: item for item in holds.read_holds(transaction.db)}
         if (other := known.get(hold.name)) is None:
             if len(known) >= MAX_HOLDS:
-                raise BadRequest(f"there are {MAX_HOLDS} holds already")
+                raise BadRequest(f"there are {MAX_HOLDS} holds already, which is the limit. Release one first")
             holds.save_hold(transaction, hold)
             log_action(transaction, replace(action, why=hold.why), f"hold {hold.name} on {_describe(hold)}")
         elif (other.route, other.subject) != (hold.route, hold.subject):
-            raise Conflict(f"the hold {hold.name} is on something else: choose another name", code="C811")
+            raise Conflict(
+                f"the hold {hold.name} is on something else: another subject or route. Choose another name", code="C811"
+            )
 
     await store.write(change)
     not_seen: list[Place] = []

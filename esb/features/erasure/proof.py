@@ -25,7 +25,7 @@ from esb.message.values.value_rules import usual_spellings
 
 REQUEST_S: Final = 10.0
 """Seconds that one request of a running bus searches. Workers and nodes have a limited time to answer."""
-INBOX_NOT_SEARCHED: Final = "its messages wait for their home, and cannot be searched; see esb nodes"
+INBOX_NOT_SEARCHED: Final = "its messages wait for their home, and cannot be searched. See esb nodes"
 
 _FIELD: Final = re.compile(r"""(\w+)["']?\]?\)*\s*\}""")
 _WHAT: Final = {
@@ -38,7 +38,7 @@ _WHAT: Final = {
     "other-tests": "files of tests are binary or cannot be read",
     "other-drafts": "samples in drafts are binary, and cannot be searched",
     "tokens": "the tokens and hashes of the value cannot be computed",
-    "tokens-of": f"tokens or hashes of a key that the search did not use may be the person's; {UNUSED_KEY_ADVICE}",
+    "tokens-of": f"tokens or hashes of a key that the search did not use may be the person's. {UNUSED_KEY_ADVICE}",
     "keys": "the key cannot be computed for messages that lack it",
     "broker": "its queues cannot be searched, and may still have erased deliveries",
     "inbox": INBOX_NOT_SEARCHED,

@@ -99,7 +99,7 @@ def read_policy(config: Config) -> Policy:
 def _read_text(file: Path) -> str:
     try:
         if not file.is_file() or file.stat().st_size > MAX_POLICY_BYTES:
-            raise ConfigError(Problem("E103", f"{file} is no file of at most 1 MB", file=str(file)))
+            raise ConfigError(Problem("E103", f"{file} must be a regular file of at most 1 MB", file=str(file)))
         return syntax.decode(file.read_bytes(), str(file))
     except OSError as error:
         raise ConfigError(Problem("E103", f"{file} cannot be read: {error.strerror}", file=str(file))) from None

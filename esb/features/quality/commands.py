@@ -58,7 +58,7 @@ def _print_quality(response: Quality) -> None:
     for item in response["routes"]:
         if item.get("items", item["accepted"]) != item["accepted"]:
             counts = f"{counted(item['accepted'], 'accepted message')} became {counted(item['items'], 'part')}"
-            print_line(f"{item['name']}: {counts}; quarantined, repaired and bad are numbers of rows", err=True)
+            print_line(f"{item['name']}: {counts}. The columns quarantined, repaired and bad count rows", err=True)
     for route in response["drift"]:
         print_lines(f"! {route['name']}: {new['name']}, since {new['first']}" for new in route["news"])
 

@@ -206,8 +206,8 @@ def _list_limits(response: Report) -> Iterator[str]:
         yield f"incidents that were resolved before {_minute(oldest)} are no longer kept"
     if pruned := sum(item["pruned"] for item in response["routes"]):
         yield (
-            f"{format_count(pruned, 'message')} of this period, deleted by retain or not kept: "
-            "the counts include them; causes, times and cases do not"
+            f"{format_count(pruned, 'message')} of this period, deleted by retain or not kept. "
+            "The counts include them, but causes, times and cases do not"
         )
 
 

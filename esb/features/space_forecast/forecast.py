@@ -95,7 +95,7 @@ def _describe(config: Config, needs: Mapping[str, float], space: int) -> Problem
     name = max(needs, key=needs.__getitem__)
     route = config.routes.get(name)
     owner, key = (name, "keep") if route is None else (f'route "{name}"', "retain")
-    remedy = f"shorten its `{key}`, or raise `retain.space` in [defaults]"
+    remedy = f"Shorten its `{key}`, or raise `retain.space` in [defaults]"
     if route is not None and find_split(route) is not None and part_size(route) == 1:
         remedy = f"{remedy}. Rows for a table or for one file take far less with `size = 500` in the split"
     return {
@@ -103,7 +103,7 @@ def _describe(config: Config, needs: Mapping[str, float], space: int) -> Problem
         "state": "degraded",
         "title": f"The store is too small for {owner}",
         "reason": f"{owner} will fill `retain.space` ({_rounded(space)}) before `{key}` ends. It needs about"
-        f" {_rounded(needs[name])}, and all routes together {_rounded(sum(needs.values()))}: {remedy}",
+        f" {_rounded(needs[name])}, and all routes together {_rounded(sum(needs.values()))}. {remedy}",
         "command": "esb docs retention",
     }
 

@@ -13,7 +13,7 @@ from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
 from esb.config.sections.tables.lookups import read_queries
 from esb.config.toml.diagnostics import suggest_name
-from esb.errors import EsbError
+from esb.errors import EsbError, with_hint
 from esb.features.sql_lookups.lookup_refresh import fetch
 from esb.redaction import Secrets
 
@@ -37,7 +37,7 @@ def lookups(names: Sequence[str], file: Path | None, as_json: bool) -> None:
     known = {query.name: query for query in read_queries(config.raw_values, config.environment)}
     for name in names:
         if name not in known:
-            raise CommandError(f'no lookup "{name}" comes from a database; {suggest_name(name, known)}', 2)
+            raise CommandError(with_hint(f'no lookup "{name}" comes from a database', suggest_name(name, known)), 2)
     secrets = Secrets(config.secrets, config.folder)
     rows: list[LookupRow] = []
     for name in names or known:

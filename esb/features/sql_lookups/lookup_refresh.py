@@ -92,7 +92,7 @@ def _add_rows(lines: list[str], columns: Sequence[str], rows: Iterable[Sequence[
         for column, value in zip(columns, row, strict=True):
             if isinstance(value, str) and "\0" in value:
                 place = f"{column} of the row with {columns[0]} {shown(row[0], columns[0])}"
-                raise LookupUnavailable(f"{place} has a NUL character: correct it, or remove it in the query")
+                raise LookupUnavailable(f"{place} has a NUL character. Correct it, or remove it in the query")
         lines.append("\0".join(map(_format_cell, zones.read([row])[0])))
 
 
@@ -102,7 +102,7 @@ def _sqlite(file: Path, sql: str, zones: DatabaseZones) -> tuple[Sequence[str], 
     with closing(sqlite3.connect(f"{file.resolve().as_uri()}?mode=ro", uri=True, timeout=5.0)) as db:
         found = db.execute(sql)
         if found.description is None:
-            raise ValueError("the query returns no rows; write SELECT ...")
+            raise ValueError("the query returns no rows. Write SELECT ...")
         columns = [column[0] for column in found.description]
         lines = list[str]()
         _add_rows(lines, columns, found, zones)
@@ -164,7 +164,7 @@ def _format_cell(value: Any) -> str:
         case date() | time():
             return value.isoformat()
     raise LookupUnavailable(
-        f"the query returns a {type(value).__name__}, which is neither a string nor a number: cast it"
+        f"the query returns a {type(value).__name__}, which is neither a string nor a number. Cast it in the query"
     )
 
 
@@ -289,8 +289,8 @@ async def refresh(bus: Bus, query: LookupQuery, schedule: LookupSchedule) -> Non
             schedule.unapplied[query.name] = guesses
         else:
             schedule.postpone(query, bus.clock.now(), RETRY_DELAY_S)
-        old = "the previous rows stay in use" if query.name in bus.config.lookups else "routes that use it are stopped"
-        bus.services.health(name, "degraded", f"{describe(error)}; {old}", cause_code(error))
+        old = "The previous rows stay in use" if query.name in bus.config.lookups else "Routes that use it are stopped"
+        bus.services.health(name, "degraded", f"{describe(error)}. {old}", cause_code(error))
         return
     for guess in guesses:
         bus.services.format.report(replace(guess, place=name))

@@ -128,7 +128,7 @@ class ReportingExporter(SpanExporter):
             self._dropped = 0
             return SpanExportResult.SUCCESS
         if not self._dropped:
-            log.warning("%s takes no spans: they are dropped; messages are not affected", self._address)
+            log.warning("%s takes no spans, so they are dropped. Messages are not affected", self._address)
         self._dropped += len(spans)
         return SpanExportResult.FAILURE
 

@@ -22,7 +22,7 @@ def describe_divided_groups(config: Config, owners: Owners) -> str:
         return ""
     return (
         f"W318 the routes {', '.join(names)} keep the workers that they had before 0.8, so their messages can overtake"
-        " each other behind a tap, a request or a topic; if that matters, write strict = true in these routes while"
+        " each other behind a tap, a request or a topic. If that matters, write strict = true in these routes while"
         " nothing waits. esb plan then names what stays behind"
     )
 

@@ -91,7 +91,7 @@ def describe_orphan_stores(config: Config, owners: Owners, now: float) -> dict[P
     texts = {}
     for number, folder in find_orphan_stores(data, read_worker_count(data)).items():
         routes = ", ".join(config.names.shown("route", name) for name, store in stores.items() if store == number)
-        role = f"keeps the routes {routes}" if routes else "has no worker; its deliveries are finished first"
+        role = f"keeps the routes {routes}" if routes else "has no worker any more, but still runs until it is empty"
         try:
             texts[folder] = f"this store {role}: {count_contents(folder, now)}"
         except StoreError as error:

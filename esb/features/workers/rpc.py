@@ -125,7 +125,7 @@ class WorkerClient:
         self._connection = None
         for future in self._pending.values():
             if not future.done():
-                future.set_exception(StoreError(f"{self._name} ended before it answered: resend"))
+                future.set_exception(StoreError(f"{self._name} ended before it answered. Send the message again"))
 
     def close(self) -> None:
         if self._connection is not None:

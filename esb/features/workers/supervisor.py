@@ -47,7 +47,7 @@ MAX_RESTART_S = 30.0
 STEADY_S = 30.0
 """After so many seconds a worker counts as stable, and its next restart is quick again."""
 FIRST_START_FAULTS: Final = {
-    EXIT_INVALID_CONFIG: "worker %d ended: its configuration is invalid; all workers are stopped",
+    EXIT_INVALID_CONFIG: "worker %d ended: its configuration is invalid. All workers are stopped",
     EXIT_TRY_AGAIN: "worker %d cannot read a secret or a file. All workers are stopped",
 }
 """The exit codes with which the first start of a worker ends the bus, with the line for the log."""

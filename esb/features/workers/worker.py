@@ -247,7 +247,9 @@ def _record_owners(group: WorkerGroup, config: Config, before: Owners, owners: O
         try:
             group.save_owners(owners)
         except OSError as error:
-            log.error("the stores of the routes cannot be recorded; the next start computes them again: %s", error)
+            log.error(
+                "it cannot be recorded which worker has which route: %s. The next start computes that again", error
+            )
     if group.number == 1 and owners.apart:
         log.warning("%s", describe_divided_groups(config, owners))
 

@@ -45,7 +45,7 @@ def test_the_wait_and_the_answer_show_in_the_journey_and_an_erasure_ends_the_wai
     with shop.there(), bus.running():
         uid = bus.accepted("orders", '{"id": "A-4711"}')
         block_until(lambda: "D560" in bus.call("trace", uid).output)
-        assert "it may have arrived; find is asked after 5m" in bus.call("trace", uid).output
+        assert "it may have arrived, so find is asked after 5m" in bus.call("trace", uid).output
         assert "the first request could still arrive" in bus.call("waiting").output
         erased = bus.call("subject", "erase", "order=A-4711", "--reason", "a request", "--yes")
         assert erased.exit_code == 0, erased.output

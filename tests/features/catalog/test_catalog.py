@@ -215,4 +215,4 @@ def test_a_bus_that_has_left_the_registry_leaves_no_page(tmp_path: Path):
     assert write_registry(tmp_path, "lab").exit_code == 0
     assert not list(tmp_path.glob("site/bus-*"))
     assert "phi results , charges" in words(tmp_path / "site/index.html")
-    assert "give each its own [bus] name" in write_registry(tmp_path, "lab", "lab").output
+    assert "Give each its own [bus] name" in write_registry(tmp_path, "lab", "lab").output

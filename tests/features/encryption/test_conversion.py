@@ -192,7 +192,7 @@ async def test_progress_names_the_rows_and_the_key_that_is_still_needed(tmp_path
     async with opened(tmp_path, cipher=cipher(NEW_KEY, OLD_KEY)) as store:
         await store.write(lambda tx: conversion.save_position(tx.db, conversion.Position(total=80)))
         await convert_chunks(store, 2)
-        expected = f"converting to the key {new}: 10% (8 of 80 rows); keep the key {old} until it is done"
+        expected = f"converting to the key {new}: 10% (8 of 80 rows). Keep the key {old} until it is done"
         assert await store.query(describe_progress) == expected
 
 

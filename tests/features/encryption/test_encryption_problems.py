@@ -49,7 +49,7 @@ async def test_temporary_files_in_the_data_folder_are_a_problem(
 ) -> None:
     async with open_bus(tmp_path, keys=OLD_KEY) as bus:
         monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "var"))
-        assert "set TMPDIR to another" in await reasons(bus)
+        assert "Set TMPDIR to another" in await reasons(bus)
 
 
 async def test_a_status_that_is_asked_for_while_the_key_changes_shows_the_conversion(tmp_path: Path) -> None:
@@ -63,4 +63,4 @@ async def test_a_status_that_is_asked_for_while_the_key_changes_shows_the_conver
         assert not Conversion(store).is_pending
         problems = await encryption_problems(control)
         await changing
-        assert f"keep the key {OLD_ID}" in "".join(item["reason"] for item in problems)
+        assert f"Keep the key {OLD_ID}" in "".join(item["reason"] for item in problems)

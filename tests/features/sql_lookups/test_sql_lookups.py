@@ -139,7 +139,7 @@ async def test_a_database_that_is_away_leaves_the_last_rows_and_status_says_so(f
         await until(lambda: not bus.config.stopped_routes)
         (folder / "shop.db").rename(folder / "away.db")
         await until(lambda: lookup_problem(bus))
-        assert "the previous rows stay in use" in lookup_problem(bus)
+        assert "The previous rows stay in use" in lookup_problem(bus)
         assert (await made_of(folder, "A-1", 1))["name"] == "Bolt"
     async with running(folder) as bus:  # also after a restart, with no database at all
         assert not bus.config.stopped_routes

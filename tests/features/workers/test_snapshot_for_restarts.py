@@ -73,5 +73,5 @@ async def test_a_killed_worker_waits_for_a_slow_rollback_of_the_other(tmp_path):
         status, refusal = await bus.ask("/rollback", {})
         for found in await until(read_statuses, pause=0.2):
             assert found["hash"] == before["hash"] and "it was rolled back" in json.dumps(found)
-        assert status == 503 and "the others have made the change" in refusal["title"]
+        assert status == 503 and "The others have made the change" in refusal["title"]
         assert bus.stop() == 0

@@ -176,7 +176,7 @@ class DepositLedger:
         self._count(lost, -1)
         if lost:
             self._may_have_losses = True
-            log.error("queue %s has lost %s of route %s; see esb status", queue, counted(len(lost), "message"), route)
+            log.error("queue %s has lost %s of route %s. See esb status", queue, counted(len(lost), "message"), route)
 
     async def _settle_without_tickets(self, waiting: Mapping[str, Deposit]) -> None:
         """Settles the deposits that a home has stored before its upgrade. Raises Busy if a node does not answer."""

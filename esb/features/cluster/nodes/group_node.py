@@ -481,7 +481,9 @@ class GroupNode:
             content, _ = self.frames.decode_deliveries(frame.body)
         except DecodeError:
             path = await asyncio.to_thread(_save_dead_frame, self._store.folder, frame.body)
-            self._services.health("broker.dead-frames", "degraded", f"an unreadable frame is saved in {path}")
+            self._services.health(
+                "broker.dead-frames", "degraded", f"the broker had an unreadable frame. It is saved in {path}"
+            )
             await self.broker.acknowledge(frame)
             return
         for delivery in content.deliveries:

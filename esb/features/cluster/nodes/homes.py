@@ -296,9 +296,12 @@ class Homes:
         routes = self._running.config.names.join_routes(group.routes)
         if group.node is not None and names != [group.node] and (names or self._broker.connected):
             found = f"it is {' and '.join(names)}" if names else "that node is not in the group"
-            yield f'node = "{group.node}" names the home of {routes}, but {found}: start that node, or correct the file'
+            yield f'node = "{group.node}" names the home of {routes}, but {found}. Start that node, or correct the file'
         elif len(names) > 1:
-            yield f'the memory of {routes} is at {" and ".join(names)}: choose their home with node = "{names[0]}"'
+            yield (
+                f"the order, keys or newest values of {routes} are split between the nodes {' and '.join(names)}. "
+                f'Choose one home with node = "{names[0]}"'
+            )
 
 
 def _is_resent_since(row: StoredDelivery, at: float) -> bool:

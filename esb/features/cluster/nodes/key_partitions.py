@@ -275,8 +275,8 @@ class KeyPartitions:
         count = list(self.owners.values()).count(member.id)
         name = self._membership.member_list.display_name(member)
         return (
-            f"{count} of {PARTITION_COUNT} key partitions wait for node {name}, whose store has their groups:"
-            f" start it or its standby, or run esb nodes forget {name} if it will never come back"
+            f"{count} of {PARTITION_COUNT} key partitions wait for node {name}, whose store has their groups."
+            f" Start it or its standby, or run esb nodes forget {name} if it will never come back"
         )
 
 

@@ -159,9 +159,12 @@ class KeyOwnerSender:
         """Refuses a delivery that is too large for the broker, unless this node owns its key."""
         owns = self._owns_key(row.order_key or "")
         if owns is None:
-            raise Unavailable("the node that has its key is not known now")
+            raise Unavailable("it is not known now which node gathers the messages with this key")
         if not owns:
-            raise NeedsAttention(f"{row.size} bytes are too many for the broker, but another node has its key")
+            raise NeedsAttention(
+                f"{row.size} bytes are too many for the broker, so the message cannot reach the node that gathers the "
+                "messages with its key"
+            )
 
     async def _accept(self, row: StoredDelivery, store: Store) -> None:
         sent = _decode(row.values[_MESSAGE_VALUE])
@@ -170,7 +173,10 @@ class KeyOwnerSender:
             {} if planner is None else {planner.route.step_name(stop): stop for stop in planner.route.stops}
         )
         if planner is None or sent.step not in stops:
-            raise Unavailable(f"the node that has its key runs no route {row.route} with {sent.step}")
+            raise Unavailable(
+                f"the node that has its key runs no route {row.route} with {sent.step}. "
+                "Apply the same configuration on all nodes"
+            )
         data = await store.body_rows.read(row.body_id) if row.content is None else row.content
         body = replace(await store.bodies.write(data), media=row.media)
         new = NewMessage(

@@ -143,7 +143,9 @@ class Leases:
                 away += CHECK_INTERVAL_S
                 if away > BROKER_TIMEOUT_S:
                     log.warning(
-                        "%s runs without a lease: the broker is not available", source, extra={"component": source}
+                        "%s runs without a lease: the broker is not available. Other nodes may run it too",
+                        source,
+                        extra={"component": source},
                     )
                     return True
             await asyncio.sleep(CHECK_INTERVAL_S)

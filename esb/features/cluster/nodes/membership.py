@@ -202,7 +202,7 @@ class Membership:
         for item in silent:
             if item.id not in self._reported_silent:
                 message = (
-                    "node %s does not respond and was not stopped: its deliveries wait in its store; see esb nodes"
+                    "node %s does not respond and was not stopped. Its deliveries wait in its store. See esb nodes"
                 )
                 log.error(message, self.member_list.display_name(item))
         absent = {name for name, item in self.member_list.members.items() if not self.member_list.is_alive(item, now)}

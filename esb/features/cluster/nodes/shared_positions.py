@@ -239,7 +239,7 @@ class SharedPosition:
         own = await self._number_change()
         stores = await asyncio.to_thread(read_store_ids, bus_data_folder(self._store.folder))
         if has_lost := any(found.version.readers.get(store, 0) > saved.number for store in stores):
-            self._warn("it reads again from the position in this store, which is an older copy")
+            self._warn("this store is an older copy, so the source reads again from the position in this store")
         is_usable = found.kind == own.kind
         if is_usable and found.reset is not None and _replaces_reset(found.reset, own.reset):
             await self._store.write(partial(save_reset, source=self._source, reset=found.reset))

@@ -93,7 +93,7 @@ class SharedRegister(GroupRegister):
         if route in find_misnamed(self._own.routes, self._found.routes):
             raise Misnamed(f"the group has another stored name for route {route}")
         if route in find_renumbered(self._own, self._found):
-            raise Misnamed(f"the group has other names for the sources of route {route}; restart this node")
+            raise Misnamed(f"the group has other names for the sources of route {route}. Restart this node")
 
     async def run(self) -> None:
         """Adds each change to the record at the broker. Runs until cancelled."""

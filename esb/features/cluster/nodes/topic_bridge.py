@@ -143,7 +143,7 @@ class TopicBridge(Struct, frozen=True):
     async def _retry_event(self, exchange: TopicExchange, seq: int, reason: str) -> None:
         event = await self.store.read(read_event, seq, self.store.bodies.file)
         if event is None:
-            log.error("%s; the topic no longer keeps it", reason)
+            log.error("%s. The topic no longer keeps the event, so it is not tried again", reason)
         elif await _publish(exchange, self._select_shared([event])):
             return
         await self.store.write(partial(refused_events.remove, seq=seq))
@@ -185,7 +185,7 @@ class TopicBridge(Struct, frozen=True):
             host = randrange(len(self.server.hosts))
             async with open_subscription(self.server, host, self.topology, name, bus, pattern) as queue:
                 if queue.is_new and name in self.declared:
-                    reason = f"it was deleted and is created again: events of {bus} up to now may be missing"
+                    reason = f"the queue was deleted and is created again: events of {bus} up to now may be missing"
                     self.health(f"queue.{self.topology.subscription_queue(name)}", "degraded", reason)
                 self.declared.add(name)
                 yield RemoteSubscription(name, queue)

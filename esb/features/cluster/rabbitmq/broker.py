@@ -533,7 +533,7 @@ class RabbitMQBroker:
     async def _health_state(self) -> tuple[str, str]:
         """The broker's state and its reason, while this node is connected."""
         if await self._is_blocked():
-            return "degraded", "it accepts nothing because its memory or disk is short: deliveries may have to wait"
+            return "degraded", "the broker accepts nothing because its memory or disk is short. Deliveries may wait"
         return "up", ""
 
     def _can_publish(self) -> bool:

@@ -216,7 +216,8 @@ class Consumers:
         log.info("queue %s did not respond to a consume request: sent again", consumer.queue)
         if consumer.unanswered >= MAX_UNANSWERED:
             reason = (
-                f"the queue does not respond: rabbitmqctl delete_queue {consumer.queue}; its deliveries are sent again"
+                f"the queue does not respond. Delete it with rabbitmqctl delete_queue {consumer.queue}. "
+                "Its deliveries are then sent again"
             )
             self._report_problem(consumer, reason)
         self._wake()

@@ -143,7 +143,7 @@ class RabbitMQControlChannel:
                 reason = LOST
             except aiormq.exceptions.ChannelClosed as error:
                 reason = describe(error)
-                self._health("control", "degraded", f"the broker refuses it: {reason}")
+                self._health("control", "degraded", f"the broker refuses the channel between the nodes: {reason}")
             except (*CONNECTION_ERRORS, Disconnected, TimeoutError) as error:
                 reason = describe(error)
             if reason not in known_reasons:

@@ -224,5 +224,8 @@ def decode_versioned(decode: Callable[[bytes], F], data: bytes, name: str, versi
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise DecodeError(f"not a {name}: {error}", code="M297") from error
     if found.version > version:
-        raise DecodeError(f"a {name} of version {found.version}: this esb reads {version}", code="M297")
+        raise DecodeError(
+            f"a {name} of version {found.version} came from a newer esb: this esb reads {version}. Upgrade this node",
+            code="M297",
+        )
     return found

@@ -23,7 +23,7 @@ _HEAD: Final = re.compile(rb"((?:tok|hash)\.[0-9a-f]{8}\.)[\w-]{16}")
 """The beginning of a token or hash: its kind and the id of its key. It is known without the step that has made it."""
 _KEY_VALUES: Final = "SELECT message, value FROM keyed WHERE name = ? AND (? OR value GLOB '*.*.*')"
 UNUSED_KEY_ADVICE: Final = (
-    "put the key with this id back into the secret of such a step (its route may be off), and repeat the command"
+    "Put the key with this id back into the secret of such a step (its route may be off), and repeat the command"
 )
 
 

@@ -115,7 +115,7 @@ class RepeatFinder:
             except (Busy, StoreError) as error:
                 for index, acceptance in asked.items():
                     if self._must_answer(worker, acceptance):
-                        reason = f"the message may repeat one in another store: {error}"
+                        reason = f"the message may repeat one in another store, which cannot be asked now: {error}"
                         found.setdefault(index, Busy(reason, retry_after=RETRY_AFTER_S))
         return found
 
