@@ -53,11 +53,11 @@ _PASSING_CLASSES: Final = frozenset({"transient", "throttled"})
 _CONTENT_STATUSES: Final = (400, 422)
 """With any other status a target refuses the address or the login, or has the record already."""
 _CONTENT_CODES: Final = (
-    *("M210", "M211", "M212", "M217", "M218", "M225", "M226", "M229", "M230", "M231", "M232", "M250", "M251", "M254"),
-    *("M255", "M257", "M258", "M259", "M261", "M262", "M291", "M293", "M294", "M344", "M351", "M353", "M361", "M370"),
-    *("M371", "M387", "M388", "M389", "M430"),
+    *("M210", "M211", "M212", "M217", "M230", "M231", "M232", "M250", "M251", "M254", "M255", "M257", "M258", "M259"),
+    *("M261", "M262", "M293", "M344", "M351", "M353", "M361", "M370", "M371", "M387", "M389", "M430"),
 )
-"""The errors about a value of the message. Any other may as well need a change of the configuration or of a table."""
+"""The errors about a value of the message. Any other may as well need a change of the configuration or of a table, or
+the whole file again, as a wrong control total does."""
 
 
 class Circumstances(Struct, frozen=True, kw_only=True):

@@ -40,7 +40,9 @@ def test_without_a_cause_the_error_class_decides(state: str, error_class: str, h
         Circumstances(attempts=frozenset({"transient"}), maybe_sent=True),
         Circumstances(attempts=frozenset({"auth"})),
         Circumstances(code="M251", has_body=False),
+        Circumstances(code="M218"),
         Circumstances(code="M290"),
+        Circumstances(code="M291"),
         Circumstances(code="M350"),
     ],
 )
