@@ -12,9 +12,9 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from esb.config.tables.condition_parser import NO_VALUE_CELL, STARTS_WITH, ParseNumber
+from esb.config.tables.condition_parser import EXACTLY, NO_VALUE_CELL, STARTS_WITH, ParseNumber
 
-Sign = Literal["a range", "a limit", "a pattern", "a list", "a condition"]
+Sign = Literal["a range", "a limit", "a pattern", "a list", "a number", "a condition"]
 
 MAX_ITEM_CHARACTERS: Final = 80
 MAX_LISTED_PREFIXES: Final = 30
@@ -85,6 +85,13 @@ def has_unit(limit: str) -> bool:
     """Whether a text is a number with a unit or a currency."""
     found = _AMOUNT.fullmatch(limit)
     return found is not None and bool(found[1] or found[3])
+
+
+def respell_amount(text: str, parse_number: ParseNumber) -> Respelling | None:
+    """The number in a text such as `30 kg`, or None for any other text."""
+    if len(text) > MAX_ITEM_CHARACTERS or not has_unit(text) or read_number(text, parse_number) is not None:
+        return None
+    return _with_ends("a number", "{}", [text], parse_number)
 
 
 def list_prefixes(first: str, last: str) -> str:
@@ -233,6 +240,7 @@ _BEFORE: Final = f"(?i:{'|'.join(_WORDS_BEFORE.values())})"
 _BEHIND: Final = "|".join(_WORDS_BEHIND.values())
 _AND: Final = r" ?(?:[,;&-]|&&|and|und|, but)? ?"
 _FORMS: Final[Mapping[str, Callable[[re.Match[str], ParseNumber], Respelling | None]]] = {
+    r"(?i:\(exactly\)) ?(.+)": _fill("a condition", rf"{EXACTLY}\1"),
     rf"(\d+)(?:{_WILDCARDS})(?:{_TO})(\d+)(?:{_WILDCARDS})": _build_prefix_range,
     r"\^(\w+)(?:\.?\*)?": _build_prefix,
     rf"([A-Z]*-?\d+[-.]?)(?:{_WILDCARDS})": _build_prefix,

@@ -38,7 +38,8 @@ _SEPARATORS: Final[Sequence[tuple[str, Sign | None]]] = (
 """The separators of items, the strongest first. A table does not read those that have a sign."""
 _PLAIN: Final = re.compile(r"(?!.*(?:[xX]{2}|__)$)\w*|[A-Z]+-\d+")
 _SIGNS: Final[Sequence[tuple[str, Sign]]] = (
-    (r"^[<>\uff1c\uff1e]", "a limit"),
+    (r"^[<>\uff1c\uff1e]|^[\d.,]+ ?[<>]=?$", "a limit"),
+    (r"(?i)^\((?:ends with|contains)\)", "a pattern"),
     (r"^[!=]|(?i:^\(starts with\))", "a condition"),
     (r"^(?!\d+(?: ?\* ?\d+){2}).*\*|\d\?|\?\d|^%\w", "a pattern"),
     (r"\w ?(?:\.\.|\u2026) ?[+-]?\d|\w\.\.\w", "a range"),
@@ -47,11 +48,11 @@ _SIGNS: Final[Sequence[tuple[str, Sign]]] = (
 
 
 class MisreadCell(Struct, frozen=True):
-    """A cell that looks like `sign`, but is used as text. `spellings` are the cells that its author may mean.
+    """A cell that is not read as it looks. `problem` says so, and `spellings` are the cells that its author may mean.
 
     `advice` says what to write if there is no such cell, or what a spelling assumes."""
 
-    sign: Sign
+    problem: str
     spellings: tuple[str, ...]
     advice: str
     message: str
@@ -70,17 +71,17 @@ class CellReader:
     """
 
     def __init__(self, parse_number: ParseNumber, *, lists_ranges: bool = True) -> None:
-        self._parse_number = parse_number
+        self.parse_number = parse_number
         self._lists_ranges = lists_ranges
 
     def parse(self, cell: str) -> Condition:
         """The condition in a cell. Raises ValueError."""
-        return parse_condition(cell, self._parse_number, lists_ranges=self._lists_ranges)
+        return parse_condition(cell, self.parse_number, lists_ranges=self._lists_ranges)
 
     def describe(self, cell: str) -> str:
         """The meaning of a cell in words. It is empty if the cell is not a valid condition."""
         condition = self._try_parse(cell)
-        return "" if condition is None else describe_condition(condition, cell, self._parse_number)
+        return "" if condition is None else describe_condition(condition, cell, self.parse_number)
 
     def write_exactly(self, value: str) -> str:
         """Returns the cell that matches only this text: `DE`, but `(exactly) A|B`."""
@@ -102,26 +103,35 @@ class CellReader:
             return None
         text, meant = doubted[0]
         spellings = self.find_spellings(cell)
-        advice = self._advise(items, spellings)
-        choices = [f'"{item}" ({self.describe(item)})' if spellings[1:] else f'"{item}"' for item in spellings]
         exact = f'"{EXACTLY}{show_cell(cell)}"'
         if len(items) > 1 and len(condition.values) > 1:
             exact = f'"{EXACTLY}{show_cell(text)}" in a row of its own'
+        return self._explain(cell, meant.sign, spellings, self._advise(items, spellings), exact)
+
+    def explain_misread(self, cell: str, meant: Respelling) -> MisreadCell:
+        """The warning for a cell whose whole text stands for another condition."""
+        spellings = (meant.cell,) if meant.cell else ()
+        advice = self._advise([_Item(cell, meant)], spellings)
+        return self._explain(cell, meant.sign, spellings, advice, f'"{EXACTLY}{show_cell(cell)}"')
+
+    def _explain(self, cell: str, sign: Sign, spellings: tuple[str, ...], advice: str, exact: str) -> MisreadCell:
+        problem = _describe_problem(sign)
+        choices = [f'"{item}" ({self.describe(item)})' if spellings[1:] else f'"{item}"' for item in spellings]
         sentences = [
-            f'"{show_cell(cell)}" looks like {meant.sign}, but is used as text',
+            f'"{show_cell(cell)}" {problem}',
             f"Its meaning is: {self.describe(cell)}",
             f"Write {' or '.join(choices)}" if choices else "",
             advice,
             f"If you mean the text, write {exact}",
         ]
-        return MisreadCell(meant.sign, spellings, advice, ". ".join(filter(None, sentences)))
+        return MisreadCell(problem, spellings, advice, ". ".join(filter(None, sentences)))
 
     def find_misread_key(self, cell: str) -> MisreadCell | None:
         """Finds out whether a key of a table with `on` looks like a condition. A dash alone is no sign there."""
         key = cell.strip()
         if key == "*":
             advice = "For all other messages, write otherwise in the route"
-            return self._as_misread_key(key, "a pattern", advice)
+            return self._as_misread_key(key, _describe_problem("a pattern"), advice)
         if not re.search(r"[<>\u2264\u2265*\u2026\n]|\.\.|^\(starts with\)", key) or key.startswith(EXACTLY):
             return None
         misread = self.find_misread(key)
@@ -129,12 +139,12 @@ class CellReader:
         if misread is None and not (condition and (condition.is_range or condition.ranges or condition.prefixes)):
             return None
         advice = "For conditions, the route needs when in place of on"
-        return self._as_misread_key(key, misread.sign if misread else "a condition", advice)
+        return self._as_misread_key(key, misread.problem if misread else _describe_problem("a condition"), advice)
 
     @staticmethod
-    def _as_misread_key(key: str, sign: Sign, advice: str) -> MisreadCell:
-        problem = f'"{show_cell(key)}" looks like {sign}, but is used as text. It matches only this exact key'
-        return MisreadCell(sign, (), advice, f"{problem}. {advice}. If you mean the text, waive this warning")
+    def _as_misread_key(key: str, problem: str, advice: str) -> MisreadCell:
+        finding = f'"{show_cell(key)}" {problem}. It matches only this exact key'
+        return MisreadCell(problem, (), advice, f"{finding}. {advice}. If you mean the text, waive this warning")
 
     def find_spellings(self, cell: str) -> tuple[str, ...]:
         """The valid cells that the author of a misread or invalid cell may mean."""
@@ -142,7 +152,7 @@ class CellReader:
             signs = (".", " | ") if cell.count(",") == 1 else (" | ",)
             return tuple(cell.strip().replace(",", sign) for sign in signs)
         spellings = [self._follow(cell)]
-        if re.search(r"\d,\d", cell) and self._parse_number("0,5") is None:
+        if re.search(r"\d,\d", cell) and self.parse_number("0,5") is None:
             as_list = self._follow(re.sub(r"(?<=\d),(?=\d)", " | ", cell))
             spellings += [as_list] if as_list and self._is_sensible_list(as_list) else []
         return tuple(dict.fromkeys(filter(None, spellings)))
@@ -151,7 +161,7 @@ class CellReader:
         """Whether a list has ranges and numbers outside them. `0..31 | 5` is not what `0-31,5` means."""
         condition = self.parse(cell)
         ranges = {name for item in condition.ranges for name in item.values}
-        numbers = [read_number(name, self._parse_number) for name in condition.values - ranges if type(name) is str]
+        numbers = [read_number(name, self.parse_number) for name in condition.values - ranges if type(name) is str]
         return bool(ranges) and all(item is not None and not condition.listed_ranges_with(item) for item in numbers)
 
     def _follow(self, cell: str) -> str:
@@ -195,7 +205,7 @@ class CellReader:
             return []
         condition = self._try_parse(text)
         if condition is None:
-            return [_Item(text, respell(text, self._parse_number))]
+            return [_Item(text, respell(text, self.parse_number))]
         if condition.is_empty:
             return []
         if condition.is_range:
@@ -214,7 +224,7 @@ class CellReader:
         limits = [end.value for end in (condition.low, condition.high) if end and type(end.value) is str]
         if not limits:
             return None
-        meant = respell(text, self._parse_number)
+        meant = respell(text, self.parse_number)
         if any(has_unit(limit) or re.search(r"[*?]|\dxx", limit) for limit in limits):
             return meant or Respelling("a limit")
         respelled = self._try_parse(meant.cell) if meant else None
@@ -226,10 +236,10 @@ class CellReader:
         text = text.strip()
         if not text:
             return
-        if text in working or _PLAIN.fullmatch(text) or read_number(text, self._parse_number) is not None:
+        if text in working or _PLAIN.fullmatch(text) or read_number(text, self.parse_number) is not None:
             yield _Item(text)
             return
-        meant = respell(text, self._parse_number)
+        meant = respell(text, self.parse_number)
         found = next((item for item in separators if re.search(item[0], text)), None)
         if meant is not None or found is None:
             yield _Item(text, meant or _find_sign(text))
@@ -241,6 +251,10 @@ class CellReader:
         for part in parts:
             for item in self._split(part, working, separators):
                 yield _Item(item.text, Respelling(sign, item.text)) if sign and not _is_doubted(item) else item
+
+
+def _describe_problem(sign: Sign) -> str:
+    return f"looks like {sign}, but is used as text"
 
 
 def _is_doubted(item: _Item) -> bool:

@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from esb.config.tables.condition_parser import list_items
 from esb.config.tables.decision import Bound, Condition, Rule
 from esb.config.tables.rule_index import ColumnIndex, limit_type, positions_in
 
@@ -17,12 +18,22 @@ def find_unreachable(rules: Sequence[Rule]) -> Iterator[tuple[Rule, Rule]]:
     columns = [ColumnIndex(cells) for cells in zip(*(rule.conditions for rule in rules), strict=True)]
     for position, rule in enumerate(rules):
         earlier = (1 << position) - 1
-        for column, condition in zip(columns, rule.conditions, strict=True):
+        conditions = [_without_list_texts(condition) for condition in rule.conditions]
+        for column, condition in zip(columns, conditions, strict=True):
             earlier &= column.may_cover(condition)
         for above in positions_in(earlier):
-            if _all_covered(rule.conditions, rules[above].conditions):
+            if _all_covered(conditions, rules[above].conditions):
                 yield rule, rules[above]
                 break
+
+
+def _without_list_texts(cell: Condition) -> Condition:
+    """The cell with only its items. `DE, AT` also matches that whole text, but nobody writes its row for that."""
+    if cell.negated or len(cell.values) < 3:
+        return cell
+    items = {text: list_items(text) for text in cell.values if type(text) is str}
+    lists = {text for text, names in items.items() if len(names) > 1 and cell.values.issuperset(names)}
+    return replace(cell, values=cell.values - lists)
 
 
 def _all_covered(conditions: Sequence[Condition], covering: Sequence[Condition]) -> bool:

@@ -8,6 +8,7 @@ from contextlib import suppress
 from decimal import Decimal
 from typing import Final
 
+from esb.config.tables.column_reader import MAX_SAMPLED_ROWS, POSTCODE_NAME
 from esb.config.tables.condition_parser import NO_VALUE_CELL, STARTS_WITH, list_items
 from esb.config.tables.csv_cells import find_boolean
 from esb.config.tables.decision import Condition
@@ -15,12 +16,10 @@ from esb.config.tables.misread_cells import CellReader
 from esb.features.tables.conditions import open_reader
 from esb.features.tables.table import Table
 
-MAX_SAMPLED_ROWS: Final = 500
 MAX_EXAMPLE_CHARACTERS: Final = 12
 
 _DAY: Final = re.compile(r"\d{4}-\d\d-\d\d.*")
 _CLOCK: Final = re.compile(r"\d\d:\d\d(:\d\d)?")
-_POSTCODE_NAME: Final = re.compile(r"zip|post_?(al_?)?code|plz", re.IGNORECASE)
 _NUMBER_NAME: Final = re.compile(r"(?<![a-z])kg|weight|gewicht|total|amount|price|quantity", re.IGNORECASE)
 
 
@@ -56,7 +55,7 @@ def _give_examples(conditions: Sequence[Condition], name: str, declared: str) ->
         return f"a date: {texts[0][:10]}, >= {texts[0][:10]}, {texts[0][:4]}-01-01..{texts[0][:4]}-03-31"
     if texts and all(map(_CLOCK.fullmatch, texts)):
         return "a time: < 12:00, >= 09:00 < 18:00"
-    is_named_code = _POSTCODE_NAME.search(name) is not None and texts == digits
+    is_named_code = POSTCODE_NAME.search(name) is not None and texts == digits
     if is_named_code or (digits and (prefixes or declared == "text" or _are_codes(digits))):
         code = digits[0] if digits else "50667"
         area = code[:2]

@@ -187,7 +187,8 @@ async def edit_table(control: ControlBus, request: EditRequest) -> Edited:
             draft, content = await _take_upload(control, table, draft, b64decode(request["upload"]))
         content, inserted = await asyncio.to_thread(_edit_rows, table, content, request)
         edited = await save_rows(control, request, table, draft, content)
-    readings = await asyncio.to_thread(read_cells, table, cells_of_edits(table, request.get("edits", ())))
+    written = cells_of_edits(table, request.get("edits", ()))
+    readings = await asyncio.to_thread(read_cells, table, content.rows, written)
     return {**edited, "inserted": inserted, "readings": readings}
 
 

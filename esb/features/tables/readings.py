@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from itertools import islice
 
+from esb.config.tables.column_reader import MAX_SAMPLED_ROWS, ColumnReader
 from esb.config.tables.condition_parser import EXACTLY
 from esb.config.tables.misread_cells import CellReader, MisreadCell
 from esb.features.tables.conditions import MAX_NAMED_ROWS, open_reader, warn_of_unreachable
@@ -27,20 +28,25 @@ def _readers_of(table: Table) -> dict[str, CellReader]:
     return readers
 
 
-def _searches_of(table: Table) -> dict[str, Callable[[str], MisreadCell | None]]:
+def _open_column(table: Table, rows: Sequence[Row], name: str, reader: CellReader) -> ColumnReader:
+    at = table.columns.index(name)
+    return ColumnReader(reader, name, [cells[at] for _, cells in rows[:MAX_SAMPLED_ROWS]])
+
+
+def _searches_of(table: Table, rows: Sequence[Row]) -> dict[str, Callable[[str], MisreadCell | None]]:
     """The search for a misread cell in each column that a route or a decision compares."""
     searches: dict[str, Callable[[str], MisreadCell | None]] = {
-        name: reader.find_misread for name, reader in _readers_of(table).items()
+        name: _open_column(table, rows, name, reader).find_misread for name, reader in _readers_of(table).items()
     }
     if table.kind == "routing" and "on" in table.use.options:
         searches.setdefault("key", open_reader(table, table.use).find_misread_key)
     return searches
 
 
-def read_cells(table: Table, cells: Iterable[Cell]) -> list[CellReading]:
+def read_cells(table: Table, rows: Sequence[Row], cells: Iterable[Cell]) -> list[CellReading]:
     """One reading for each different cell that is compared. Blocks."""
     readers = _readers_of(table)
-    searches = _searches_of(table)
+    searches = _searches_of(table, rows)
     readings = []
     for column, text in dict.fromkeys(cell for cell in cells if cell[0] in searches):
         misread = searches[column](text)
@@ -58,7 +64,7 @@ def _read_cell(column: str, text: str, reader: CellReader | None, misread: Misre
         offers = [{"cell": cell, "meaning": reader.describe(cell)} for cell in cells]
     warning = ""
     if misread:
-        warning = f"This looks like {misread.sign}, but is used as text."
+        warning = f"This {misread.problem}."
         warning += f" {misread.advice}." if misread.advice else ""
     return {"column": column, "cell": text, "meaning": meaning, "warning": warning, "offers": offers}
 
@@ -90,7 +96,7 @@ def find_warnings(table: Table, rows: Sequence[Row]) -> list[CellProblem]:
 
 
 def _warn_of_misread(table: Table, rows: Sequence[Row]) -> Iterator[CellProblem]:
-    searches = [(table.columns.index(name), cache(find)) for name, find in _searches_of(table).items()]
+    searches = [(table.columns.index(name), cache(find)) for name, find in _searches_of(table, rows).items()]
     for number, (id, cells) in enumerate(rows if searches else (), 1):
         for at, find in searches:
             misread = find(cells[at])

@@ -60,7 +60,7 @@ async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
         "draft": draft_json(request, table, draft),
         "columns": table.columns,
         "changes": shown,
-        "readings": await asyncio.to_thread(read_cells, table, cells_of_changes(table, shown)),
+        "readings": await asyncio.to_thread(read_cells, table, content.rows, cells_of_changes(table, shown)),
         "errors": await asyncio.to_thread(check_cells, table, content.rows),
         "warnings": [],
         "conflicts": await find_conflicts(control, table, draft, content),

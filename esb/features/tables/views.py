@@ -141,6 +141,7 @@ async def show_rows(control: ControlBus, request: RowsRequest) -> Rows:
             }
         )
     await _add_uses(control, table, rows)
+    shown = cells_of_rows(table, [row["cells"] for row in rows])
     return {
         "table": (await describe_tables(control, request, [table]))[0],
         "draft": None if draft is None else draft_json(request, table, draft),
@@ -151,7 +152,7 @@ async def show_rows(control: ControlBus, request: RowsRequest) -> Rows:
         "offset": offset,
         "errors": content.errors,
         "warnings": await asyncio.to_thread(find_warnings, table, content.rows),
-        "readings": await asyncio.to_thread(read_cells, table, cells_of_rows(table, [row["cells"] for row in rows])),
+        "readings": await asyncio.to_thread(read_cells, table, content.rows, shown),
     }
 
 

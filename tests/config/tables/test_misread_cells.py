@@ -53,8 +53,11 @@ MISREAD = {
     ">= A100 <= A199": ["A100..A199", "A100-A199"],
     "DE | AT": ["DE\nAT", "DE\r\nAT", "DE oder AT", "DE, AT,"],
     "! DE | AT": ["not DE or AT"],
+    "(exactly) 50*": ["(Exactly) 50*", "(exactly)50*"],
     "": [
         "*50",
+        "30>",
+        "(ends with) 50",
         "5*0",
         "500g-2kg",
         ">1k",

@@ -133,6 +133,7 @@ def test_a_refusal_names_the_limit_with_its_zeros(tmp_path: Path) -> None:
         (["50000-59999", "(starts with) 50", "50667 | 60311", "(starts with) 50 | 6", "! (starts with) 5"], "", []),
         (["(starts with) 5", "50-5999", "50667 | 60311", "60311 | (starts with) 50"], "", []),
         (["40000-49999", "51000-51999", "(starts with) 50"], "", []),
+        (["DE | AT | CH", "DE/AT", "AT, CH", "(exactly) DE, AT", "DE, FR"], "", [NEVER.format(1)] * 2),
         (["00-950", "01-234"], "", []),
         ([f"{area:03}00-{area:03}99" for area in range(600)] + ["01067"], "", [NEVER.format(11)]),
     ],
@@ -184,6 +185,13 @@ def test_a_prefix_keeps_its_zero_beside_ranges_and_a_number_is_reported(tmp_path
     assert (match("01067"), guesses) == ([1], [])
     assert match(1067) == [2]
     assert [guess.is_information for guess in guesses] == [False]
+
+
+@pytest.mark.parametrize("use", [ROUTING, DECISION])
+def test_an_area_among_whole_postcodes_is_named(use: str, tmp_path: Path) -> None:
+    (problem,) = find_problems(write_table(tmp_path, ["50-51", "01067"], use=use), REGISTRY)
+    assert problem.code == "W351"
+    assert '"(starts with) 50 | 51"' in problem.message
 
 
 @pytest.mark.parametrize("use", [ROUTING, DECISION])

@@ -189,6 +189,16 @@ async def test_the_draft_and_its_review_say_how_a_cell_is_read_and_offer_its_spe
         assert wrong["readings"][0]["offers"] == [{"cell": "> 30", "meaning": "more than 30"}]
 
 
+async def test_a_cell_that_does_not_fit_its_column_gets_the_warning(tmp_path):
+    async with open_depots(tmp_path) as tables:
+        cells = {"country": "CH LI", "postcode": "50%", "kg": "30 kg", "to": "lyon"}
+        edited = await edit(tables, {"op": "insert", "cells": cells})
+        assert [item["offers"][0]["cell"] for item in edited["readings"]] == ["CH | LI", "(starts with) 50", "30"]
+        review = await tables.get("/review", draft=edited["draft"]["id"])
+        assert review["readings"] == edited["readings"]
+        assert [item["text"] for item in review["warnings"]] == [item["text"] for item in edited["warnings"]]
+
+
 async def test_a_prefix_is_tried_applied_and_routes_messages(tmp_path):
     async with open_depots(tmp_path) as tables:
         edited = await edit(tables, {"op": "set", "row": 1, "cells": {"postcode": "(starts with) 01 | 50"}})

@@ -172,7 +172,7 @@ def _check_options(context: ParseContext, options: CaseFileOptions, place: Place
 def _read_key_rows(file: CsvFile, on: str) -> CaseFile:
     keys = [(row, row.cells[file.columns.index("key")].strip()) for row in file.rows]
     warn_about_equal_keys(file, "key", keys, "with esb = 2 a message matches both rows")
-    warn_about_misread(file, ["key"], CellReader(file.parse_number).find_misread_key)
+    warn_about_misread(file, {"key": CellReader(file.parse_number).find_misread_key})
     return CaseFile([_build_case(file, row, key, f"({on}) == {_quote_cel(key)}") for row, key in keys])
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any, Final, Literal
@@ -17,6 +17,7 @@ from esb.config.sections.tables.csv_file import (
 )
 from esb.config.sections.tables.lookups import check_columns
 from esb.config.specs.components import Place
+from esb.config.tables.column_reader import ColumnReader
 from esb.config.tables.csv_cells import CellType, Mark
 from esb.config.tables.decision import Condition, Decision, Rule
 from esb.config.tables.misread_cells import MISREAD_CODE, CellReader, MisreadCell
@@ -81,15 +82,19 @@ def read_rules(file: CsvFile, options: DecisionOptions, results: Sequence[str], 
     parse = cache(reader.parse)  # most cells of a long table are repeated
     rules = [_build_rule(file, row, options, others, parse) for row in file.rows]
     if not file.has_errors():
-        warn_about_misread(file, options.when, reader.find_misread)
+        warn_about_misread(file, {name: _open_column(file, name, reader).find_misread for name in options.when})
     return rules
 
 
-def warn_about_misread(file: CsvFile, columns: Iterable[str], find: Callable[[str], MisreadCell | None]) -> None:
-    """Warns of the cells in these columns that look like a condition, but are used as text."""
-    find_once = cache(find)
-    places = [file.columns.index(name) for name in columns]
-    cells = [(row, at, found) for row in file.rows for at in places if (found := find_once(row.cells[at]))]
+def _open_column(file: CsvFile, name: str, reader: CellReader) -> ColumnReader:
+    at = file.columns.index(name)
+    return ColumnReader(reader, name, (row.cells[at] for row in file.rows))
+
+
+def warn_about_misread(file: CsvFile, searches: Mapping[str, Callable[[str], MisreadCell | None]]) -> None:
+    """Warns of the cells that are not read as they look. `searches` find them, by the name of their column."""
+    places = [(file.columns.index(name), cache(find)) for name, find in searches.items()]
+    cells = [(row, at, found) for row in file.rows for at, find in places if (found := find(row.cells[at]))]
     for number, (row, at, misread) in enumerate(cells[:MAX_MISREAD_CELLS], 1):
         message = f"{file.columns[at]}: {misread.message}"
         if number == MAX_MISREAD_CELLS < len(cells):
