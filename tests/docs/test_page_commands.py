@@ -35,6 +35,7 @@ DOCS = ROOT / "docs"
 SAMPLE = (ROOT / "esb" / "config" / "starter" / "sample.xml").read_text()
 INSTALL = "docs/getting-started/install.md"
 NOT_RUN = {
+    ("README.md", "python3 -m venv .venv && .venv/bin/pip install ."): "needs a package index; .ci/smoke does this",
     ("README.md", "make demo"): "tests/examples/test_demo.py runs it",
     ("README.md", "make test"): "runs tests itself",
     (INSTALL, "python3 -m venv .venv"): "prepares the next line",

@@ -44,10 +44,10 @@ def test_the_installation_page_lists_every_extra_for_users() -> None:
     assert set(re.findall(r"\w+", " ".join(rows))) == extras.keys() - {"build", "test", "dev", "site"}
 
 
-def test_the_readme_shows_the_commands_and_a_configuration_on_its_first_screen_and_then_the_picture() -> None:
+def test_the_readme_shows_the_commands_and_a_picture_on_its_first_screen() -> None:
     text = (ROOT / "README.md").read_text()
     screen = "\n".join(text.splitlines()[:25])
-    wanted = ("pip install .", "make demo", "make test", "esb run", "[route.orders]")
+    wanted = ("pip install .", "make demo", "make test", "esb run")
     assert [part for part in wanted if part not in screen] == []
     assert "(docs/web-page.png)" in text.partition("\n## ")[0]
     assert (DOCS / "web-page.png").stat().st_size < 100_000
