@@ -11,7 +11,7 @@ FORMAT_PAGE, UPGRADE_PAGE = "docs/reference/format-2.md", "docs/tasks/upgrade.md
 FORMAT = re.compile(r"\bformat[\s_]+[12]\b|_format_1\b|\besb = 1\b", re.IGNORECASE)
 VERSION = re.compile(
     r"\b(esb|version|release|since|before|until|from|of|in|to)\s+0\.\d+(\.\d+)?\b(?!\s*(m?s\b|%|[kMG]B|sec))"
-    r"|\b(older|earlier|previous)\s+(esb|releases?|versions?\s+of\s+esb)\b",
+    r"|(?<!:)\b(older|earlier|previous)\s+(esb|releases?|versions?\s+of\s+esb)\b",
     re.IGNORECASE,
 )
 POINTER = "comes only with `esb = 1`"

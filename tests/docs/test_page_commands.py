@@ -722,7 +722,7 @@ def test_what_is_not_run_still_stands_in_its_page() -> None:
 @pytest.mark.quick
 def test_every_shell_block_of_the_readme_and_the_installation_is_run_or_in_the_list() -> None:
     first, _, second, *rest = blocks(ROOT / "README.md")
-    (install,) = blocks(ROOT / INSTALL)
+    (install,) = (block for block in blocks(ROOT / INSTALL) if block.kind == "sh")
     shown = {("README.md", item.text.split(" #")[0].strip()) for item in commands(first)}
     assert shown | {(INSTALL, item.text) for item in commands(install)} == NOT_RUN.keys()
     assert second.kind == "sh"
