@@ -24,7 +24,10 @@ T = TypeVar("T")
 
 
 class ControlBus:
-    """`bus` is None when the bus is stopped. Changes raise BusNotRunning where `access` is read-only."""
+    """Gives the handlers of the admin API the configuration, the store and the running bus.
+
+    `bus` is None when the bus is stopped. Changes raise BusNotRunning where `access` is read-only.
+    """
 
     def __init__(self, config: Config, access: StoreAccess, bus: Bus | None) -> None:
         self._offline_config = config

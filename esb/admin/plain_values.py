@@ -1,4 +1,4 @@
-"""Times and bodies as a response has them, for the bus and for commands."""
+"""Converts times and bodies to and from their form in responses. The bus and the commands both use it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ import msgspec
 
 
 class BodyJson(TypedDict):
-    """Either `text` or `base64`. `size` counts the whole body; `cut` marks a body with only its beginning."""
+    """The body of a message in a response.
+
+    Either `text` or `base64`. `size` counts the whole body; `cut` marks a body with only its beginning.
+    """
 
     text: NotRequired[str]
     base64: NotRequired[str]
@@ -22,7 +25,7 @@ class BodyJson(TypedDict):
 
 
 def format_time(seconds: float) -> str:
-    """A stored time with its offset."""
+    """Formats seconds since the epoch as RFC 3339 in UTC, with milliseconds."""
     return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds")
 
 

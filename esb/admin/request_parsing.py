@@ -53,14 +53,14 @@ class DraftOutdated(EsbError):
 
 
 class UnknownName(EsbError):
-    """The configuration has no route or target, or esb no state, with this name."""
+    """The request names a route, target, source or state that does not exist."""
 
     code = "C420"
     admin_status = 404
 
 
 class NodeStateUnknown(EsbError):
-    """Whether the node is alive is unknown now, so that it is not treated as dead."""
+    """esb cannot tell now whether a node is alive, so it does not treat the node as dead."""
 
     code = "C421"
     admin_status = 409
@@ -95,7 +95,9 @@ def parse_kind(request: Mapping[str, Any]) -> HeldKind:
 
 
 def check_name(kind: str, name: Any, known: Iterable[str], renamed: Names = NO_NAMES) -> str:
-    """Returns the name. Raises UnknownName, with the most similar known name as it is written."""
+    """Returns the name if it is among the `known` ones. Otherwise raises UnknownName, which suggests the most similar
+    name as the configuration writes it.
+    """
     names = list(known)
     if name not in names:
         name, *names = (show_scoped(renamed, item, kind) for item in (name, *names))
@@ -168,8 +170,11 @@ def parse_limit(request: Limited, default: int) -> int:
 
 
 def parse_cursor(request: Continued, node: str) -> tuple[int, int] | None:
-    """The last delivery row and the last message row of the previous page. A cursor has them for each node with more
-    rows (`NODE:12-7,...`); None when this node has no more."""
+    """Reads this node's position from the paging cursor: the last delivery row and the last message row of the previous
+    page.
+
+    A cursor has these rows for each node with more results (`NODE:12-7,...`). Returns None when this node has no more.
+    """
     text = str(request.get("after") or "")
     if not text:
         return 0, 0

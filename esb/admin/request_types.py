@@ -31,7 +31,7 @@ class Limited(TypedDict, total=False):
 
 
 class Continued(TypedDict, total=False):
-    """`after` is the cursor of the response before."""
+    """A request for the next page of a list. `after` is the cursor of the response before."""
 
     after: str
 
@@ -63,8 +63,11 @@ class ActionWithReason(TypedDict):
 
 
 class OnBehalf(TypedDict, total=False):
-    """A request whose handler checks rights by name. All three are overwritten for a user who has signed in; without
-    `user` the caller is the owner of the socket or of the admin key."""
+    """A request that names the acting user, so that its handler can check the user's rights.
+
+    All three fields are overwritten for a user who has signed in. Without `user`, the caller is the owner of the socket
+    or of the admin key.
+    """
 
     actor: str
     user: str
@@ -83,14 +86,20 @@ class JournalRequest(Limited, total=False):
 
 
 class RecordsRequest(JournalRequest, total=False):
-    """`after` has the `position` of each store in the response before. With `newest` the newest records come first."""
+    """A request for records of the audit log.
+
+    `after` has the `position` of each store in the response before. With `newest` the newest records come first.
+    """
 
     after: list[str]
     newest: Flag
 
 
 class VerifyRequest(TypedDict, total=False):
-    """Each of `heads` is `STORE:NUMBER:HASH` of an earlier response."""
+    """A request to verify the hash chains of the audit log.
+
+    Each of `heads` is `STORE:NUMBER:HASH` of an earlier response.
+    """
 
     heads: list[str]
 
@@ -210,7 +219,10 @@ class HeldDetailsRequest(Held, Limited, Selecting, Unmasking, total=False):
 
 
 class KeepingNewer(TypedDict, total=False):
-    """With `keep_newer` false, items are sent although they overwrite newer values."""
+    """A request that sends held items, and may protect newer values at their targets.
+
+    With `keep_newer` false, items are sent although they overwrite newer values.
+    """
 
     keep_newer: bool
 
@@ -242,7 +254,7 @@ class FixRequest(Held, Action):
 
 
 class OutputsRequest(Action):
-    """The encoded outputs of deliveries, by their ids."""
+    """A request that gives deliveries new outputs. `deliveries` has the encoded outputs by delivery ID."""
 
     deliveries: dict[str, str]
 
@@ -273,7 +285,10 @@ class ChangeRequest(Action, total=False):
 
 
 class ReloadRequest(ChangeRequest, total=False):
-    """With `lookup`, the name of a SQL lookup that was read, only new rows of such lookups are applied."""
+    """A request to apply the configuration on disk without a plan.
+
+    With `lookup`, the name of a SQL lookup that was read, only new rows of such lookups are applied.
+    """
 
     lookup: str
 
@@ -286,7 +301,10 @@ class ApplyRequest(ChangeRequest, total=False):
 
 
 class ApproveRequest(TypedDict):
-    """`wanted` is for the plan of a draft, which is not on disk: the second hash in its `stable`."""
+    """A request to sign a plan with a key.
+
+    `wanted` is for the plan of a draft, which is not on disk: the second hash in its `stable`.
+    """
 
     wanted: NotRequired[str]
     plan: str
@@ -296,13 +314,16 @@ class ApproveRequest(TypedDict):
 
 
 class SwitchRequest(ChangeRequest, total=False):
-    """`table` is the hash of a configuration."""
+    """A request to switch to a stored configuration. `table` is the hash of a configuration."""
 
     table: str
 
 
 class RollbackRequest(SwitchRequest, total=False):
-    """`restore` names the users, keys and limits of access that get their earlier values too."""
+    """A request to return to an earlier configuration.
+
+    `restore` names the users, keys and limits of access that get their earlier values too.
+    """
 
     restore: list[str]
 
@@ -315,7 +336,10 @@ class TargetRequest(TypedDict):
 
 
 class LastAnswerRequest(TargetRequest, Withholding, total=False):
-    """With `retried` only deliveries count that wait for another attempt."""
+    """A request for a target's response to its newest failed attempt.
+
+    With `retried` only deliveries count that wait for another attempt.
+    """
 
     retried: Flag
 
@@ -342,7 +366,10 @@ class RunSourceRequest(NamedSource, Action, total=False):
 
 
 class SeekSourceRequest(NamedSource, Action, total=False):
-    """Has either `offset` (a number, "earliest" or "latest") or the time `at`."""
+    """A request to set the position of a source at its broker.
+
+    Has either `offset` (a number, "earliest" or "latest") or the time `at`.
+    """
 
     partition: str
     offset: str
@@ -350,7 +377,7 @@ class SeekSourceRequest(NamedSource, Action, total=False):
 
 
 class ReleaseSourceRequest(Named):
-    """Has the stored name, which all nodes share."""
+    """A request to delete the stored positions of a paused source. `name` is the stored name, which all nodes share."""
 
     partitions: list[str]
 
@@ -371,7 +398,10 @@ class ResumeRequest(Action, total=False):
 
 
 class BackupRequest(Action, total=False):
-    """`seen` identifies the folder around `place` as the caller sees it."""
+    """A request to back up the store into the folder `place`.
+
+    `seen` identifies the folder around `place` as the caller sees it.
+    """
 
     place: Required[str]
     dated: bool

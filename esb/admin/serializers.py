@@ -39,6 +39,8 @@ class WithNext(TypedDict):
 
 
 class NodeJson(TypedDict):
+    """One node of the cluster, with its state and the time of its last heartbeat."""
+
     id: str
     name: str
     heard: str | None
@@ -63,7 +65,10 @@ class NodeList(WithNext):
 
 
 class CounterJson(TypedDict):
-    """`number` is the next one. `stopped` is the reason why it waits for an operator."""
+    """The state of one counter.
+
+    `number` is the next one. `stopped` is the reason why it waits for an operator.
+    """
 
     id: str
     number: int
@@ -87,8 +92,11 @@ class LostCount(TypedDict):
 
 
 class LossJson(TypedDict):
-    """The contents of a forgotten node's store at the time `at`; None when they are not known. All nodes report the
-    same loss, so that nothing is added up."""
+    """What was lost with a forgotten node: the contents of its store at the time `at`, which is None when they are not
+    known.
+
+    All nodes report the same loss, so the numbers are not added up.
+    """
 
     id: Identity[str]
     node: str
@@ -122,7 +130,10 @@ class NamedTime(TypedDict):
 
 
 class ProblemJson(TypedDict):
-    """`title` replaces the usual one, which names component and state. Alerts send it, but never the `reason`."""
+    """A problem of one component, as the status lists it.
+
+    `title` replaces the usual title, which names component and state. Alerts send the title, but never the `reason`.
+    """
 
     component: Identity[str]
     state: str
@@ -146,7 +157,7 @@ class ProblemJson(TypedDict):
 
 
 class InformationJson(TypedDict):
-    """A fact in the status that needs nobody. It reaches no exit code, metric of problems or alert."""
+    """A fact in the status that needs no action. It affects no exit code, metric of problems or alert."""
 
     component: Identity[str]
     title: str
@@ -156,15 +167,20 @@ class InformationJson(TypedDict):
 
 
 class Contacts(TypedDict):
+    """The owner of a route or target, how to reach them, and the runbook."""
+
     owner: NotRequired[str]
     contact: NotRequired[str]
     runbook: NotRequired[str]
 
 
 class HoldJson(TypedDict, total=False):
-    """`hold` decides which actions can work, and `waivable` is the rule that a waiver would pass. `advised` is the
-    action that the cause makes the right one, or "". `is_reconfigured` means that the running configuration is not the
-    one that planned the message."""
+    """Says which actions apply to a held item.
+
+    `hold` decides which actions can work, and `waivable` is the rule that a waiver would pass. `advised` is the action
+    that the cause makes the right one, or "". `is_reconfigured` means that the running configuration is not the one
+    that planned the message.
+    """
 
     hold: str
     advised: str
@@ -173,6 +189,8 @@ class HoldJson(TypedDict, total=False):
 
 
 class GroupJson(Contacts, HoldJson):
+    """A group of held items with the same route, target and cause."""
+
     count: int
     group: Identity[GroupName]
     route: Identity[str]
@@ -188,6 +206,8 @@ class GroupJson(Contacts, HoldJson):
 
 
 class HeldItemJson(Contacts, HoldJson):
+    """One held message or delivery in a response."""
+
     id: str
     message: str
     route: str
@@ -328,8 +348,9 @@ def delivery_json(row: DeliveryRow, redactor: TextRedactor) -> DeliveryJson:
 
 
 def _count_attempts(row: DeliveryRow) -> int:
-    """The number of attempts. The stored number starts again after a release or a move, so that a delivered one counts
-    its history."""
+    """Returns the number of attempts of a delivery. The stored number starts again after a release or a move, so the
+    attempts of a delivered one are counted from its history.
+    """
     last = row.attempt_rows[-1].n if row.attempt_rows else 0
     last -= sum(item.kind == QUESTION_CLASS for item in row.attempt_rows)
     return max(row.attempts, last + 1) if row.state == "delivered" else row.attempts
@@ -389,5 +410,5 @@ def with_media(view: BodyJson, media: str) -> BodyJson:
 
 
 def with_whole_size(view: BodyJson | None, size: int) -> BodyJson | None:
-    """A body in JSON that was made of the beginning of a body of this size."""
+    """Marks a body in a response as cut, if it was made of only the beginning of a body of `size` bytes."""
     return view if view is None or view["size"] >= size else {**view, "size": size, "cut": True}

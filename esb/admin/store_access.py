@@ -37,9 +37,11 @@ class Query(Protocol):
 
 
 class StoreAccess(Struct, frozen=True, kw_only=True):
-    """`query` runs a read function; `act` runs one transaction and is None when the store is read-only;
-    `backup` copies the store into a folder. `node` is the id of the store, `store` the store itself where this
-    process has it open."""
+    """The ways in which a handler reads and changes one store.
+
+    `query` runs a read function; `act` runs one transaction and is None when the store is read-only; `backup` copies
+    the store into a folder. `node` is the id of the store, `store` the store itself where this process has it open.
+    """
 
     node: str
     query: Query

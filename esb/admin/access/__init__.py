@@ -1,1 +1,5 @@
-"""Users, their rights, and the values that are hidden from them. Begin with `rights.py`."""
+"""Users, their rights, and the values that are hidden from them.
+
+Read `rights.py` first, then `sign_in.py` (authentication), `route_scope.py` (rights by route) and `redactor.py` (hidden
+values).
+"""

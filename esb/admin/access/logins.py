@@ -1,5 +1,6 @@
-"""Finds the login of credentials, among the users and at the providers. Each refusal is logged and counted, and slows
-down its address."""
+"""Authenticates credentials against the configured users and the identity providers. Each refusal is logged and
+counted, and slows down further attempts from its address.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +54,10 @@ class LocalUsers:
         return caller
 
     def _find_key(self, key: str, name: str) -> Caller | None:
-        """A browser may fill in a name beside the admin key. The key of a user is refused beside another name."""
+        """Returns the caller who owns this key, or None.
+
+        A browser may fill in a name beside the admin key. The key of a user is refused beside another name.
+        """
         given = hash_key(key.strip())
         if hmac.compare_digest(hash_key(key), self._admin_hash):
             return Caller("", (), {"hash": self._admin_hash})
@@ -61,7 +65,10 @@ class LocalUsers:
         return Caller(owners[0], (), {"hash": given}) if owners and name in ("", owners[0]) else None
 
     async def _check_password(self, name: str, password: str) -> Caller | None:
-        """One hash is computed at a time, in a thread: messages keep the event loop and the other cores."""
+        """Returns the user as a caller if the password is right, else None.
+
+        One hash is computed at a time, in a thread: messages keep the event loop and the other cores.
+        """
         stored = user.password_hash if (user := self._users().get(name)) else ""
         async with self._hashing:
             expected = PasswordHash.parse(stored) if stored else _NO_PASSWORD
@@ -109,8 +116,11 @@ async def _ask_nobody(question: Question) -> Answer:
 
 
 class LoginCheck:
-    """`accounts` returns those of the configuration that runs now. Each refusal delays all later answers to its
-    address, so that guessing in parallel is no faster."""
+    """Authenticates the callers of the admin API, and slows down guessing.
+
+    `accounts` returns the accounts of the running configuration. Each refusal delays all later answers to its address,
+    so that guessing in parallel is no faster.
+    """
 
     def __init__(
         self,
@@ -128,15 +138,18 @@ class LoginCheck:
         self._slowdown = Slowdown(clock, REFUSAL_DELAY_S)
 
     async def check(self, secret: str, address: str, name: str = "") -> Login | None:
-        """`authenticate` for the fields of the form."""
+        """Authenticates the name and the password or key of the sign-in form, as `authenticate` does."""
         login = b64encode(f"{name.replace(':', '?')}:{secret}".encode()).decode()
         return await self.authenticate(
             Credentials(headers={"authorization": f"Basic {login}"}, address=address, method="POST", path=FORM_PATH)
         )
 
     async def authenticate(self, credentials: Credentials) -> Login | None:
-        """None for wrong credentials. Raises ProviderDown and NoGroup; and Busy, without a check, after too many wrong
-        ones. A password counts as wrong until it is proven right."""
+        """Returns the login for these credentials, or None if they are wrong.
+
+        Raises ProviderDown and NoGroup. After too many wrong credentials it raises Busy without a check. A password
+        counts as wrong until it is proven right.
+        """
         address = credentials.address
         is_password = credentials.basic is not None
         if (wait := self._slowdown.wait_of(address)) >= MAX_WAIT_S:
@@ -170,7 +183,10 @@ class LoginCheck:
         log.warning("admin login from %s refused%s: %s", address, f" as {name}" if name else "", one_line(reason, 300))
 
     async def _find(self, credentials: Credentials) -> Login:
-        """The password of a user of the configuration is sent to no provider. Raises Unauthorized."""
+        """Tries the credentials against the local users, then at each provider.
+
+        The password of a user of the configuration is sent to no provider. Raises Unauthorized.
+        """
         try:
             caller = await self._local.authenticate(credentials)
             return Login(caller.id, caller.claims["hash"])

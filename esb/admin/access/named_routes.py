@@ -62,20 +62,27 @@ async def _check_ids(limit: Limit, ids: Iterable[str]) -> set[str]:
 
 
 async def of_route(limit: Limit, request: Fields) -> Collection[str]:
+    """Returns the route that the request names. Raises Forbidden if the caller lacks the right for it."""
     return _check_route(limit, request.get("route", request.get("name", "")))
 
 
 async def of_message(limit: Limit, request: Fields) -> Collection[str]:
+    """Returns the route of the requested message. Raises Forbidden if the caller lacks the right for it."""
     return await _check_ids(limit, [request["id"]])
 
 
 async def of_own_target(limit: Limit, request: Fields) -> Collection[str]:
-    """An action on a target affects all routes that send to it."""
+    """Returns all routes that send to the requested target, because an action on the target affects them all. Raises
+    Forbidden unless the caller has the right for each.
+    """
     return _check_own_target(limit, request["target"])
 
 
 async def of_probed(limit: Limit, request: Fields) -> Collection[str]:
-    """The probe of a connection may use any of its sources and targets. It is refused like an unknown target."""
+    """Returns the routes that use the target or connection to be probed, and requires the right for each.
+
+    The probe of a connection may use any of its sources and targets. It is refused like an unknown target.
+    """
     found = await find_connection(limit.control, request["target"])
     if found and _covers_connection(limit, found):
         return found["routes"]
@@ -100,6 +107,7 @@ async def has_other_backlog(limit: Limit, target: str) -> bool:
 
 
 async def of_own_backlog(limit: Limit, request: Fields) -> Collection[str]:
+    """Like `of_own_target`, but also refuses a target for which deliveries of other routes wait."""
     name = request["target"]
     routes = _check_own_target(limit, name)
     if await has_other_backlog(limit, name):
@@ -110,10 +118,12 @@ async def of_own_backlog(limit: Limit, request: Fields) -> Collection[str]:
 
 
 async def of_shown_target(limit: Limit, request: Fields) -> None:
+    """Raises Forbidden unless one of the caller's routes sends to the requested target."""
     _check_shown_target(limit, request["name"])
 
 
 async def of_own_part(limit: Limit, request: Fields) -> Collection[str]:
+    """Returns the routes that use the requested route, target or connection, and requires the right for each."""
     scope = request["scope"]
     name = request.get("name", "")
     if scope == "connection":
@@ -127,6 +137,7 @@ async def of_own_part(limit: Limit, request: Fields) -> Collection[str]:
 
 
 async def of_shown_part(limit: Limit, request: Fields) -> Collection[str] | None:
+    """Checks that the caller may see the requested route or target. Returns the route, or None for a target."""
     if request["scope"] == "route":
         return _check_route(limit, request["name"])
     _check_shown_target(limit, request["name"])
@@ -142,7 +153,9 @@ async def of_selection(limit: Limit, request: Fields) -> Collection[str] | None:
 
 
 async def of_trace(limit: Limit, request: Fields) -> Collection[str]:
-    """A trace crosses routes, and may begin with a business key."""
+    """Returns the routes of all messages in the requested trace. A trace crosses routes, and may begin with a business
+    key.
+    """
     await _check_ids(limit, [request["id"]])
     bare: Any = {"id": request["id"], "actor": request.get("actor", ""), "withhold": "1"}
     bare |= {} if limit.patterns == ALL_ROUTES else {ONLY_ROUTES: sorted(limit.routes)}
@@ -151,7 +164,9 @@ async def of_trace(limit: Limit, request: Fields) -> Collection[str]:
 
 
 async def of_change(limit: Limit, request: Fields) -> Collection[str]:
-    """The routes that the configuration on disk changes. Any other change is left to an admin."""
+    """Returns the routes that the configuration on disk changes. Raises Forbidden if the change affects anything but
+    the caller's routes, because that needs an admin.
+    """
     bus = limit.control.require_bus()
     if any(request.get(name) for name in ("moved", "move", "break_glass")):
         raise Forbidden("only an admin applies without signatures, or moves deliveries")
@@ -181,7 +196,10 @@ async def of_change(limit: Limit, request: Fields) -> Collection[str]:
 
 
 def _check_renamed_routes(bus: Bus, config: Config) -> None:
-    """A rename hands the earlier messages of a route, even of a removed one, to the users of its new name."""
+    """Raises Forbidden if the change renames a route so that somebody gains rights.
+
+    A rename hands the earlier messages of a route, even of a removed one, to the users of its new name.
+    """
     for stored in bus.inbound.register.current.routes:
         old = bus.config.names.shown("route", stored)
         new = config.names.shown("route", stored)
@@ -202,7 +220,9 @@ def _connects_to_others(limit: Limit, before: Config, after: Config) -> bool:
 
 
 async def _check_changed_targets(limit: Limit, targets: Collection[str]) -> None:
-    """Waiting and held deliveries go to the new address of their target, whichever route has made them."""
+    """Raises Forbidden if a changed target has waiting or held deliveries of other routes. They would go to its new
+    address.
+    """
     limit = await read_limit(limit.control, limit.right, limit.patterns, is_written=False)
     held = await limit.control.query(dead_letter_queries.count_held_deliveries)
     mixed = {target for route, target, _, count in held if count and route not in limit.routes}
@@ -214,7 +234,9 @@ async def _check_changed_targets(limit: Limit, targets: Collection[str]) -> None
 
 
 async def _load_change(bus: Bus, request: Fields) -> Config:
-    """With a `plan` it is the configuration of that plan, so that the handler cannot load another one."""
+    """Loads the configuration on disk for the check of rights. With a `plan` in the request it must be the
+    configuration of that plan, so that the handler cannot load another one.
+    """
     if not await asyncio.to_thread(is_unchanged, bus.registry, plugins_folder(bus.config.file)):
         raise Forbidden("the plugins on disk have changed; this needs the role admin")
     try:
@@ -226,7 +248,10 @@ async def _load_change(bus: Bus, request: Fields) -> Config:
 
 
 async def _differs_in_files(bus: Bus, config: Config) -> bool:
-    """Any route may use a contract, a stylesheet or a table."""
+    """Whether a companion file on disk differs from the running one.
+
+    Any route may use a contract, a stylesheet or a table.
+    """
     definition = await bus.store.read(engine_queries.definition, bus.config.hash)
     on_disk = await asyncio.to_thread(read_companion_files, config)
     return definition is None or decode_companion_files(definition) != on_disk

@@ -26,6 +26,8 @@ _TOKEN: Final = re.compile(r"[\w-]{43}", re.ASCII)
 
 
 class _Begun(Struct, frozen=True):
+    """A sign-in that waits for the browser to return from the provider."""
+
     provider: str
     attempt: Attempt
     browser_hash: str
@@ -34,8 +36,11 @@ class _Begun(Struct, frozen=True):
 
 
 class OpenIdSignIn:
-    """An attempt belongs to the browser that began it, by a cookie. All tabs share that cookie, and each has its own
-    attempt."""
+    """Signs a browser in at an OpenID Connect provider.
+
+    An attempt belongs to the browser that began it, by a cookie. All tabs share that cookie, and each has its own
+    attempt.
+    """
 
     def __init__(self, logins: LoginCheck, clock: Clock) -> None:
         self._logins = logins

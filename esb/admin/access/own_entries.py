@@ -1,5 +1,8 @@
-"""Removes the entries of other routes from responses. Of a response about the whole bus, or about a shared target, only
-the fields that are named here remain."""
+"""Filters responses for a caller whose rights are limited to routes.
+
+Each `in_...` function removes the entries of other routes from the response of one endpoint. Of a response about the
+whole bus, or about a shared target, only the fields that are named here remain.
+"""
 
 from __future__ import annotations
 
@@ -75,7 +78,9 @@ def _shows_component(limit: Limit, component: str) -> bool:
 
 
 def shows_incident(limit: Limit, incident: Fields) -> bool:
-    """The text of an incident at a shared target may name the other routes."""
+    """Whether the caller may see an incident. At a shared target that needs the right for all its routes, because the
+    text may name them.
+    """
     kind, _, name = incident["subject"].partition(".")
     return _shows_component(limit, incident["subject"]) and (
         kind != "target" or limit.covers(limit.senders.get(name, ()))
@@ -83,6 +88,7 @@ def shows_incident(limit: Limit, incident: Fields) -> bool:
 
 
 def of_routes(limit: Limit, entries: list[Fields], field: str = "name") -> list[Fields]:
+    """Keeps the entries whose `field` names one of the caller's routes."""
     return [item for item in entries if item[field] in limit.routes]
 
 
@@ -95,10 +101,12 @@ def _of_components(limit: Limit, entries: list[Fields], field: str) -> list[Fiel
 
 
 async def in_health(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Keeps only the state and the name of the bus in a health response."""
     return _only(response, "state", "bus")
 
 
 async def in_status(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Limits the status to the caller's routes, their targets and their problems."""
     return {
         **_only(response, *_STATUS_FIELDS),
         **{name: [] for name in ("probes", "connections", "pools", "compared", "drafts")},
@@ -117,6 +125,7 @@ async def in_status(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 
 async def in_traffic(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Limits the traffic figures to the caller's routes and their targets."""
     routes = of_routes(limit, response["routes"])
     minutes: Counter[str] = Counter()
     for route in routes:
@@ -131,7 +140,7 @@ async def in_traffic(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 
 async def in_graph(limit: Limit, request: Fields, response: Fields) -> Fields:
-    """The caller's routes with their own systems. A handover to another route is left out."""
+    """Limits the graph to the caller's routes and their systems. A handover to another route is left out."""
     others = {f"route:{route['name']}" for route in response["routes"] if route["name"] not in limit.routes}
     routes = [
         {**route, "to": {name: labels for name, labels in route["to"].items() if name not in others}}
@@ -150,6 +159,7 @@ async def in_graph(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 
 async def in_summary(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Limits the summary to the caller's routes, and counts only their held items."""
     stored = {limit.control.names.stored("route", name) for name in limit.routes}
     held: Counter[str] = Counter(dict.fromkeys(response["held"], 0))
     for route, _, state, count in await limit.control.query(dead_letter_queries.count_held_deliveries):
@@ -164,6 +174,7 @@ async def in_summary(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 
 async def in_activity(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Removes the failed attempts of other routes from the activity of a route or target."""
     figures = _only(response, "hours", "pause", "open_circuits", "shrinkage_per_s", "backlog", "started")
     if "failed_attempts" not in response:
         return figures
@@ -171,20 +182,24 @@ async def in_activity(limit: Limit, request: Fields, response: Fields) -> Fields
 
 
 async def in_last_answer(limit: Limit, request: Fields, response: Fields) -> Fields:
-    """The attempt may be one of a route that no longer sends to the target."""
+    """Removes a target's last response if the attempt belongs to another route. That route may no longer send to the
+    target.
+    """
     attempts = await limit.control.query(part_activity.read_failed_attempts, request["target"], 1, "retried" in request)
     routes = await read_routes(limit, [delivery for delivery, _ in attempts])
     return {"failed_attempts": response["failed_attempts"] if limit.covers(routes.values()) else []}
 
 
 async def in_route(limit: Limit, request: Fields, response: Fields) -> Fields:
-    """The route's own settings may name other routes."""
+    """Removes the names of other routes that send to a route from its description. The route's own settings may still
+    name other routes.
+    """
     senders = [name for name in response["from_routes"] if name in limit.routes]
     return {**_only(response, "why", "sources", "steps", "cases", "to", "settings"), "from_routes": senders}
 
 
 async def in_target(limit: Limit, request: Fields, response: Fields) -> Fields:
-    """Among the `senders`, `*` stands for other routes."""
+    """Removes other routes from the description of a target. Among the `senders`, `*` stands for them."""
     return {
         **_only(response, "kind", "main", "options", "has_probe", "members", "steps", "settings"),
         "groups": [name for name in response["groups"] if limit.shows_target(name)],
@@ -194,33 +209,44 @@ async def in_target(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 
 async def in_resumed(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Removes the report on outdated deliveries from the response to a resume, if deliveries of other routes wait
+    too.
+    """
     is_mixed = response["outdated"] and await has_other_backlog(limit, request["name"])
     return {**_only(response, "resumed", "next"), "outdated": None if is_mixed else response["outdated"]}
 
 
 async def in_message(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Checks the right for the route of a message, and removes its handovers to other routes."""
     handed = [item for item in response["handed"] if limit.covers([item["route"]])]
     return {**await in_explanation(limit, request, response), "handed": handed}
 
 
 async def in_explanation(limit: Limit, request: Fields, response: Fields) -> Fields:
-    """Checks the message that the handler has found, however it has read the id."""
+    """Raises Forbidden if the response is about a message of another route. This checks the message that the handler
+    has found, however it has read the ID.
+    """
     if not limit.covers([response["route"]]):
         raise limit.refuse("the route of this message")
     return response
 
 
 async def in_trace(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Applies `in_message` to each message of a trace."""
     return {**response, "journeys": [await in_message(limit, request, item) for item in response["journeys"]]}
 
 
 async def in_names(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Keeps only the names of messages of the caller's routes."""
     routes = await read_routes(limit, response["names"])
     return {"names": {item: name for item, name in response["names"].items() if routes.get(item) in limit.routes}}
 
 
 async def in_waiting(limit: Limit, request: Fields, response: Fields) -> Fields:
-    """The reason of a target's backlog is that of its oldest delivery, which may be of another route."""
+    """Limits the waiting deliveries to the caller's targets, and removes the reason at a shared target.
+
+    The reason of a target's backlog is that of its oldest delivery, which may be of another route.
+    """
     groups = [
         item
         if limit.covers(limit.senders.get(item["target"], ()))
@@ -232,23 +258,31 @@ async def in_waiting(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 
 async def in_config(limit: Limit, request: Fields, response: Fields) -> Fields:
-    """The remark on the files may quote any of their sections."""
+    """Removes the list of files and the remark on them from the description of the configuration.
+
+    The remark on the files may quote any of their sections.
+    """
     return {**_only(response, *_CONFIG_FIELDS), "files": [], "notice": response["notice"] and "esb check has a remark"}
 
 
 async def in_history(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Removes the reasons and the moved targets from the history of the configuration."""
     fields = ("at", "actor", "what", "table", "before", "plan")
     changes = [{**_only(item, *fields), "why": "", "moved": {}} for item in response["changes"]]
     return {"running": response["running"], "changes": changes, "next": "esb plan"}
 
 
 async def in_nodes(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Keeps only the list of nodes, without the homes of routes."""
     return _only(response, "nodes", "next")
 
 
 async def in_plan(limit: Limit, request: Fields, response: Fields) -> Fields:
-    """The changes are those of own routes. `targets` are the choices for a move, which needs an admin. An error, such
-    as a broken house rule, may be about any route."""
+    """Removes everything about other routes from a plan.
+
+    The changes themselves are those of the caller's routes. `targets` is emptied, because a move needs an admin. Errors
+    are replaced, because an error, such as a broken house rule, may be about any route.
+    """
     if "errors" in response:
         return {"errors": ["the configuration on disk has errors; esb check shows them"]}
     notes = [
@@ -283,6 +317,7 @@ def _without_other_subscribers(limit: Limit, waiting: list[Fields]) -> list[Fiel
 
 
 async def in_applied(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Removes the targets of other routes from the response to an apply."""
     applied = _only(response, "table", "before", "disk", "waiting", "leftovers")
     if "waiting" in applied:
         applied["waiting"] = _without_other_subscribers(limit, applied["waiting"])
@@ -290,6 +325,7 @@ async def in_applied(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 
 async def _of_messages(limit: Limit, entries: list[Fields]) -> list[Fields]:
+    """Keeps the entries whose message belongs to one of the caller's routes."""
     routes = await read_routes(limit, [item["id"] for item in entries])
     return [item for item in entries if routes.get(item["id"]) in limit.routes]
 

@@ -22,7 +22,9 @@ _SECRET_PREFIX: Final = "secret:"
 
 
 class TableRights(Struct, frozen=True):
-    """A part of the bus. `list_closed` gives the tables of some routes that a caller may not read."""
+    """The part of the bus that checks rights for tables. `list_closed` returns the tables of some routes that a caller
+    may not read.
+    """
 
     list_closed: Callable[[ControlBus, OnBehalf, Collection[str]], Awaitable[list[str]]]
 
@@ -38,7 +40,9 @@ async def require_tables(control: ControlBus, caller: OnBehalf, routes: Collecti
 
 
 def list_held_secrets(config: Config, routes: Collection[str]) -> set[str]:
-    """The secrets of steps of other authors. Such a step may have read them when it was opened, which no trial sees."""
+    """Returns the secrets in the options of the routes' third-party steps. Such a step may have read them when it was
+    opened, which a dry run cannot see.
+    """
     steps = (step for name in routes for step in steps_of(config.routes[name], config.targets))
     values = (value for step in steps if not step.component.trusted for _, value in leaves(step.options))
     return {_SECRET_PREFIX + value.removeprefix(_SECRET_PREFIX) for value in values if isinstance(value, Secret)}

@@ -1,5 +1,7 @@
-"""The providers at which people sign in: those `[auth.NAME]` that a `[group.NAME]` names. A supervisor has neither the
-running configuration nor its plugins, and passes each question on to a worker."""
+"""Asks the identity providers at which people sign in: each `[auth.NAME]` that a `[group.NAME]` names.
+
+A supervisor has neither the running configuration nor its plugins, so it passes each question on to a worker.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,7 @@ from esb.plugin.callers import Caller, Credentials
 
 
 class Provider(Struct, frozen=True):
-    """`settings_hash` changes with the section, which ends the sessions that began by it."""
+    """An identity provider. `settings_hash` changes with its section, which ends the sessions that began with it."""
 
     kind: str
     settings_hash: str
@@ -73,8 +75,11 @@ class Question(Struct, frozen=True):
 
 
 class Answer(Struct, frozen=True):
-    """`text` is the name of the person, the address at which an attempt begins, or the reason of a refusal. `alias`
-    is the name that the person types, where that is another one."""
+    """The answer of an identity provider to a `Question`.
+
+    `text` is the name of the person, the address at which an attempt begins, or the reason of a refusal. `alias` is the
+    name that the person types, where that is another one.
+    """
 
     state: Literal["accepted", "refused", "not asked", "unavailable"]
     text: str = ""
@@ -86,7 +91,7 @@ Ask = Callable[[Question], Awaitable[Answer]]
 
 
 async def ask_provider(bus: Bus, question: Question) -> Answer:
-    """The answer of a login of the running configuration."""
+    """Puts a question to an identity provider of the running configuration, and returns its answer."""
     auth = bus.services.auths.get(question.provider)
     try:
         if auth is not None and question.attempt is None:
@@ -106,7 +111,10 @@ async def ask_provider(bus: Bus, question: Question) -> Answer:
 
 
 def _accept(bus: Bus, provider: str, caller: Caller) -> Answer:
-    """Some providers send a single group without a list."""
+    """Builds the answer for a person whom a provider has accepted.
+
+    Some providers send a single group without a list.
+    """
     if caller.id != comparable_person(caller.id) and has_typed_names(bus.config, provider):
         bus.services.format.note("capitals of a person", f"auth.{provider}")
     groups = caller.claims.get("groups")

@@ -86,7 +86,9 @@ def is_opaque(body: bytes, mask: Mask, steps: Sequence[StepSpec]) -> bool:
 
 
 def _is_text_start(body: bytes) -> bool:
-    """False for MessagePack and CBOR, whose small maps and lists may have no control character."""
+    """Whether the first byte of a body can begin a text. False for MessagePack and CBOR, whose small maps and lists may
+    have no control character.
+    """
     return not b"\x80" <= body[:1] < b"\xc0"
 
 
@@ -139,7 +141,9 @@ class Redactor:
         return self if self.unmasked else redactor
 
     async def with_stored(self, access: StoreAccess, stored: Journey, body: bytes | None) -> Redactor:
-        """Like `with_message`. It also knows the hidden values of the message that steps have made this one of."""
+        """Like `with_message`, for a stored message. If steps have made it of another message, the redactor also hides
+        the values of that one.
+        """
         row = stored.message
         redactor = self
         is_made = may_have_renamed_values(row.made, self._config.routes.get(row.route))
@@ -151,7 +155,7 @@ class Redactor:
         return await redactor.with_message(Received.of(stored, body))
 
     async def with_message(self, message: Received) -> Redactor:
-        """A redactor for all that was made of a message."""
+        """Returns a redactor that also hides this message's hidden values, in everything that was made of it."""
         if self.unmasked:
             return self
         redactor = copy(self)
@@ -163,6 +167,7 @@ class Redactor:
         return redactor
 
     def _learn(self, message: Received) -> None:
+        """Collects the hidden values of a message, and notes whether all of them could be found."""
         body = message.body
         self._mask = self._mask.with_values_of(body, message.headers, source=message.source)
         if self.hidden_fields:
@@ -179,7 +184,9 @@ class Redactor:
         return is_opaque(body, self._mask, list(steps))
 
     def with_pasted(self, body: bytes, config: Config) -> Redactor:
-        """A redactor for all that `config` makes of a body which the person has given. Nothing is withheld."""
+        """Returns a redactor for everything that `config` makes of a body that the user has pasted. It masks values,
+        but withholds no output.
+        """
         redactor = copy(self.with_body(body))
         redactor._mask = with_secret_variables(redactor._mask, config)
         redactor.knows_hidden_values = True
@@ -237,19 +244,25 @@ class Redactor:
         return self._hide_placeholders(self._mask.body(text))
 
     def redact_example(self, text: str) -> str:
-        """Values of a message in a text that was masked when it was made."""
+        """Returns an example text unchanged, because it was masked when it was made.
+
+        `WithholdingRedactor` replaces it.
+        """
         return text
 
     def redact_difference(self, describe: Callable[[Mask], list[str]]) -> list[str]:
-        """The lines that compare two outputs of the message."""
+        """Returns the masked lines that compare two outputs of the message, or a note that they are withheld."""
         return describe(self._mask) if self.knows_hidden_values else [WITHHELD]
 
     def redact_decisions(self, value: Any) -> Any:
-        """Plain values that esb has recorded about a message: its cases and its errors."""
+        """Hides values in esb's own records about a message: its cases and its errors."""
         return value if self.unmasked else self._redact_texts(to_plain(value))
 
     def _redact_texts(self, value: Any) -> Any:
-        """The names in esb's own records are no fields of the message, whatever a contract calls its fields."""
+        """Hides values in all texts of a nested structure, and ignores the names of its fields.
+
+        The names in esb's own records are no fields of the message, whatever a contract calls its fields.
+        """
         if isinstance(value, dict):
             return {name: self._redact_texts(item) for name, item in value.items()}
         if isinstance(value, list):
@@ -262,19 +275,19 @@ class Redactor:
         return fields if self.unmasked else self._mask.source(to_plain(fields))
 
     def redact_position(self, values: Mapping[str, str], *, by_name: bool) -> dict[str, str]:
-        """The position of a source. `by_name` hides the values of hidden columns and variables."""
+        """Hides values in the position of a source. `by_name` also hides the values of hidden columns and variables."""
         named = self._mask.with_values_of(values).tree(dict(values)) if by_name else values
         return {name: self._mask.text(value) for name, value in named.items()}
 
     def redact_fields(self, values: Mapping[str, str]) -> dict[str, str]:
-        """Headers, or the values of a target's placeholders."""
+        """Hides values in headers, or in the values of a target's placeholders, and shortens long ones."""
         return {
             name: self._hide_placeholders(value)[:MAX_HEADER_CHARS]
             for name, value in self._mask.headers(values).items()
         }
 
     def redact_keys(self, route: str, keys: Mapping[str, str]) -> dict[str, str]:
-        """Business keys. A key that is made of a hidden field is hidden too."""
+        """Hides values in business keys. A key that is made of a hidden field is hidden too."""
         spec = self._config.routes.get(route)
         whole, part = ({}, {}) if spec is None else (spec.keys, part_keys(spec))
         return {
@@ -355,7 +368,7 @@ class Redactor:
         return {**view, "text": text[:cut]}
 
     def redact_request_fields(self, request: BuiltRequest | None, cut: int | None) -> dict[str, str]:
-        """The texts that are shown beside the body of such a request."""
+        """Returns the fields of a target's request other than its body, redacted and cut to `cut` characters."""
         shown = {name: self._redact_field(name, text) for name, text in other_fields(request).items()}
         return {name: text if text == text[:cut] else f"{text[:cut]}..." for name, text in shown.items()}
 

@@ -24,7 +24,7 @@ _SLOWING: Final = (429, 503)
 
 
 class RefusalAudit:
-    """Records each refusal before it is sent."""
+    """A middleware that writes each refused login or request to the journal, before the response is sent."""
 
     def __init__(self, journal: RefusalJournal) -> None:
         self._journal = journal
@@ -56,8 +56,11 @@ def socket_actor(request: web.Request) -> str:
 
 
 def _find_refusal(request: web.Request, status: int) -> tuple[str, str] | None:
-    """The kind and the actor. A request without a key, as for the first page, is no attempt to sign in. A request of
-    the supervisor is recorded by the supervisor."""
+    """Returns the kind of refusal and the actor for the journal, or None if nothing is to be recorded.
+
+    A request without a key, as for the first page, is no attempt to sign in. A request of the supervisor is recorded by
+    the supervisor.
+    """
     principal = request[FIND_PRINCIPAL]() if FIND_PRINCIPAL in request else None
     if principal is None:
         is_attempt = "Authorization" in request.headers or request.path.startswith("/login") or status == 403

@@ -39,9 +39,11 @@ class Limit(Struct, frozen=True):
     names: Names
 
     def covers(self, routes: Iterable[str]) -> bool:
+        """Whether the caller has the right for all these routes."""
         return _match_all(routes, self.patterns, self.names)
 
     def shows_target(self, name: str) -> bool:
+        """Whether one of the caller's routes sends to this target."""
         return self.patterns == ALL_ROUTES or not self.routes.isdisjoint(self.senders.get(name, ()))
 
     def refuse(self, what: str) -> Forbidden:
@@ -49,7 +51,9 @@ class Limit(Struct, frozen=True):
 
 
 async def _name_no_route(limit: Limit, request: Fields) -> None:
-    """A list: it is limited by `ONLY_ROUTES`, or by `keep`."""
+    """The default of `RouteScope.find`, for a request that names no route. Its list is limited by `ONLY_ROUTES`, or by
+    `keep`.
+    """
 
 
 async def _keep_all(limit: Limit, request: Fields, response: Fields) -> Fields:
@@ -113,7 +117,9 @@ async def read_senders(control: ControlBus, *, is_written: bool) -> Mapping[str,
 
 
 async def read_limit(control: ControlBus, right: Right, patterns: str, *, is_written: bool) -> Limit:
-    """The limit with stored names, or with written ones."""
+    """Finds the routes that match a caller's patterns. With `is_written` the result has the names in the files, else
+    the stored names.
+    """
     known = {*control.config.routes, *(item.route for item in await control.query(message_queries.routes))}
     names = control.names
     if is_written:

@@ -50,7 +50,7 @@ class SignInLinks:
 
 
 async def refuse_link(request: web.Request) -> web.Response:
-    """The answer over TCP: with a link a user could act under another name."""
+    """Refuses a request for a sign-in link over TCP. With a link, a user could act under another name."""
     raise Forbidden("only the account that runs the bus gets a link; sign in on the page with your key or password")
 
 

@@ -73,6 +73,10 @@ class SignIn:
 
     @web.middleware
     async def _guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Finds the caller of a request by its session or its key.
+
+        Without a caller it shows the form, or answers 401.
+        """
         if _OPEN_PATH.fullmatch(request.path):
             return await handler(request)
         token = session_token(request)
@@ -96,7 +100,9 @@ class SignIn:
         return await handler(request)
 
     async def _check_header(self, request: web.Request) -> Login | None:
-        """A request with a provider's token or password counts as a sign-in; one with a key does not."""
+        """Authenticates the `Authorization` header. A provider's token or password is journaled as a sign-in, but a key
+        is not.
+        """
         try:
             login = await self._logins.authenticate(_read_credentials(request))
         except NoGroup as error:
@@ -146,6 +152,7 @@ class SignIn:
         )
 
     async def _visit_provider(self, request: web.Request) -> web.Response:
+        """Sends the browser to an OpenID Connect provider, or completes the sign-in when it returns."""
         asked = request.query.get("next", "")
         page = asked if _PAGE_ADDRESS.fullmatch(asked) else "/"
         try:
@@ -250,7 +257,7 @@ def _redirect(page: str) -> web.Response:
 
 
 def _read_credentials(request: web.Request) -> Credentials:
-    """A provider gets no cookie of a session."""
+    """Returns the credentials of a request without its cookies, so that no provider gets the cookie of a session."""
     headers = {name.lower(): value for name, value in request.headers.items() if name.lower() != "cookie"}
     return Credentials(headers=headers, address=_address(request), method=request.method, path=request.path)
 

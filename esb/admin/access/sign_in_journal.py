@@ -17,8 +17,11 @@ SIGNED_IN: Final = "sign in"
 
 
 class SignInJournal:
-    """A program signs in with each request. So a person has one record in a period for each way and address, and
-    `MAX_RECORDS` at most."""
+    """Writes successful sign-ins to the journal, at a limited rate.
+
+    A program signs in with each request. So in each period a person gets one record for each method and address, and
+    `MAX_RECORDS` at most.
+    """
 
     def __init__(self, write: WriteAction, clock: Clock) -> None:
         self._write = write
@@ -27,7 +30,9 @@ class SignInJournal:
         """For each person, the time of the last record of each way and address."""
 
     async def record(self, login: Login, way: str, address: str) -> None:
-        """A record that cannot be written is logged: an operator must be able to sign in at a bus with a full disk."""
+        """Records a sign-in, unless an equal one was recorded in this period. A failed write is only logged, because an
+        operator must be able to sign in at a bus with a full disk.
+        """
         actor = login.user or login.account or "admin key"
         place = f"{way} from {address}"
         now = self._clock.now()

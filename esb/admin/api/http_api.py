@@ -126,6 +126,7 @@ class AdminApi:
         self._set_access(bus.config, key, hosts, metrics.failed_logins)
 
     def _set_access(self, config: Config, key: str | None, hosts: frozenset[str], failed: Counter) -> None:
+        """Sets up the audit, and the sign-in if there is a key or a list of hosts."""
         clock = SystemClock()
         self._name = config.bus.name
         self._environment = config.environment
@@ -292,7 +293,7 @@ async def parse_request(endpoint: Endpoint, request: web.Request) -> Mapping[str
 
 
 def _parse_query(endpoint: Endpoint, request: web.Request) -> Mapping[str, Any]:
-    """The query; a list is a name that stands there once for each of its items."""
+    """Returns the parameters in the query string. A list parameter is repeated there once for each of its items."""
     lists = {item.name for item in endpoint.parameters if item.place == "query" and item.schema["type"] == "array"}
     return {name: request.query.getall(name) if name in lists else value for name, value in request.query.items()}
 
@@ -352,7 +353,7 @@ async def serve_application(
 
 
 async def _listen_on_tcp(runner: web.AppRunner, address: str, config: Config) -> tuple[str, int]:
-    """Returns the host and the port."""
+    """Starts to listen on a TCP address, and returns the host and the port."""
     tls = _load_tls(config)
     if address == LOCAL_ADMIN:
         listener = open_local_port(config)
@@ -388,7 +389,7 @@ async def _open_runner(application: web.Application) -> AsyncIterator[web.AppRun
 
 
 async def _listen_on_socket(runner: web.AppRunner, path: Path) -> None:
-    """The socket of a killed process is replaced."""
+    """Starts to listen on a Unix socket that only its owner can open. Replaces the socket of a killed process."""
     path.unlink(missing_ok=True)
     with only_for_owner(), short_socket_path(path) as name:
         await web.UnixSite(runner, name).start()

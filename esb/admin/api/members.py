@@ -147,7 +147,7 @@ async def call_worker(
 
 
 async def ask_supervisor(bus: Bus, endpoint: Endpoint, fields: Mapping[str, object]) -> Any:
-    """The response of all workers, or the details of a problem."""
+    """Sends a request through the supervisor to all workers. Returns their response, or problem details."""
     key = bus.config.raw_values.get("bus", {}).get("admin_key")  # the settings of a worker have none
     headers = {} if key is None else {"Authorization": f"Bearer {bus.services.secret(key)}"}
     socket = bus.cluster.workers.folder / SOCKET_NAME
@@ -186,8 +186,11 @@ def find_shared_endpoint(method: str, path: str) -> Endpoint:
 
 
 def _member_response(name: str, status: int, answer: Any) -> MemberResponse:
-    """A 404 means that the node does not have the object, and is not reported. A node of an earlier version that does
-    not know the request is missing in the response."""
+    """Wraps the response of another node.
+
+    A 404 means that the node does not have the object, and is not reported. A node of an earlier version that does not
+    know the request is missing in the response.
+    """
     is_unknown = status == 404 and derive_facts("response", "404", str(answer.get("title"))).cause == "unknown-request"
     return MemberResponse(f"node {name}", 501 if is_unknown else status, answer)
 

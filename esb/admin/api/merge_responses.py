@@ -45,9 +45,12 @@ class Replies(Struct, frozen=True):
 def merge_responses(
     endpoint: Endpoint, own: Sequence[MemberResponse], others: Replies | None = None, limit: int | None = None
 ) -> tuple[int, Any]:
-    """Status and response of all members. `absent` in the response names the missing ones. A 404 counts only when no
+    """Merges the responses of all workers and nodes into one status and response.
+
+    Status and response of all members. `absent` in the response names the missing ones. A 404 counts only when no
     member has the object. Only the member that has a message knows its route, so one that misses a right decides for
-    all."""
+    all.
+    """
     others = others or Replies()
     responses: Sequence[MemberResponse] = [*own, *others.found]
     if forbidden := next((item for item in responses if _is_forbidden(item)), None):
@@ -73,7 +76,7 @@ def merge_stores(endpoint: Endpoint, answers: Sequence[Mapping[str, object]]) ->
 
 
 def _choose_refusal(refused: Sequence[MemberResponse]) -> tuple[int, Any]:
-    """The refusal that says the most."""
+    """Returns the most informative of the members' refusals. A 404 comes last."""
     if not refused:
         return 503, {"title": NO_WORKER, "status": 503, "code": "C503"}
     refusal = min(refused, key=lambda item: (item.status == 404, not _has_code(item, NotStored.code)))

@@ -1,7 +1,7 @@
-"""The responses of several members, and the marks by which their type says how their values are merged.
+"""Merges the values in the responses of several workers or nodes, as the marks in their types prescribe.
 
-Without a mark numbers are added, booleans are combined by "and", lists are joined, and the first text that is not empty
-counts. Any function of the values can be a mark: `Annotated[int, min]`.
+Without a mark, numbers are added, booleans are combined by "and", lists are joined, and the first text that is not
+empty counts. Any function of the values can be a mark: `Annotated[int, min]`.
 """
 
 from __future__ import annotations
@@ -41,7 +41,9 @@ Cursors = Annotated[T, lambda cursors: ",".join(filter(None, cursors)) or None]
 
 
 class SortedBy(Struct, frozen=True):
-    """Marks rows that stay apart, in the order of these fields. With `is_limited` the request's limit cuts them."""
+    """A merge rule that joins lists of rows, and sorts them by these fields. With `is_limited` the request's limit cuts
+    the result.
+    """
 
     fields: tuple[str, ...]
     is_reversed: bool = False
@@ -125,6 +127,8 @@ class MemberResponse(Struct, frozen=True):
 
 
 class AbsentJson(TypedDict):
+    """A worker or node that is missing in a response."""
+
     name: str
     state: str
     since: str | None
@@ -140,4 +144,5 @@ class Gaps(TypedDict, total=False):
 
 
 def gaps_of(response: Mapping[str, object]) -> Gaps:
+    """Gives typed access to the fields of a response that name missing members."""
     return cast(Gaps, response)

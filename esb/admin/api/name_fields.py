@@ -47,7 +47,9 @@ def show_source(names: Names, source: str) -> str:
 
 
 def _show_group(names: Names, group: str, own_target: str | None) -> str:
-    """The group of held items, `ROUTE/CAUSE` or `ROUTE/TARGET/CAUSE`. A message has "" as its own target."""
+    """Translates the names in the ID of a group of held items, `ROUTE/CAUSE` or `ROUTE/TARGET/CAUSE`. For a group of
+    messages, `own_target` is "".
+    """
     match group.split("/", 1 if own_target == "" else 2):
         case [route, target, cause]:
             return f"{names.shown('route', route)}/{names.shown('target', target)}/{cause}"
@@ -76,7 +78,7 @@ def _show_part(names: Names, part: str) -> str:
 
 
 def show_subject(names: Names, subject: str) -> str:
-    """The subject of an alert's incident: a component, or `login.ROUTE`."""
+    """Translates the name in the subject of an incident, which is a component or `login.ROUTE`."""
     kind, _, route = subject.partition(".")
     return f"login.{names.shown('route', route)}" if kind == "login" else _show_part(names, subject)
 
@@ -120,7 +122,7 @@ class _Shape(Struct, frozen=True):
 
 
 def _shape_of(kind: object, field: str = "") -> _Shape | None:
-    """None for a type that cannot have a name."""
+    """Finds where a type has names of routes or targets. None for a type that cannot have a name."""
     origin = get_origin(kind)
     inner = get_args(kind)
     if kind is str:

@@ -15,7 +15,10 @@ _log = logging.getLogger("esb.admin.server")
 
 
 def _without_request(record: logging.LogRecord) -> bool:
-    """The error for an unreadable request quotes its header, which may be a token."""
+    """A log filter that keeps the content of an unreadable request out of the log.
+
+    The error for an unreadable request quotes its header, which may be a token.
+    """
     error = record.exc_info[1] if record.exc_info else None
     if isinstance(error, HttpProcessingError):
         record.msg = "a request was not readable: %s"

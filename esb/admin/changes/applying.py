@@ -74,7 +74,9 @@ RELOAD_BY_BUS = OperatorAction(what="reload", actor="bus", why="written to disk"
 
 
 async def list_risks(bus: Bus, config: Config, registry: Registry) -> list[str]:
-    """The tables that lose more than half of their rows, or else the recent messages that would fail."""
+    """Returns the reasons to hold back an automatic reload: tables that lose more than half of their rows, or else
+    recent messages that would fail.
+    """
     running = bus.config
     definition = await bus.store.read(engine_queries.definition, bus.config.hash)
     old = {} if definition is None else decode_companion_files(definition)
@@ -92,7 +94,10 @@ async def list_risks(bus: Bus, config: Config, registry: Registry) -> list[str]:
 
 
 def _count_rows(config: Config, files: Mapping[str, bytes]) -> dict[str, int]:
-    """Lookups from a database do not count: no person has saved their rows."""
+    """Counts the rows of each table of a configuration.
+
+    Lookups from a database do not count: no person has saved their rows.
+    """
     raw = config.raw_values
     holidays = {f"{LOOKUPS_FOLDER}/{use.file}" for use in find_table_uses(config) if use.kind == "holidays"}
     return {
@@ -110,6 +115,7 @@ def _count_rows(config: Config, files: Mapping[str, bytes]) -> dict[str, int]:
 async def _list_failures(
     bus: Bus, config: Config, registry: Registry, definition: bytes, *, files_changed: bool
 ) -> list[str]:
+    """Tests the new configuration with recent messages, and says how many would fail."""
     running = bus.config
     routes = affected_routes(running, config, files_changed=files_changed or registry is not bus.registry)
     with TemporaryDirectory(prefix="esb-reload-", dir=temporary_folder()) as folder:
@@ -156,7 +162,7 @@ async def load_config(bus: Bus, snapshot: ConfigSnapshot | None = None, origin: 
 
 
 def set_files_notice(bus: Bus, text: str) -> None:
-    """Status shows this text until the files change."""
+    """Sets the notice about the configuration on disk. The status shows it until the files change."""
     bus.parts[ChangeState].files_notice = FilesNotice(hash_files(bus.config.file), text)
 
 
@@ -291,7 +297,7 @@ async def find_earlier(bus: Bus, name: str) -> tuple[str, bytes]:
 
 
 class Rollback(Struct, frozen=True):
-    """`kept` names the settings that keep their present values."""
+    """The result of a rollback. `kept` names the settings that keep their present values."""
 
     plan: Plan
     kept: list[str]
@@ -300,8 +306,11 @@ class Rollback(Struct, frozen=True):
 
 
 async def list_rollback_warnings(bus: Bus, config: Config, registry: Registry, kept: Collection[str]) -> list[str]:
-    """The house rules that an earlier configuration breaks, the protection that ends with it, the homes that move,
-    the memory that stays behind, and the `kept` keys that go to its hosts."""
+    """Returns the warnings for a rollback to `config`.
+
+    They name broken house rules, lost protection, homes that move, memory that stays behind, and the `kept` keys that
+    would go to its hosts.
+    """
     running = bus.config
     verdict = await asyncio.to_thread(check_rules, config, bus.clock.now())
     shown = sorted(running.field_classes.keys() - config.hidden_fields.keys())

@@ -25,21 +25,21 @@ BREAK_GLASS = "break-glass"
 
 
 class Trials:
-    """The share of a configuration on trial in the changes of a bus. This one has no trial."""
+    """The interface by which a canary takes part in approvals and rollbacks. This default has no canary."""
 
     def requested_plan(self) -> Plan | None:
         """The plan that operators sign for the newest trial."""
         return None
 
     def config_hashes(self) -> Collection[str]:
-        """The configuration of the newest trial, also when that has ended."""
+        """The hashes of the newest canary's configuration, also when that canary has ended."""
         return ()
 
     async def on_signed(self, plan: Plan) -> None:
-        """A plan has got another signature."""
+        """Called when a plan has got another signature."""
 
     async def on_rolled_back(self, config: Config, plan: Plan, act: OperatorAction) -> None:
-        """An operator has returned to `config`."""
+        """Called when an operator has rolled back to `config`."""
 
 
 class ChangeState(Struct):

@@ -80,11 +80,15 @@ class OrphanedJson(TargetWaiting):
 
 
 class UnreadEvents(TypedDict):
+    """The number of events that a subscription has not read."""
+
     subscription: str
     events: int
 
 
 class NewSubscription(UnreadEvents):
+    """A new subscription, with the number of stored events that it begins with."""
+
     topic: str
 
 
@@ -96,6 +100,8 @@ class PlanHashes(TypedDict):
 
 
 class PlanJson(PlanHashes, WithNext):
+    """A whole plan, as `esb plan --json` prints it."""
+
     exact: bool
     waiting: list[OrphanedJson]
     begins: list[NewSubscription]
@@ -143,7 +149,9 @@ def build_plan(
     *,
     is_draft: bool = False,
 ) -> PlanJson:
-    """The whole response: changes, backlog, impact and hash. Raises BadMove, ConfigError and StoreError."""
+    """Builds the plan of a change: its differences, the affected backlog, its impact on recent messages, and its hash.
+    Raises BadMove, ConfigError and StoreError.
+    """
     if running.config.hash != config.hash:
         require_rules(config.written, running.config.written, SystemClock().now())
         if config.bus.egress is not None:

@@ -155,7 +155,9 @@ def mask_of(bus: Bus) -> Mask:
 
 
 async def show_config(control: ControlBus, request: NoParameters) -> ConfigJson:
-    """`changed` says whether the files on disk differ from those that run; `notice` is the bus's remark about them."""
+    """Describes the running configuration. `changed` says whether the files on disk differ from it, and `notice` is the
+    bus's remark about them.
+    """
     bus = control.require_bus()
     config = bus.config
     return {
@@ -193,7 +195,9 @@ async def show_config_text(control: ControlBus, request: ConfigTextRequest) -> C
 
 
 def _as_in_files(config: Config) -> Config:
-    """Without the folder, the socket and the shared ports of a worker, which would be shown as defaults."""
+    """Returns the configuration without the folder, the socket and the shared ports of a worker, which would be shown
+    as defaults.
+    """
     listeners = {name: replace(item, shared=False) for name, item in config.listeners.items()}
     data = config.raw_values.get("bus", {}).get("data", BusSettings().data)
     return replace(config, bus=replace(config.bus, data=data, admin=""), listeners=listeners)
@@ -248,6 +252,7 @@ def _mask_node(key: str, node: Node, mask: Mask) -> Node:
 
 
 def mask_value(key: str, value: Any, mask: Mask) -> Any:
+    """Hides logins and hidden values in a value of the configuration. References to secrets stay."""
     if isinstance(value, Mapping):
         return {name: mask_value(str(name), inner, mask) for name, inner in value.items()}
     if isinstance(value, (list, tuple)):

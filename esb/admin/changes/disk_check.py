@@ -28,7 +28,7 @@ ERRORS_LIFETIME_S: Final = 60.0
 
 
 class DiskCheck:
-    """The last check of the files in each environment that a command has named."""
+    """Checks the configuration on disk for commands, and caches the last result for each environment."""
 
     def __init__(self, file: Path, data: Path) -> None:
         self._file = file.absolute()

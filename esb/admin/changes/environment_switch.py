@@ -27,7 +27,9 @@ _LOGIN_OPTIONS: Final = frozenset({"password", "tls", "ca", "cert", "key", "host
 
 
 def refuse_other_addresses(config: Config, registry: Registry) -> None:
-    """Raises ConfigError. A store that cannot be read is left to the start, which reports it."""
+    """Raises ConfigError if a start with another environment would send waiting messages to other addresses. A store
+    that cannot be read is left to the start, which reports it.
+    """
     snapshot = config.data_folder / LAST_GOOD_FOLDER
     if snapshot.is_dir() and current_environment(snapshot) == config.environment:
         return
@@ -76,7 +78,9 @@ def _list_moved_targets(config: Config, registry: Registry, definition: bytes, f
 
 
 def _address(config: Config, target: str) -> list[object]:
-    """All options of the adapter but its login, because a queue, a table or a recipient is an address too."""
+    """Returns everything that decides where a target sends: all options of its adapter but the login. A queue, a table
+    or a recipient is an address too.
+    """
     spec = config.targets[target]
     options = leaves(spec.options, all_fields=True)
     texts = {path: str(value) for path, value in options if _LOGIN_OPTIONS.isdisjoint(path[:1])}
@@ -86,7 +90,10 @@ def _address(config: Config, target: str) -> list[object]:
 
 
 def _describe_waiting(reader: Reader, targets: list[str], names: Names) -> Iterator[str]:
-    """A staged message or an unread event has no deliveries yet, and may go to any target."""
+    """Yields texts that count the deliveries for these targets, and the unfinished messages.
+
+    A staged message or an unread event has no deliveries yet, and may go to any target.
+    """
     for name, (count, _) in reader.query(engine_queries.waiting_by_target).items():
         if count and name in targets:
             yield f"{counted(count, 'delivery', 'deliveries')} for {names.shown('target', name)}"

@@ -51,7 +51,7 @@ async def watch_files(current: Callable[[], Config], apply: Callable[[], Awaitab
 
 
 async def _stable(file: Path) -> str:
-    """The state of the files when two reads in a row give the same."""
+    """Waits until two reads of the configuration's files give the same hash, and returns that hash."""
     before = ""
     while (found := await asyncio.to_thread(hash_files, file)) != before:
         before = found

@@ -22,8 +22,9 @@ _MEMORY = {
 
 
 def describe_home_moves(before: Config, after: Config) -> list[str]:
-    """One line for each home that is left. Raises ConfigError if the change joins routes with different homes, and no
-    `node` chooses."""
+    """Returns a warning for each home node that routes get or leave with this change. Raises ConfigError if the change
+    joins routes with different homes, and no `node` chooses one.
+    """
     if not after.bus.homes:
         return []
     groups = find_remembering(after)

@@ -20,6 +20,8 @@ class ChangeJson(TypedDict):
 
 
 class DifferenceGroupJson(TypedDict):
+    """The tested messages of one route that would change in the same way."""
+
     route: Identity[str]
     owner: str
     kind: Identity[DifferenceKind]
@@ -32,6 +34,8 @@ class DifferenceGroupJson(TypedDict):
 
 
 class TargetImpactJson(TypedDict):
+    """How many deliveries of one target would be changed, added and removed."""
+
     name: Identity[str]
     changed: int
     added: int
@@ -39,7 +43,7 @@ class TargetImpactJson(TypedDict):
 
 
 def _in_all(lists: Sequence[Sequence[str]]) -> list[str]:
-    """A part is left out only if no member has compared it."""
+    """Returns the items that are in all lists. So a part counts as left out only if no member has compared it."""
     return [item for item in lists[0] if all(item in other for other in lists[1:])]
 
 

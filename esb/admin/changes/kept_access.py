@@ -67,8 +67,11 @@ class AccessConflict(ConfigError):
 def keep_access(
     running: Config, earlier: Config, registry: Registry, restore: Collection[str] = ()
 ) -> tuple[Config, list[str]]:
-    """Returns that configuration, and the names of the settings that keep their present values, such as `user.ann`.
-    The settings in `restore` get their earlier values. Raises ConfigError when it cannot run so."""
+    """Returns the earlier configuration with the present users, keys and limits of access, and the names of the
+    settings that keep their present values, such as `user.ann`.
+
+    The settings in `restore` get their earlier values. Raises ConfigError when the result cannot run.
+    """
     names = find_later_names(running, earlier)
     earlier = earlier.written
     now = _with_names(_read_values(running, registry), names)
@@ -141,7 +144,10 @@ def _read_values(config: Config, registry: Registry) -> Values:
 
 
 def _write_texts(config: Config, old: Values, new: Values) -> dict[str, str]:
-    """A changed section goes into the first file that had it, since its paths begin there."""
+    """Returns the texts of the configuration's files with the `new` values in place of the `old` ones.
+
+    A changed section goes into the first file that had it, since its paths begin there.
+    """
     files = {name: syntax.parse(text, name) for name, text in config.file_texts.items()}
     unchanged = deepcopy(files)
     for kind in (kind for kind in new if new[kind] != old.get(kind, {})):
@@ -162,8 +168,10 @@ def _write_texts(config: Config, old: Values, new: Values) -> dict[str, str]:
 
 
 class _AccessMerge:
-    """Copies settings from `now` into `values`, which begin as the earlier ones. `kept` names each that differed.
-    The logins of the `postponed` sections are left for `keep_postponed`."""
+    """Copies the present settings of access from `now` into `values`, which begin as the earlier configuration.
+
+    `kept` names each setting that differed. The logins of the `postponed` sections are left for `keep_postponed`.
+    """
 
     def __init__(
         self,
@@ -183,7 +191,9 @@ class _AccessMerge:
         self.restored: set[str] = set()
 
     def keep_all(self, caller_logins: Collection[str]) -> None:
-        """A removed login to another system comes back with its target. One that checks callers does not."""
+        """Copies the present users, groups, logins, secrets and access keys. A removed login to another system comes
+        back with its target, but a removed login that checks callers does not.
+        """
         for kind in ("user", "group"):
             for grant in self._now.get(kind, {}).values():
                 for route in list(grant.get("rights", ())):
@@ -201,7 +211,10 @@ class _AccessMerge:
         self._keep_secrets()
 
     def _keep_secrets(self) -> None:
-        """A removed secret comes back only for a use that lets no caller in."""
+        """Copies the present definitions of the secrets.
+
+        A removed secret comes back only for a use that lets no caller in.
+        """
         used = list_secret_names(self.values).union(self.values.get("secrets", ()))
         self._keep_named("secrets", [name for name in self._now.get("secrets", ()) if name in used])
         own = [
@@ -217,7 +230,7 @@ class _AccessMerge:
             self._keep(section, (kind, name), self._now.get(kind, {}).get(name))
 
     def _keep(self, section: Values, place: Place, value: Any) -> None:
-        """Sets one key, or removes it for None."""
+        """Gives one key its present value, or removes it for None, unless the key is to be restored."""
         key = str(place[-1])
         name = ".".join(map(str, place))
         if section.get(key) == value:
@@ -248,7 +261,10 @@ class _AccessMerge:
         return bool(expanded.kept)
 
     def _keep_within(self, old: Any, new: Any, place: Place) -> None:
-        """A guard that is missing now comes back, and no login goes to another server."""
+        """Copies the present logins, secrets and guards into a section and its inner tables.
+
+        A guard that is missing now comes back, and no login goes to another server.
+        """
         kind: Kind = "source" if place[2:][-1:] == ("from",) else "target" if place[:-1] in _CALLING else "step"
         for section, present in self._pair(kind, old, new):
             self._keep_people(section, present, place)
@@ -263,7 +279,10 @@ class _AccessMerge:
                     self._keep_within(value, same.get(key), (*place, key))
 
     def _keep_people(self, section: Values, present: Values, place: Place) -> None:
-        """A table that comes back has only the people who still exist. With its last approver it loses its editors."""
+        """Copies the present editors and approvers of a table.
+
+        A table that comes back has only the people who still exist. With its last approver it loses its editors.
+        """
         source = present or section
         listed = {key: source[key] for key in _PEOPLE_KEYS if isinstance(source.get(key), list)}
         known = {key: [name for name in names if is_person(str(name), self.values)] for key, names in listed.items()}
@@ -274,8 +293,9 @@ class _AccessMerge:
                 self._keep(section, (*place, key), known.get(key))
 
     def _pair(self, kind: Kind, old: Any, new: Any) -> Iterator[tuple[Values, Values]]:
-        """Each earlier table with its present form, or with {}: that with the same component and main value, or else
-        the next one with the same component."""
+        """Pairs each earlier TOML table with its present form, or with {}. That is the table with the same component
+        and main value, or else the next one with the same component.
+        """
 
         def identify(table: Values) -> tuple[Any, ...]:
             return next((item for item in table.items() if (kind, item[0]) in self._components), ())
@@ -295,7 +315,7 @@ class _AccessMerge:
 
 
 def _with_changes(written: Any, old: Any, new: Any) -> Any:
-    """The written value with all that differs between two expanded forms of it."""
+    """Applies the differences between two expanded forms of a value to its written form."""
     written = {} if written is None else written
     if all(isinstance(item, dict) for item in (written, old, new)):
         changed = {key: item for key, item in new.items() if item != old.get(key)}

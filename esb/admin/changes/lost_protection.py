@@ -30,7 +30,7 @@ from esb.plugin.registry import Registry
 
 
 class Protection(NamedTuple):
-    """`condition` is the `if` of its step."""
+    """A step or function that protects data. `condition` is the `if` of its step."""
 
     what: str
     condition: str | None = None
@@ -67,7 +67,10 @@ def _sources_of(route: RouteSpec) -> frozenset[tuple[str, str]]:
 
 
 def _find_lost(old: Ways, new: Ways) -> Iterator[tuple[str, str]]:
-    """A new way may replace one that is gone, so it should have what all of those had."""
+    """Yields each recipient with a protection that its way had before, and has no more.
+
+    A new way may replace one that is gone, so it should have what all of those had.
+    """
     gone = [found for way, found in old.items() if way not in new]
     common = reduce(and_, gone) if gone else Counter[Protection]()
     for way, found in new.items():
@@ -78,7 +81,10 @@ def _find_lost(old: Ways, new: Ways) -> Iterator[tuple[str, str]]:
 
 
 def _find_bypassed(ways: Ways, before: Config, after: Config) -> Iterator[tuple[str, str]]:
-    """A target that begins to copy the originals of its dead letters bypasses all protection on the way to it."""
+    """Yields the protections that the dead letters of a target newly bypass.
+
+    A target that begins to copy the originals of its dead letters bypasses all protection on the way to it.
+    """
     for (name, _), found in ways.items():
         old = before.targets.get(name)
         new = after.targets.get(name)
@@ -126,7 +132,10 @@ class _WayReader:
         return found
 
     def _arrive(self, recipient: str, found: Counter[Protection], ways: Ways, case: str) -> None:
-        """The members of a group are ways of their own."""
+        """Records the protection on the way to a recipient, including that of the target's own steps.
+
+        The members of a group are ways of their own.
+        """
         ways[recipient, case] = found
         for target in self._config.find_targets(with_linked_targets([recipient], self._config.targets)):
             name = target.name

@@ -31,7 +31,9 @@ _OF_ROLES: Final[Mapping[Role, tuple[Right, ...]]] = {
 def describe_memory(
     before: Config, after: Config, register: Register, now: float, moved: Mapping[str, str] = {}
 ) -> list[str]:
-    """The warnings for two bound configurations. It blocks."""
+    """Returns warnings about the stored state that a change leaves behind, and about rights that a rename changes. Both
+    configurations must be bound to their stored names. It blocks.
+    """
     before, after, _ = number_both(register, before, after)
     folders = list(find_stores(bus_data_folder(after.data_folder)).values())
     left_stores = plan_left_stores(before, after, now)
@@ -40,7 +42,9 @@ def describe_memory(
 
 
 def describe_found_names(before: Config, after: Config, known: Register) -> list[RouteNote]:
-    """Says what the register has for each part that does not run yet. `known` is the register before the change."""
+    """Says for each renamed route or target whether it continues with the memory of its old name. `known` is the
+    register of names before the change.
+    """
     texts = [text for kind in get_args(PartKind) for text in _describe_found(kind, before, after, known)]
     return [{"route": "", "text": text, "is_serious": False} for text in texts]
 
@@ -58,7 +62,10 @@ def _describe_found(kind: PartKind, before: Config, after: Config, known: Regist
 
 
 def _describe_rights(before: Config, after: Config) -> Iterator[str]:
-    """Rights name routes by patterns, which a new name may match differently."""
+    """Yields a warning for each renamed route for which users gain or lose rights.
+
+    Rights name routes by patterns, which a new name may match differently.
+    """
     earlier = _list_grants(before)
     later = _list_grants(after)
     for new, old in find_renames("route", before, after).items():

@@ -30,8 +30,11 @@ _MAX_NOTE_CHARS: Final = 300
 
 
 class RouteNote(TypedDict):
-    """`target` is the one that writes where the route reads. Without a `route` the text names its subject.
-    `secret` is the name of a secret that cannot be read."""
+    """A note or warning of a plan, usually about one route.
+
+    `target` is the one that writes where the route reads. Without a `route` the text names its subject. `secret` is the
+    name of a secret that cannot be read.
+    """
 
     route: str
     text: str
@@ -77,7 +80,9 @@ def list_folders_to_make(before: Config, after: Config) -> list[Path]:
 
 
 async def describe_new_routes(before: Config, after: Config, registry: Registry, *, is_draft: bool) -> list[RouteNote]:
-    """The notes of a plan. The apply of a draft makes folders."""
+    """Returns the notes of a plan on new sources and the targets of new routes: their folders, ports and servers. With
+    `is_draft`, missing folders count as new, because the apply of a draft creates them.
+    """
     sources = list_new_sources(before, after)
     mask = Mask(after.hidden_fields)
     if not sources:
@@ -177,7 +182,9 @@ def _check_ports(before: Config, after: Config, source: SourceSpec) -> Iterator[
 
 
 def _check_remote(config: Config, remote: Remote) -> tuple[str, bool]:
-    """A port of this machine that is free has no server."""
+    """Returns a note on a server that a route connects to, and whether it is serious. It is serious for a free port of
+    this machine, where no server runs.
+    """
     is_local = remote.host in _LOOPBACK and remote.port and str(remote.port) not in _own_ports(config)
     if is_local and try_bind(_LOOPBACK[remote.host], remote.port) is None:
         return f"connects to {remote}, where no program listens", True
@@ -185,7 +192,7 @@ def _check_remote(config: Config, remote: Remote) -> tuple[str, bool]:
 
 
 def try_bind(host: str, port: int) -> OSError | None:
-    """The error with which a server could not get this address."""
+    """Tries to bind an address. Returns the error, or None if the address is free."""
     try:
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

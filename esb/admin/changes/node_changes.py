@@ -16,7 +16,7 @@ NodeState = Literal["ready", "unchanged", "left out", "absent", "refused", "appl
 
 
 class NodeChange(TypedDict, total=False):
-    """One node with all its workers. Each entry has `name` and `state`."""
+    """The state of a change at one node, with all its workers. Each entry has `name` and `state`."""
 
     name: str
     state: NodeState
@@ -78,7 +78,10 @@ def find_obstacle(nodes: Sequence[NodeChange], *, is_rollback: bool) -> str:
 
 
 def group_hash(nodes: Sequence[NodeChange]) -> str | None:
-    """The name of the whole change; None if no node changes. Nodes that run one configuration have one plan, whose hash
-    it is. So the same command completes a change that has reached only some of them."""
+    """Returns the hash that names a change of all nodes, or None if no node changes.
+
+    Nodes that run one configuration have one plan, and the result is the hash of that plan. So the same command
+    completes a change that has reached only some of them.
+    """
     hashes = sorted({node["hash"] for node in nodes if "hash" in node})
     return hashlib.sha256("".join(hashes).encode()).hexdigest() if len(hashes) > 1 else next(iter(hashes), None)

@@ -44,7 +44,9 @@ def _read_other_holds(folder: Path, running: Config) -> list[HoldRow]:
 
 
 def _read_holds(folder: Path) -> list[HoldRow] | None:
-    """None for a store that is new too, or cannot be read: `import_history` reports that."""
+    """Reads the legal holds of another store. Returns None for a store that is new too, or cannot be read, which
+    `import_history` reports.
+    """
     with suppress(StoreError), open_reader(folder) as reader:
         found = reader.query(read_hold_rows)
         return found if found or reader.query(config_history.read_last_change)[0] else None

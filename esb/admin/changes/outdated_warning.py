@@ -16,7 +16,9 @@ CHECK_S: Final = 5.0
 
 
 async def watch_outdated(control: ControlBus) -> None:
-    """Runs until cancelled. Looks at the paused targets after the start and after each change."""
+    """Logs a warning for each paused target whose waiting deliveries are outdated, after the start and after each
+    change. Runs until cancelled.
+    """
     bus = control.require_bus()
     seen = ""
     while True:

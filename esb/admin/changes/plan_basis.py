@@ -31,8 +31,11 @@ class NothingToCompare(EsbError):
 
 
 class PlanBasis(Struct, frozen=True):
-    """The bound configuration with its plugins. `running` says whether the bus runs, `exact` whether its plugins are
-    those on disk, because their code is not stored. `file` is the file from which the bus reads its configuration."""
+    """The configuration that a plan compares with, bound to its stored names, and its plugins.
+
+    `running` says whether the bus runs. `exact` says whether its plugins are those on disk, because their code is not
+    stored. `file` is the file from which the bus reads its configuration.
+    """
 
     config: Config
     registry: Registry

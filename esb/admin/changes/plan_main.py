@@ -22,8 +22,11 @@ from esb.errors import ConfigError, EsbError
 
 
 class PlanJob(Struct, frozen=True):
-    """`running` is the hash of the running configuration; without it the files are only loaded, for their errors.
-    Each of `moves` is OLD=NEW."""
+    """The request to the process that makes a plan.
+
+    `running` is the hash of the running configuration; without it the files are only loaded, for their errors. Each of
+    `moves` is OLD=NEW.
+    """
 
     file: str
     running: str = ""

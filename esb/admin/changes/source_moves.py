@@ -49,7 +49,10 @@ def _describe_route(config: Config, forecasts: Sequence[Forecast], *, is_rearran
 
 
 def _warn(config: Config, forecast: Forecast) -> RouteNote:
-    """A warning that names another route belongs to no route, so users with rights for only one do not see it."""
+    """Builds the warning for a source that will not simply continue.
+
+    A warning that names another route belongs to no route, so users with rights for only one do not see it.
+    """
     stored = forecast.source.route
     route = config.names.shown("route", stored)
     text = f"{_name_effect(config, forecast)}: {explain_forecast(config, forecast)}"

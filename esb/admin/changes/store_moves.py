@@ -24,6 +24,8 @@ _OF_ROUTES: Final = ("groups", "order")
 
 
 class _Move(NamedTuple):
+    """A route or target with the store that it leaves, and the kinds of memory that it has there."""
+
     left: int
     kind: PartKind
     name: str
@@ -81,7 +83,9 @@ def _list_moves(before: Owners, config: Config, group: RouteGroup) -> Iterator[_
 
 
 def _list_publishers(before: Owners, group: RouteGroup) -> Iterator[_Move]:
-    """Topics and lines have no counts. Their routes are named where a store has nothing else of the group."""
+    """Yields the routes of a group whose earlier store held only a topic or a line of the group. These have no counts,
+    so their routes are named instead.
+    """
     known = [name for name in group.resources if name in before.resources]
     stores = {before.resources[name] for name in known}
     stores -= {before.resources[name] for name in known if name.startswith(("route ", "target "))}

@@ -36,8 +36,11 @@ class TargetsUnreachable(EsbError):
 
 
 class LookupProbe(Struct, frozen=True):
-    """A part of the bus. `connect` logs in to the database of the lookup with this name. `read_ahead` saves the
-    rows of the running lookups to which this configuration gives another database. Both block."""
+    """The part of the bus that connects to the databases of SQL lookups.
+
+    `connect` logs in to the database of the lookup with this name. `read_ahead` saves the rows of the running lookups
+    to which this configuration gives another database. Both block.
+    """
 
     connect: Callable[[str], object]
     read_ahead: Callable[[Config], None]
@@ -112,7 +115,10 @@ async def probe_connection(
 
 
 def _check_folders(config: Config, specs: Sequence[ComponentSpec]) -> str:
-    """Writes nothing, because a receiver would take the file. A target makes its missing folders. Raises OSError."""
+    """Checks that esb can read the folders of sources, and write to those of targets.
+
+    Writes nothing, because a receiver would take the file. A target makes its missing folders. Raises OSError.
+    """
     missing = ""
     for spec in specs:
         folder = config.folder_of(spec).absolute() / str(
@@ -128,7 +134,7 @@ def _check_folders(config: Config, specs: Sequence[ComponentSpec]) -> str:
 
 
 async def _probe_part(spec: ComponentSpec, part: str, services: BusServices) -> tuple[bool | None, str]:
-    """A source without a probe logs in to read its lag."""
+    """Probes one source or target of a connection. A source without a probe logs in to read its lag."""
     if isinstance(spec, TargetSpec):
         return await diagnose_target(spec, services, "", "")
     works, text = await _probe(spec, part, services, spec.component.lag)

@@ -1,4 +1,4 @@
-"""Opens the components of a configuration on trial."""
+"""Opens the components of a configuration without running it, to find their problems."""
 
 from __future__ import annotations
 

@@ -54,7 +54,10 @@ async def describe_unapplied(bus: Bus, delay_s: float = WATCH_DELAY_S) -> str:
 
 
 async def _list_unapplied(bus: Bus, config: Config) -> list[str]:
-    """Reads the files only after they have changed, because each health check asks."""
+    """Returns the names of the files on disk that differ from the running ones.
+
+    Reads the files only after they have changed, because each health check asks.
+    """
     state = bus.parts[ChangeState]
     now = time()
     versions = await asyncio.to_thread(read_file_versions, config.file, current_environment())
@@ -70,7 +73,9 @@ async def _list_unapplied(bus: Bus, config: Config) -> list[str]:
 
 
 def _compare_disk(bus: Bus, config: Config, definition: bytes) -> list[str]:
-    """Raises OSError and ConfigError."""
+    """Compares the files on disk with a stored configuration, and names the changed ones. Raises OSError and
+    ConfigError.
+    """
     stored = read_replaced_tables(config)
     beside = read_companion_files(msgspec.structs.replace(config, snapshot_folder=None, stored_tables=stored))
     on_disk = StoredConfig(read_disk_texts(config.file), beside)
@@ -110,7 +115,10 @@ def _join_files(config: StoredConfig) -> dict[str, bytes]:
 
 
 def _list_changed(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> list[str]:
-    """Rows from a database are left out: they change without an edit."""
+    """Returns the names of the files that differ.
+
+    Rows from a database are left out: they change without an edit.
+    """
     names = (name for name in sorted({*before, *after}) if not name.endswith(QUERY_RESULT_SUFFIX))
     return [name for name in names if before.get(name) != after.get(name)]
 

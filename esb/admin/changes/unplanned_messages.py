@@ -10,12 +10,14 @@ from esb.engine.bus import Bus
 
 
 def current_hashes(bus: Bus) -> list[str]:
-    """The running configuration, and that of a canary, whose deliveries differ on purpose."""
+    """The hashes of the running configuration, and of a canary's, whose deliveries differ on purpose."""
     return [bus.config.hash, *bus.parts[ChangeState].trials.config_hashes()]
 
 
 async def list_unplanned(bus: Bus) -> list[UnplannedGroup]:
-    """The groups of this store. An update cannot change them, so it names them."""
+    """Returns the groups of messages and events in this store for which an earlier configuration will still make
+    deliveries. An update cannot change them, so it names them.
+    """
     current = current_hashes(bus)
     subscribers = {str(source.name): route.name for route, source in local_subscriptions(bus.config)}
     unfinished = await bus.store.query(read_unfinished, current, MAX_EXAMPLES)

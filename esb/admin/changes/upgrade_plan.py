@@ -176,7 +176,9 @@ def _read_store_version(db: sqlite3.Connection) -> Version:
 async def compare_with_stored(
     config: Config, registry: Registry, last_hash: str, last: int
 ) -> tuple[Impact, list[str]]:
-    """The differences, and the notices of these messages. Raises ConfigError and StoreError."""
+    """Plans the last stored messages again with this version of esb. Returns the differences from the stored results,
+    and the notices that the messages would raise. Raises ConfigError and StoreError.
+    """
     async with open_watched_replanner(config, registry, SystemClock()) as replanner:
         comparison = UpgradeComparison(replanner, registry, last_hash)
         impact = await asyncio.to_thread(comparison.run, list(find_stores(config.data_folder).values()), last)

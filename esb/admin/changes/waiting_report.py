@@ -54,8 +54,11 @@ class Example(TypedDict):
 
 
 class UpdateReport(TypedDict):
-    """`counts` has the deliveries by finding. With `after` the request must be repeated with that value. `until` is the
-    time at which the target is tried again without a person."""
+    """The result of comparing or updating the waiting deliveries of one target.
+
+    `counts` has the deliveries by finding. With `after` the request must be repeated with that value. `until` is the
+    time at which the target is tried again without a person.
+    """
 
     target: str
     is_update: bool
@@ -81,7 +84,7 @@ def add_report(total: UpdateReport | None, part: UpdateReport) -> UpdateReport:
 
 
 def first_examples(examples: Iterable[Example]) -> list[Example]:
-    """The first few of each finding."""
+    """Keeps the first `MAX_EXAMPLES` examples of each finding."""
     groups = group_by(examples, lambda item: item["finding"])
     return [item for group in groups.values() for item in group[:MAX_EXAMPLES]]
 

@@ -98,6 +98,9 @@ async def update_all(
 async def _process(
     control: ControlBus, request: OutdatedRequest, action: OperatorAction | None, routes: Routes
 ) -> UpdateReport:
+    """Compares one page of a target's waiting deliveries with the running configuration. With an `action` it also
+    updates them.
+    """
     bus = control.require_bus()
     target = check_name("target", request["target"], control.config.targets, control.names)
     cursor = parse_cursor(request, control.access.node)
@@ -134,8 +137,11 @@ def _find_pause(bus: Bus, target: str) -> Pause | None:
 async def _scan(
     control: ControlBus, target: str, after: int, action: OperatorAction | None, routes: Routes
 ) -> tuple[Findings, int | None]:
-    """The findings behind a row, and the row to continue from. The first findings are remembered, because an
-    open page repeats it."""
+    """Compares or updates the waiting deliveries behind the row `after`. Returns the findings, and the row to continue
+    from.
+
+    The findings of the first page are cached, because an open web page repeats that request.
+    """
     bus = control.require_bus()
     deadline = time.monotonic() + REQUEST_S
     known = await control.remember(f"outdated {target}", _no_findings) if after == 0 else {}
@@ -162,7 +168,7 @@ async def _scan(
 
 
 async def _find_planning(control: ControlBus) -> Planning:
-    """The requests of one update share it, so that a large file is split once."""
+    """Returns the planning state that the requests of one update share, so that a large file is split only once."""
 
     async def begin() -> Planning:
         return Planning(control.config, control.require_bus().registry, command=UPDATE)
@@ -234,7 +240,9 @@ async def _find_stale_routes(control: ControlBus, item: Candidate, trial: Delive
 
 
 def _judge(item: Candidate, verdict: str, is_edited: bool, is_restored: bool) -> str:
-    """The finding of a delivery. One from a backup may have been sent after that backup was made."""
+    """Returns the finding for a delivery: its verdict, or the obstacle to updating it. A delivery from a backup may
+    have been sent after that backup was made.
+    """
     if verdict in ("same", "untried"):
         return verdict
     obstacles = {

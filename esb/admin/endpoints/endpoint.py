@@ -145,6 +145,7 @@ def _schema_of(kind: Any) -> dict[str, Any]:
 
 
 def _require(item: Parameter) -> bool:
+    """Raises BadRequest for a missing parameter that is required. Returns False for an optional one."""
     if item.required:
         raise BadRequest(f"{item.name} is missing")
     return False

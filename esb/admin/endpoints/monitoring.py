@@ -31,8 +31,9 @@ def _name_members(responses: Sequence[MemberResponse]) -> Sequence[MemberRespons
 
 
 def _merge_readiness(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
-    """A worker that is not ready still answers; its response comes first. A worker without a response makes the whole
-    degraded."""
+    """Orders the workers' readiness responses, so that a worker that is not ready decides the state. A worker without a
+    response makes the bus degraded.
+    """
     answered = [
         MemberResponse(item.name, 200, item.answer) for item in responses if item.status and "state" in item.answer
     ]

@@ -1,1 +1,4 @@
-"""Operates sources, targets, topics, nodes and backups."""
+"""Endpoints that operate sources, targets, topics and backups.
+
+Read `pauses.py` first, then `targets.py` and `sources.py`.
+"""

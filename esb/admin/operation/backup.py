@@ -22,7 +22,7 @@ from esb.errors import StoreError
 
 
 class BackedUp(WithNext):
-    """`deleted` are the older backups that had to make room."""
+    """The response to a backup. `deleted` lists the older backups that were deleted to make room."""
 
     backup: str
     bytes: int
@@ -73,7 +73,7 @@ async def back_up_store(control: ControlBus, request: BackupRequest) -> BackedUp
 
 
 def backup_problems(control: ControlBus) -> list[ProblemJson]:
-    """The failure of the last backup. The bus stays ready."""
+    """Returns a problem for the status if the last backup has failed. The bus stays ready."""
     reason = read_failure(bus_data_folder(control.config.data_folder))
     problem: ProblemJson = {
         "component": "backup",

@@ -98,7 +98,9 @@ async def _acknowledge(control: ControlBus, request: ResumeRequest) -> Resumed:
 
 
 async def _warn_of_outdated(control: ControlBus, target: str) -> UpdateReport | None:
-    """Logs and returns the comparison, if it finds anything. Its failure does not keep the target paused."""
+    """Compares a target's waiting deliveries with the running configuration, and logs and returns any differences. A
+    failed comparison does not keep the target paused.
+    """
     try:
         report = await compare_waiting(control, {"target": target})
     except EsbError as error:

@@ -37,7 +37,7 @@ MAX_OFFSET: Final = 2**63 - 1
 
 
 class SourceSought(WithNext):
-    """`offsets` has the next offset of each partition that was set."""
+    """The response to a seek. `offsets` has the next offset of each partition that was set."""
 
     reset: SourceName
     offsets: dict[str, int]

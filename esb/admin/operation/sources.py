@@ -29,7 +29,10 @@ from esb.engine.store.sqlite.locations import find_stores
 
 
 class SourcePosition(TypedDict):
-    """`stored_offsets` has the offset of the last stored message of each partition."""
+    """The position of one source.
+
+    `stored_offsets` has the offset of the last stored message of each partition.
+    """
 
     name: Identity[SourceName]
     kind: str
@@ -179,6 +182,7 @@ def _shared_checkpoint(control: ControlBus, source: str) -> bytes | None:
 
 
 async def _describe(control: ControlBus, name: str, spec: SourceSpec, reset: bytes | None) -> str:
+    """Returns the position of a source as a redacted text, from its checkpoint and its reset."""
     assert spec.component.position is not None
     source = f"route.{name}"
     checkpoint = _shared_checkpoint(control, source) or await control.query(cursor_table.read, source)
