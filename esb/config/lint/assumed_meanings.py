@@ -44,16 +44,16 @@ def check_assumed_meanings(config: Config, diagnostics: Diagnostics, expressions
     for target in config.targets.values():
         if target.overwrites is not None and target.name not in members and may_name_many(target.overwrites):
             message = (
-                f'target "{target.name}": its URL may be that of one record or of many; esb assumes one, '
+                f'target "{target.name}": its URL may be that of one record or of many. esb assumes one, '
                 "so a message that is retried holds up all others for that URL"
             )
             hint = (
-                'write order_by = "{body.id}" with the key of a record, "all" for one sequence, or "none"; '
-                'with a key or "all", add when_stuck = "skip" so that a dead letter still blocks nothing'
+                'write order_by = "{body.id}" with the key of a record, "all" for one sequence, or "none". '
+                'With a key or "all", add when_stuck = "skip" so that a dead letter still blocks nothing'
             )
             diagnostics.warn(target.place, "W780", message, hint, key=True)
         for place, text in _conditions_for_refusals(config, target, expressions):
-            message = f'target "{target.name}": {place[-1]} does not read status, so it applies only to 2xx'
+            message = f'target "{target.name}": {place[-1]} does not read status, so it applies only to 2xx responses'
             hint = f"name the statuses that it is for: status in [{text}] && (...)"
             diagnostics.warn(place, "W316", message, hint)
     _check_unmarked_requests(config, diagnostics)
@@ -118,7 +118,7 @@ def _check_unmarked_requests(config: Config, diagnostics: Diagnostics) -> None:
                     warned.add(name)
                     message = (
                         f'route "{route.name}": esb assumes that a request to "{name}" changes data, '
-                        "so a release keeps its old answer"
+                        "so a held message that is released keeps its old answer and does not ask again"
                     )
                     hint = f"write only_reads = true in [target.{name}] for a search, or only_reads = false for a write"
                     diagnostics.warn(option_place(step, name), "W317", message, hint)

@@ -43,7 +43,12 @@ class CaseReachability(Struct, frozen=True):
                 message = (
                     f'route "{route.name}": case "{case.name}" can never be true: its conditions exclude each other'
                 )
-                self.diagnostics.warn((*case.place, "when"), "W365", message, "write || if one of them is enough")
+                self.diagnostics.warn(
+                    (*case.place, "when"),
+                    "W365",
+                    message,
+                    "correct the conditions, or write || if one of them is enough",
+                )
 
     def _check_repeated(self, route: RouteSpec) -> None:
         """Reports a case after one with the same condition, or after one that is always true. Cases after an

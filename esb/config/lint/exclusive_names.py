@@ -45,7 +45,9 @@ class ExclusiveNames:
             first = self._first.setdefault(key, spec.place)
             if first != spec.place:
                 message = f"{message_prefix(spec.place)}{pattern} is already used by {_section_name(first)}"
-                self._diagnostics.add((*spec.place, component.name), "E182", message, "change one of them")
+                self._diagnostics.add(
+                    (*spec.place, component.name), "E182", message, "give one of the two sources another address"
+                )
             elif pattern.startswith(PORT_PREFIX) and component.kind == "source":
                 self._ports.append((spec, pattern.removeprefix(PORT_PREFIX)))
             elif "*" in pattern or "?" in pattern or _IN_FOLDER in pattern:
@@ -66,7 +68,7 @@ class ExclusiveNames:
             first = self._first[*kind, other]
             if first != spec.place and _names_overlap(pattern, other):
                 message = f"{message_prefix(spec.place)}{pattern} overlaps with {other} of {_section_name(first)}"
-                hint = "a file that matches both is read by only one of them: write patterns that do not overlap"
+                hint = "write patterns that do not overlap, because a file that matches both is read by only one source"
                 self._diagnostics.warn((*spec.place, kind[1]), "W325", message, hint)
                 break
         known.append((end, pattern))
@@ -105,8 +107,8 @@ class ExclusiveNames:
                 reply = next((source.reply for source in sources if source.place == place), ReplySpec())
                 if route is not None and reply.kind != "stored":
                     message = (
-                        f'it calls route "{route.name}" of this bus, which replies after delivery: after '
-                        f"an error both retry"
+                        f'it calls route "{route.name}" of this bus, which replies after delivery. After '
+                        f"an error both retry, so the retries multiply"
                     )
                     hint = f'write to = ["route:{route.name}"] instead, or use reply = "202 after stored" there'
                     self._diagnostics.warn(target.place, "W323", f'target "{target.name}": {message}', hint, key=True)

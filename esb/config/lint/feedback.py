@@ -59,7 +59,7 @@ def check_feedback(config: Config, diagnostics: Diagnostics, called: Callable[[T
                 reported.add(target)
                 circle = " -> ".join([name, f"target {target}", *path])
                 message = f'route "{name}": what it sends to "{target}" can come back to it ({circle})'
-                hint = "write to another place; if a condition ends the circle, accept this with [[waive]]"
+                hint = "write to another place. If a condition ends the circle, accept this warning with [[waive]]"
                 diagnostics.warn(config.targets[target].place, "W510", message, hint, key=True)
 
 

@@ -40,11 +40,14 @@ def check_homes(config: Config, diagnostics: Diagnostics) -> None:
             if chosen_node(source) not in (None, group.node):
                 shared = ", ".join(group.resources)
                 message = f'route "{name}": another source makes "{group.node}" the home of {shared}'
-                hint = 'name one node, or add placement = "every node" to pass these messages to the home'
+                hint = (
+                    "name the same node in all these sources, "
+                    'or add placement = "every node" to pass these messages to the home'
+                )
                 diagnostics.add((*source.place, "node"), "E319", message, hint)
     for group in _find_divided_groups(config):
         message = f"the routes {', '.join(group.routes)} share {', '.join(group.resources)}, but name different nodes"
-        hint = "name one node, or their messages can overtake each other"
+        hint = "name the same node in their sources, because otherwise their messages can overtake each other"
         diagnostics.warn(("bus", "homes"), "W318", message, hint, key=True)
 
 
@@ -88,8 +91,8 @@ def _find_homes_apart(config: Config) -> Iterator[GroupRisk]:
     joined = find_related(config)
     names = sorted(name for name, group in joined.items() if group != made.get(name) and not config.is_strict(name))
     if names:
-        message = f"behind a tap or a request, messages of the routes {', '.join(names)} can overtake each other"
-        hint = "write strict = true in these routes, so that their home keeps that order too"
+        message = f"after a tap or a request, messages of the routes {', '.join(names)} can overtake each other"
+        hint = "write strict = true in these routes, so that their home node keeps that order too"
         yield GroupRisk(("bus", "homes"), "W318", message, hint)
 
 

@@ -43,15 +43,22 @@ def warn_of_kept_addresses(
     for place, address in new:
         other = next((found for start, found in replaced.items() if address[: len(start)] == start), None)
         if other is not None and place not in written:
-            message = f"{message_prefix(place)}the environment keeps this address, but replaces it in "
+            message = (
+                f"{message_prefix(place)}the environment keeps this address here, but replaces the same address in "
+            )
             hint = "name it once in a [connection.NAME], or write it in the file of the environment too"
             diagnostics.warn(place, "W277", f'{message}{other[0]} "{other[1]}"', hint)
         elif (
             replaced and place[0] == "connection" and place[:2] not in settled and not address[0].startswith("secret:")
         ):
             settled.add(place[:2])
-            message = f"{message_prefix(place)}the environment keeps this address, but replaces others"
-            diagnostics.warn(place, "W277", message, "replace it in the file of the environment, or repeat it there")
+            message = (
+                f"{message_prefix(place)}the environment keeps this address, but replaces others, "
+                "so this one may have been forgotten"
+            )
+            diagnostics.warn(
+                place, "W277", message, "replace it in the file of the environment, or repeat it there if it is right"
+            )
 
 
 def _list_addresses(values: Mapping[str, Any], components: ComponentNames) -> Iterator[tuple[Place, Address]]:

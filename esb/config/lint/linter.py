@@ -166,7 +166,7 @@ def check_callers(config: Config, source: SourceSpec, diagnostics: Diagnostics) 
     if scopes and source.auth is None:
         diagnostics.add(place, "E610", f"{prefix}only a caller that logs in has scopes", 'add auth = "NAME"')
     for scope in (scope for scope in scopes if not _SCOPE.fullmatch(scope)):
-        diagnostics.add(place, "E610", f"{prefix}{scope!r} is no scope", 'write each on its own: ["a", "b"]')
+        diagnostics.add(place, "E610", f"{prefix}{scope!r} is not a valid scope", 'write each on its own: ["a", "b"]')
     if auth is None:
         return
     if scopes and auth.kind in ("api-key", "users", "certificates", "ldap") and not auth.check.scopes:
@@ -174,7 +174,7 @@ def check_callers(config: Config, source: SourceSpec, diagnostics: Diagnostics) 
         owner = "GROUP" if auth.kind == "ldap" else "CALLER"
         diagnostics.add(place, "E610", message, f'add them there: scopes = {{ {owner} = ["..."] }}')
     if auth.kind == "ldap" and not scopes and not auth.check.filter:
-        hint = f"demand scopes here, and give them to groups in [auth.{auth.name}]"
+        hint = f"require scopes in this source, and give them to groups in [auth.{auth.name}]"
         diagnostics.warn((*source.place, "auth"), "W652", f"{prefix}each account of the directory may send", hint)
     listener = config.listeners.get(source.option("listener") or "")
     if auth.kind == "certificates" and listener is not None and (listener.tls is None or not listener.tls.client_ca):
@@ -425,7 +425,9 @@ class Linter:
                 effect.decision, known, option_place(step, effect.decision), "decision table", "E355", offset=0
             )
         if effect.lookup in config.lookups and step.request_maps:
-            message = f"{message_prefix(step.place)}{effect.lookup} is a lookup, and a map is no key of a row"
+            message = (
+                f"{message_prefix(step.place)}{effect.lookup} is a lookup, so with must be the key of a row, not a map"
+            )
             self._diagnostics.add((*step.place, "with"), "E112", message, 'write with = "{body.code}"')
         if effect.lookup is not None:
             known = {**config.raw_values.get("lookup", {}), **request_recipients(config)}
@@ -484,13 +486,16 @@ class Linter:
         if spec.name in self._harmless_targets:
             return
         message = f'if a response gets lost, target "{spec.name}" may receive a message twice'
-        hint = "accept that"
+        hint = "accept that with a [[waive]]"
         if component.idempotent == "by id":
             hint = 'write id_header = "Idempotency-Key" if it checks such a header'
         elif "id_column" in keys.struct_keys(component.options):
             hint = "write id_column or upsert for a table, id_column and id_table for a statement or procedure"
-        hint += ', or use a retry policy with unknown = { as = "park" }'
-        hint += ", or write ask_first, only_reads or safe_to_repeat"
+        hint += '. To let a person decide instead, use a retry policy with unknown = { as = "park" }'
+        hint += (
+            ". If a repeat does no harm, write only_reads or safe_to_repeat. "
+            "If the target can be asked, write ask_first"
+        )
         self._diagnostics.warn(spec.place, "W302", message, hint, key=True)
 
     @cached_property

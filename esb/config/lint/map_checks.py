@@ -86,7 +86,9 @@ class MapChecker:
             return "list"
         program = self._check_expression(value, scope, named)
         if entry.role == "copy" and program is not None and program.type not in OBJECT_TYPES:
-            message = f'{message_prefix(value.place)}"..." copies the fields of an object, and this is none'
+            message = (
+                f'{message_prefix(value.place)}"..." copies the fields of an object, but this value is not an object'
+            )
             self._diagnostics.add(value.place, "E224", message, "give the value a field of its own")
         return "dyn" if program is None else program.named_type
 
@@ -106,7 +108,9 @@ class MapChecker:
         place = _place_of(entry)
         program = self._expressions.parse_expression(name, "item", {name: "dyn"})
         if name in MESSAGE_VARIABLES or name == "item" or program is None or not isinstance(program.tree, Name):
-            message = f"{message_prefix(place)}{name} has a meaning in every expression"
+            message = (
+                f"{message_prefix(place)}the name {name} is reserved, because it has a meaning in every expression"
+            )
             self._diagnostics.add(place, "E174", message, "choose another name", key=True)
             return
         maps = self._config.maps
@@ -123,7 +127,12 @@ class MapChecker:
         repeated = places if scope == "item" else places[1:]
         for here in repeated:
             hint = "write uuid(item.id) with a field that differs" if scope == "item" else 'write uuid("a name")'
-            self._diagnostics.warn(here, "W770", f"{message_prefix(here)}uuid() has one value for a message", hint)
+            self._diagnostics.warn(
+                here,
+                "W770",
+                f"{message_prefix(here)}uuid() has one value for a message, so all these fields get the same ID",
+                hint,
+            )
 
 
 def _place_of(entry: MapEntry) -> Place:

@@ -28,7 +28,7 @@ def find_missing_files(config: Config) -> list[Problem]:
         if not os.access(path, os.R_OK):
             state = "cannot be read" if os.path.lexists(path) else "does not exist"
             message = f'{message_prefix(place)}"{name}" {state} on this machine'
-            hint = "correct the name; it counts from the folder of the configuration"
+            hint = "correct the path, which starts at the folder of the configuration"
             problems.append(config.locate(place, Problem("W511", message, hint, severity="warning"), None))
     return problems
 

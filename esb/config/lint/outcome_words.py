@@ -52,7 +52,7 @@ def check_outcome_words(step: StepSpec, config: Config, diagnostics: Diagnostics
         return
     shown, advice = doubt
     value = f", or default = {shown} for the value" if hasattr(step.options, "default") else ""
-    meaning = "is an outcome, and no value," if "miss" in outcomes else "is used as the value"
+    meaning = "is used as an outcome, not as a value," if "miss" in outcomes else "is used as the value"
     message = f"{message_prefix(step.place)}{shown} {meaning} when nothing is found"
     diagnostics.warn((*step.place, "miss"), "W367", message, f"write {advice} for the outcome{value}")
 

@@ -31,7 +31,7 @@ def check_joined_parts(config: Config, route: RouteSpec, diagnostics: Diagnostic
     prefix = f'route "{route.name}": '
     has_keys = split.options.once is not None
     if join.options.whole and has_keys:
-        message = f"{prefix}once of the parts leaves out those that came before, so the message would not be whole"
+        message = f"{prefix}once of the split drops parts that came before, so the joined message would not be whole"
         diagnostics.add((*join.place, "whole"), "E343", message, "use a key of the whole message, or remove whole")
     elif join.options.whole is None and _can_fail(route, split, join) and not _reads_failures(config, route):
         hold = "test source.gathered.failed in a case" if has_keys else "write whole = true to hold it"
@@ -76,7 +76,10 @@ def _shared_steps(
         others = route.cases if has_filter and route.match == "all" else [case]
         together = [other for other in others if other is case or _may_both_match(case, other, expressions)]
         if route.to or len(together) > 1:
-            hint = "move it into to = [{ target = ..., do = [...] }], or for all targets into the route's do"
+            hint = (
+                "to filter for one target, move it into to = [{ target = ..., do = [...] }]. "
+                "To filter for all, move it into the route's do"
+            )
             yield case.do, "the route's own to" if route.to else "each other case that is true", hint
         yield from _shared_by_recipients(config, [*route.to, *(to for other in together for to in other.to)])
     yield from _shared_by_recipients(config, route.to)
@@ -97,4 +100,8 @@ def _shared_by_recipients(
         if to.choice and to.choice.slip and sum(other.choice == to.choice for other in recipients) > 1:
             yield steps, "the other targets of the slip", "choose the targets in slip, or move it into the route's do"
         elif any(later.name == to.name and (to.do or later.do) for later in recipients[index + 1 :]):
-            yield steps, f"the next delivery to {to.name}", "name each recipient once; like makes a second target"
+            yield (
+                steps,
+                f"the next delivery to {to.name}",
+                "name each recipient once. For a second delivery, define another target with like",
+            )

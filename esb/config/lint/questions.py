@@ -39,7 +39,10 @@ def check_questions(config: Config, diagnostics: Diagnostics, expressions: Expre
             diagnostics.add(here, "E560", f'target "{target.name}" cannot ask first: {reason}', hint, key=True)
         route = _route_with_response(config, target.name) if question.response is None else None
         if route:
-            message = f'route "{route}" takes the response of "{target.name}", and gets none when it is lost'
+            message = (
+                f'route "{route}" takes the response of "{target.name}", and gets none when it is lost, '
+                "because ask_first gives none in its place"
+            )
             diagnostics.warn(here, "W560", message, 'add response = "reply" or a part of it to ask_first', key=True)
         _check_time_to_ask(config, target, diagnostics)
 
@@ -52,16 +55,19 @@ def _check_time_to_ask(config: Config, target: TargetSpec, diagnostics: Diagnost
     for step in (step for route in config.routes.values() for step in route.do if step.effect.undoes):
         timeout = step.option("timeout")
         if _may_ask(step, target.name) and timeout is not None and timeout <= needed:
-            message = f'this step undoes after {timeout}, and "{target.name}" may ask only after {needed}'
+            message = (
+                f'this step undoes after {timeout}, and "{target.name}" may ask only after {needed}. '
+                "So a request that still arrives can be undone too early"
+            )
             diagnostics.warn((*step.place, "timeout"), "W502", message, "raise timeout, or leave it out", key=True)
 
 
 def _own_conflicts(config: Config, target: TargetSpec) -> Iterator[tuple[str, str]]:
     """Yields each reason, with a hint, why a target cannot have `ask_first` beside its other settings."""
     if target.only_reads:
-        yield "it only reads", "remove one of them"
+        yield "it only reads", "remove ask_first or only_reads"
     elif target.safe_to_repeat:
-        yield "it is safe to repeat", "remove one of them"
+        yield "it is safe to repeat", "remove ask_first or safe_to_repeat"
     if target.members or any(target.name in group.members for group in config.targets.values()):
         yield "it is a group of targets, or a member of one", "remove ask_first"
 
@@ -76,7 +82,7 @@ def _unfit(config: Config, question: AskFirst, asked: TargetSpec) -> Iterator[tu
     if asked.responds == "no":
         yield f"{asked.name} gives no response", "name a target that responds"
     elif own is not None:
-        yield f"{asked.name} has {own}", "name a target without it; `with` gives the body of the question"
+        yield f"{asked.name} has {own}", "name a target without it. The key `with` gives the body of the question"
     elif not reads:
         yield f"{asked.name} may change something", f"if it does not, write only_reads = true in [target.{asked.name}]"
     elif not any("{" in text.replace("{{", "") for text in (*texts, _sent_body(config, question, call))):

@@ -63,7 +63,10 @@ def _check_unknown_keys(config: Config, route: RouteSpec, diagnostics: Diagnosti
         return
     if _OUTCOME_KEYS.isdisjoint(written_keys(config, step.place)) and find_reading(config, route).methods:
         key = "miss" if hasattr(step.options, "miss") else "missing"
-        message = f'route "{route.name}": a key that "{step.callees[0]}" does not know is answered with 502'
+        message = (
+            f'route "{route.name}": a key that "{step.callees[0]}" does not know is answered with 502, '
+            "which tells the caller of a failure"
+        )
         diagnostics.warn(step.place, "W786", message, f'write {key} = "reply 404", or {key} = "error" to keep it')
 
 

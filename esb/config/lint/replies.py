@@ -109,14 +109,21 @@ class ReplyRules:
             has_once = route.once is not None or part_once(route) is not None
             if "repeats" in source.traits and not has_once:
                 message = f"{self._prefix}the ID of an event is not known, so a retry of the sender is delivered again"
-                self._diagnostics.warn(place[:-1], "W313", message, 'write id = "body.NAME" in verify, or once')
+                self._diagnostics.warn(
+                    place[:-1], "W313", message, 'write id = "body.NAME" in verify, or give the route once'
+                )
             asks = has_once and self._config.bus.spreads_routes and not is_stateful(route)
             message = f"{self._prefix}a duplicate that arrives at another node is delivered again, with the same id"
             if asks and ordered:
-                self._diagnostics.warn(place[:-1], "W310", message, "with order_by the nodes do not ask each other")
+                self._diagnostics.warn(
+                    place[:-1],
+                    "W310",
+                    message,
+                    "let the target recognise a repeated id, because with order_by the nodes do not ask each other",
+                )
             elif asks and route.once is not None and reply.kind != "stored":
                 self._diagnostics.warn(
-                    place, "W310", message, 'with reply = "202 after stored" the other node drops it'
+                    place, "W310", message, 'write reply = "202 after stored", so that the other node drops it'
                 )
             many = next((step for step in route.do if runs_from_store(step) and not step.callees), None)
             if reply.kind == "from" and any(joins_parts(step) for step in route.do):
@@ -253,7 +260,7 @@ class ReplyRules:
         )
 
     def _warn_of_late_refusal(self, place: Place, cause: str) -> None:
-        message = f"{self._prefix}{cause}: such a message is quarantined instead"
+        message = f"{self._prefix}{cause}. So a message cannot be refused here, and is quarantined instead"
         hint = 'write "error"' if place[-1] == "miss" else 'write "quarantine" or "dead"'
         self._diagnostics.warn(place, "W304", message, hint + self._advise_waiting())
 

@@ -30,4 +30,4 @@ def _advise(route: RouteSpec) -> str:
     key = 'add the key of a row to the split, such as once = "{body.id}"'
     if part_size(route) > 1:
         key = 'give the route the key of a file, such as once = "{source.?sha256.orValue(message.id)}"'
-    return f'{key}; for a daily list whose rows may repeat, give the route once_for = "12h"'
+    return f'{key}. For a daily list whose rows may repeat, give the route once_for = "12h"'

@@ -30,7 +30,7 @@ def check_review_days(config: Config, today: date) -> Iterator[Problem]:
             message = f'the review of route "{name}" was due on {route.review_by}'
             hint = "review it, then set a new date"
         elif route.review_by and review_day(route) is None:
-            message = f'"{route.review_by}" is not a date, so that it is never due'
+            message = f'"{route.review_by}" is not a date, so the review is never due'
             hint = "write it as YYYY-MM-DD"
         else:
             continue
@@ -46,7 +46,7 @@ def check_source_sunsets(config: Config, today: date) -> Iterator[Problem]:
             if source.sunset >= today:
                 code = "W356"
                 text = f"accepts messages until {source.sunset} only"
-                hint = "esb report names its callers"
+                hint = "notify its callers, which esb report lists"
             else:
                 code = "W357"
                 text = f"ended on {source.sunset}"

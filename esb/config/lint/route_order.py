@@ -92,15 +92,15 @@ def _check_turns(graph: RouteGraph, route: RouteSpec, diagnostics: Diagnostics) 
     place = _order_place(route)
     if circle := graph.paths(graph.following(route.name)).get(route.name):
         message = f"{prefix}its messages come back ({' -> '.join([route.name, *circle])}) and would wait for themselves"
-        diagnostics.add(place, "E784", message, "write order_by in a route before the circle")
+        diagnostics.add(place, "E784", message, "move order_by to a route before the circle")
     for here in graph.reached([route.name]):
         for step in filter(_holds_messages, here.do):
             name = f"{step.component.name} of route {here.name}"
             if step.effect.body == "same":
                 message = f"{prefix}{name} waits for later messages, which order_by holds back"
-                diagnostics.add(place, "E784", message, "write order_by in a route after that step")
+                diagnostics.add(place, "E784", message, "move order_by to a route after that step")
             elif here is route:
-                message = f"{prefix}order_by ends at {name}"
+                message = f"{prefix}order_by ends at {name}, so messages can overtake each other after that step"
                 diagnostics.warn(place, "W785", message, "send its result to another route with order_by")
 
 
@@ -157,7 +157,10 @@ def _check_ways(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> N
             message = f"{fault} {whose}"
             key = _key_at_arrival(target, way) or asked
         elif target.overwrites is not None and not way.is_aside and _waits_for_nodes(config, route, ways):
-            fault = "a later message can overtake one that waits for the other nodes at once, in spite of the order"
+            fault = (
+                "a later message can overtake one that waits for the other nodes to check its once key, "
+                "in spite of the order"
+            )
             message = f"{fault} of target {target.name}"
             key = _key_at_arrival(target, way)
         elif asked and not (target.keeps_order or way.is_aside or "ordered" in target.traits):
@@ -195,7 +198,10 @@ def _check_shared_places(config: Config, diagnostics: Diagnostics) -> None:
         is_waived = all(name and config.routes[name].is_unordered for name in routes)
         is_sent = any(name in guards and not way.is_aside for name, way in ways)  # not only a saga and its undo
         if len(used) > 1 and is_sent and not is_waived and (len(routes) > 1 or "" in routes):
-            message = f'targets "{used[0].name}" and "{used[1].name}" change one place, and have no common order'
+            message = (
+                f'targets "{used[0].name}" and "{used[1].name}" change one place, and have no common order. '
+                "Their deliveries can overtake each other"
+            )
             hint = f"send to both from one route with order_by, {_ANY_ORDER}"
             diagnostics.warn(used[1].place, "W784", message, hint, key=True)
 
@@ -273,5 +279,5 @@ def _hint(route: RouteSpec, way: Way, key: str | None, asked: str | None) -> str
         return f"move what follows {holding.component.name} into another route with {line}, {_ANY_ORDER}"
     if key and key != asked and "body" in key and find_split(route) is not None:
         return f"write {line} beside its split, {_ANY_ORDER} in [route.{route.name}]"
-    more = "" if key else ', better a key of the message as it arrives, such as "{body.id}"'
+    more = "" if key else ' (or better, a key of the message as it arrives, such as "{body.id}")'
     return f"write {line} in [route.{route.name}]{more}, {_ANY_ORDER}"

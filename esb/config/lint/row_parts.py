@@ -94,7 +94,7 @@ def _way_to_share(target: TargetSpec) -> str:
     if "rows" in target.traits and not target.sends_all_ready and target.has_default_concurrency:
         return (
             'add a text column with a unique index to the table and write id_column = "COLUMN", or write upsert, so '
-            "that rows can share a transaction and a crash writes none twice; or write concurrency = 8 to keep single "
+            "that rows can share a transaction and a crash writes none twice. Or write concurrency = 8 to keep single "
             "transactions"
         )
     return ""

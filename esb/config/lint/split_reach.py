@@ -29,7 +29,7 @@ def check_split_reach(config: Config, route: RouteSpec, diagnostics: Diagnostics
         return
     for name, text in split.options.carry.items():
         if path.startswith(f"{text.strip()}."):
-            message = f"{prefix}carry copies {text.strip()} with all parts into each part"
+            message = f"{prefix}carry copies {text.strip()} into each part, although it contains all the parts"
             hint = f"carry single fields, such as {text.strip()}.NAME"
             diagnostics.warn((*split.place, "carry", name), "W953", message, hint)
 

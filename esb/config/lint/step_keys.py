@@ -20,7 +20,10 @@ def check_step_keys(route: RouteSpec, diagnostics: Diagnostics) -> None:
     split = find_split(route)
     if split is not None and split.condition is not None:
         for step in (step for step in route.do if joins_parts(step) and step.condition is None):
-            message = f"{message_prefix(step.place)}a message that skips the split is quarantined here"
+            message = (
+                f"{message_prefix(step.place)}a message that skips the split is quarantined here, "
+                "because this step joins only parts"
+            )
             diagnostics.warn(step.place, "W952", message, "add if = 'has(part.index)'")
 
 

@@ -19,7 +19,7 @@ from esb.errors import ExpressionError
 from esb.expressions.program import Program
 from esb.plugin.option_types import Expression
 
-_DUPLICATE_HINT = 'remove one; for two deliveries write one of them as { target = "NAME", do = [...] }'
+_DUPLICATE_HINT = 'remove one. If two deliveries are meant, write one of them as { target = "NAME", do = [...] }'
 
 _HINT: Final = "name a target that responds, or send to this one with to"
 
@@ -194,7 +194,10 @@ def _check_passed_request(config: Config, route: RouteSpec, to: RecipientSpec, d
     if target is None or "passes requests" not in target.traits:
         return
     if route.from_route or not all("passes requests" in source.traits for source in route.sources):
-        message = f'target "{target.name}" passes a request on, and route "{route.name}" has no source with a prefix'
+        message = (
+            f'target "{target.name}" passes a request on, '
+            f'and route "{route.name}" has a source that is not an HTTP source with a prefix'
+        )
         diagnostics.add(to.place, "E120", message, 'write from = { http = "* /PREFIX/{rest...}" }')
 
 
@@ -309,7 +312,10 @@ def check_accepted_outages(config: Config, diagnostics: Diagnostics, expressions
         if program is None or not program.reads("status"):
             continue
         if found := [str(status) for status in unclassified if accepts_status(program, status)]:
-            message = f'target "{target.name}": ok is true for {", ".join(found)}, so such a message is lost'
+            message = (
+                f'target "{target.name}": ok is true for {", ".join(found)}, '
+                "so a message that fails with such a status counts as delivered and is lost"
+            )
             hint = "name the statuses of a success: status in [200, 201] && ..."
             diagnostics.warn((*target.place, "ok"), "W315", message, hint)
 

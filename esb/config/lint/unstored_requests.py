@@ -38,15 +38,15 @@ def _check_source(config: Config, route: RouteSpec, source: SourceSpec, diagnost
     if lost := sorted(named_logins(config, route) - passed_logins(config, route) - _set_headers(config, route)):
         hint = f"{_KEEP}, since a login is never stored"
         hint = (
-            "an auth of the source or target uses this header; remove it from pass_headers"
+            "remove it from pass_headers, because an auth of the source or target uses this header"
             if source.auth or is_unstored
             else hint
         )
         diagnostics.warn(source.place, "W790", f"{name}: the caller's {' and '.join(lost)} cannot be passed on", hint)
     is_unasked = "passes requests" in source.traits and "keep" not in written_keys(config, source.place)
     if is_unasked and not config.bus.encrypt and find_reading(config, route).passed_to:
-        hint = 'set [bus] encrypt, or write keep = "all"'
-        message = f"{name} stores each request and response readably, also passwords and tokens"
+        hint = 'set [bus] encrypt, or write keep = "all" to accept that'
+        message = f"{name} stores each request and response unencrypted, including passwords and tokens"
         must_store = any(_needs_of_store(config, route)) or any(_shared_limits(config, route))
         diagnostics.warn(source.place, "W791", message, hint if must_store else f"{_KEEP}, {hint}")
 
@@ -57,7 +57,7 @@ def _check_needs_no_store(config: Config, route: RouteSpec, source: SourceSpec, 
         diagnostics.add((*source.place, "keep"), "E790", f"{name} needs the store: {need}", "remove keep")
     elif shared := next(_shared_limits(config, route), ""):
         message = f'{name} needs the store: the nodes share the limit or concurrency of "{shared}"'
-        hint = "give all sources that send to it keep and the same node, or remove keep"
+        hint = "write keep and the same node in all sources that send to it, or remove keep"
         diagnostics.add((*source.place, "keep"), "E790", message, hint)
 
 
@@ -72,7 +72,10 @@ def _needs_of_store(config: Config, route: RouteSpec) -> Iterator[str]:
         yield "it has once or order_by"
     reading = find_reading(config, route)
     if not reading.belongs_to_callers:
-        yield 'only requests that only read or are only passed on can do without, with reply = "from:..." and no late'
+        yield (
+            "a request can stay out of the store only if it just reads or is just passed on, "
+            'and its source has reply = "from:..." without late'
+        )
     has_onward_edge = any(to.route or to.topic or to.response or to.dead_letters for to in route.recipients)
     if len(reading.routes) > 1 or has_onward_edge:
         yield "it sends to another route"

@@ -39,9 +39,11 @@ def check_whole_lists(config: Config, diagnostics: Diagnostics) -> None:
             diagnostics.warn(target.place, "W785", message, ONE_NODE_HINT, key=True)
     for route in config.routes.values():
         for first, second in islice(_two_writes(config, graph, route), 1):
-            message = f'route "{route.name}": the writes of "{first}" and "{second}" to one table can pass each other'
+            message = (
+                f'route "{route.name}": the writes of "{first}" and "{second}" to one table can overtake each other'
+            )
             hint = (
-                f'give "{second}" replace and remove "{first}"; or ask "{first}" in a step and write order_by = "all" '
+                f'give "{second}" replace and remove "{first}". Or call "{first}" in a step and write order_by = "all" '
                 f'in [route.{route.name}], or order_by = "none" if the order does not matter'
             )
             diagnostics.warn(route.place, "W784", message, hint, key=True)

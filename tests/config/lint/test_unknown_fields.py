@@ -76,7 +76,7 @@ def when(expression: str) -> str:
         ("body.lines[0].price > 1", '10:34 E216 route "a": contract order@1 has no field "price" here; it has qty, sku'),
         ("body.customer.nam == \"x\"", '10:34 W306 route "a": contract order@1 does not define a field "nam" here; did you mean "name"?'),
         ("has(body.totl)", '10:29 E216 route "a": contract order@1 has no field "totl" here; did you mean "total"?'),
-        ("body.total != 5", '10:25 W305 route "a": according to contract order@1 body.total may be missing; then this is false; '),
+        ("body.total != 5", '10:25 W305 route "a": according to contract order@1 body.total may be missing. Then this condition is false; '),
     ],
 )  # fmt: skip
 def test_a_field_that_the_contract_does_not_know_is_reported_at_its_name(

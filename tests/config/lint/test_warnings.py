@@ -51,7 +51,7 @@ def test_a_case_that_can_never_be_true_is_reported_whichever_cases_are_taken() -
     ]\n"""
     expected = (
         'warning {}:30 W365 route "a": case "odd" can never be true: its conditions exclude each other; '
-        "write || if one of them is enough"
+        "correct the conditions, or write || if one of them is enough"
     )
     assert lint_messages(f"{BEGIN}[route.a]\n{READ}{cases}") == [expected.format(11)]
     assert lint_messages(f'{BEGIN}[route.a]\nmatch = "all"\n{READ}{cases}') == [expected.format(12)]
@@ -148,7 +148,7 @@ def test_a_target_that_waits_for_another_route_of_this_bus_is_reported() -> None
         return output(f"{BEGIN}{target}[route.a]\n{READ}to = 'own'\n{inner}")
 
     assert calling("http://localhost:8080/in/{body.id}", "200 after delivered") == [
-        'W323 target "own": it calls route "b" of this bus, which replies after delivery: after an error both retry'
+        'W323 target "own": it calls route "b" of this bus, which replies after delivery. After an error both retry, so the retries multiply'
     ]
     assert calling("http://localhost:8080/in/{body.id}", "202 after stored") == []
     assert calling("http://localhost:8081/in/{body.id}", "200 after delivered") == []

@@ -251,8 +251,8 @@ class BodyFlow:
             )
             self._diagnostics.add(where, "E178", message, f"move this {name} before store_body_over")
         if effect.body == "read" and step.place in self._header_once_places:
-            message = f"{self._prefix}this value of header is only for write"
-            self._diagnostics.add((*step.place, "header"), "E186", message, "write header = true, or false")
+            message = f"{self._prefix}this value of header is only for write, and this step reads"
+            self._diagnostics.add((*step.place, "header"), "E186", message, "write header = true or header = false")
         if effect.body == "written" and "inferred columns" in step.codec_traits and body.may_be_empty:
             self._check_columns(step, where)
         if body.kind in ("bytes", "written"):

@@ -75,7 +75,13 @@ class ContractFlow:
             if is_certain and wanted.is_certain:
                 self._diagnostics.add(place, "E375", message, hint or "correct the map or the contract")
             else:
-                self._diagnostics.warn(place, "W359", message, hint or "such a message is invalid data of this route")
+                self._diagnostics.warn(
+                    place,
+                    "W359",
+                    message,
+                    hint
+                    or "correct the map or the contract, or such a message is treated as invalid data of this route",
+                )
 
     def _accepted_contract(self, to: RecipientSpec) -> tuple[str, str, str]:
         """The contract of the recipient, the recipient, and its owner. The contract is "" when there is none, or
@@ -112,7 +118,7 @@ class ContractFlow:
             return  # reported when the steps are opened
         changes = join_first([f"{change.place} {change.message}" for change in found], MAX_NAMED_FIELDS, "; ")
         if found:
-            hint = "such a message is invalid data of this route"
+            hint = "correct the map or the contract, or such a message is treated as invalid data of this route"
             self._diagnostics.warn(place, "W359", f"{prefix} may break {where}: {changes}", hint)
 
 

@@ -69,7 +69,8 @@ def joined_texts(tree: Any, keys: Keys, rules: TreeRules) -> Iterator[Advice]:
         hint = rules.joined_text(place, function, text) if type(text) is str else None
         if hint:
             message = (
-                f"{'.'.join(place)} gets one string, whose separators are written as escapes, and not its components"
+                f"{'.'.join(place)} gets one string, and not its components. "
+                "The separators in the string are written as escapes"
             )
             yield Advice("W751", message, hint, node.start)
 
@@ -104,5 +105,5 @@ def compared_texts(tree: Any, rules: TreeRules) -> Iterator[Advice]:
                 text = node.value if isinstance(node, Constant) else None
                 hint = rules.joined_text(keys, "==", text) if type(text) is str else None
                 if hint:
-                    message = f"{'.'.join(keys)} has its parts by number, and is never equal to this string"
+                    message = f"{'.'.join(keys)} has numbered components, so it is never equal to this string"
                     yield Advice("W751", message, hint, node.start)

@@ -73,7 +73,7 @@ def check_given_fields(config: Config, diagnostics: Diagnostics, expressions: Ex
             for program in expressions.parse_in_any_scope(text, is_template):
                 for message, hint, offset in given.unknown_in(program, route, place):
                     if place[0] == "map" and hint.startswith("write carry"):
-                        hint = f"the item around this one is outer; or {hint}"
+                        hint = f"write outer for the item around this one, or {hint}"
                     diagnostics.warn(place, "W470", message, hint, offset=max(text.find(program.text), 0) + offset)
 
 
@@ -150,7 +150,9 @@ class GivenFields:
                 elif root in ("part", "parent") and (route.name, place) in self._whole_places:
                     is_shared = (is_guarded or is_conditional) and place in self._part_places
                     if not is_shared:
-                        message = f'route "{route.name}": the message is no part here, so it has no {root}'
+                        message = (
+                            f'route "{route.name}": the message is not a part of a split here, so it has no {root}'
+                        )
                         yield Unknown(message, _KEEP_IN_VARIABLE, path.offsets[0])
 
     def _fields_of(self, route: RouteSpec) -> Fields:
@@ -210,7 +212,7 @@ def _find_unknown(root: str, path: FieldPath, known: Iterable[Keys]) -> Unknown 
 
 def _hint(root: str, name: str, names: set[str]) -> str:
     if root == "source" and name in _CALLER_FIELDS:
-        return 'a source has it with auth = "NAME"'
+        return 'add auth = "NAME" to the source, which then gives this field'
     if names or root in ("source", "var"):
         return suggest_name(name, names)
     return "only the parts of a split have it" if root == "part" else f"write carry = {{ {name} = '...' }} in a split"

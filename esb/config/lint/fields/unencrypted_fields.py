@@ -61,7 +61,7 @@ class UnencryptedFields:
 
     def _warning(self, place: Place, target: str, labels: Sequence[str]) -> Problem:
         message = f'{place[0]} "{place[1]}": target "{target}" gets {join_first(labels, MAX_NAMED_FIELDS)}'
-        hint = "use TLS, or tokenize, encrypt, hash or remove such fields before"
+        hint = "use TLS, or tokenize, encrypt, hash or remove such fields before they are sent"
         return self._config.locate(place, Problem("W680", f"{message} without TLS", hint, severity="warning"))
 
     def _follow_route(self, route: RouteSpec | None, state: Classified, through: tuple[str, ...]) -> None:

@@ -248,7 +248,9 @@ class FieldAccessChecker:
                 return
             if last and field_path.negated and not field_path.guarded and not field.least:
                 path = "body" + "".join(field_text(part) for part in field_path.keys)
-                message = f"{located.prefix}according to {body.origin} {path} may be missing; then this is false"
+                message = (
+                    f"{located.prefix}according to {body.origin} {path} may be missing. Then this condition is false"
+                )
                 hint = f"write !has({path}) || ... if it should be true then, or has({path}) && ... if not"
                 self._diagnostics.warn(located.place, "W305", message, hint, offset=begin + offset)
             shape = field.shape

@@ -77,10 +77,11 @@ def _check_read(
         code = "100.200" if mark == "," else "100,200"
         columns = f"columns without a type{f' ({named})' if named else ''}"
         message = (
-            f"{message_prefix(read.place)}{columns} can be taken for thousands, so a code such as {code} is refused"
+            f"{message_prefix(read.place)}{columns} may hold numbers with a thousands separator. "
+            f"A code such as {code} looks like one, and is refused"
         )
         hint = f'write types = {{ {untyped[-1] or "NAME"} = "text" }} for codes and words, and "decimal" for numbers'
-        hint += "" if named else "; for a file of only numbers, list its columns too"
+        hint += "" if named else ". If the file has only numbers, list its columns too"
         if doubt:
             message = f"{message_prefix(read.place)}in {columns} {doubt[0]}"
             hint = doubt[1]
@@ -95,7 +96,10 @@ def _doubt_without_mark(read: StepSpec, writes: Sequence[StepSpec], has_table: b
         hint = 'write types = { NAME = "text" } for codes and "decimal" for numbers, or text_columns at the write'
         return "a text cell such as 1.10 gets the decimal comma", hint
     if has_table and read.options.codec_options.get("delimiter") == ";":
-        return "the table takes 1.250 for a fraction", 'write decimal = "," if that is 1250, else decimal = "."'
+        return (
+            "the table reads 1.250 as a fraction, although it may mean 1250",
+            'write decimal = "," if that is 1250, else decimal = "."',
+        )
     return None
 
 

@@ -33,7 +33,10 @@ def check_idle_spellings(config: Config, diagnostics: Diagnostics, expressions: 
                 is_idle[*write.place, key] = is_idle.get((*write.place, key), True) and not is_typed
     for place in (place for place, idle in is_idle.items() if idle):
         kind = _KINDS[str(place[-1])]
-        message = f"{message_prefix(place)}{place[-1]} has no effect: no value has the type {kind}, and strings stay"
+        message = (
+            f"{message_prefix(place)}{place[-1]} has no effect: no value has the type {kind}, "
+            "and strings stay as they are"
+        )
         hint = f'write types = {{ NAME = "{kind}" }} or a shape at the read'
         diagnostics.warn(place, "W309", message, hint, key=True)
 

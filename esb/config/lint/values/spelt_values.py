@@ -31,7 +31,7 @@ Bodies = Mapping[tuple[str, Place], BodyState]
 _LIST_FUNCTIONS: Final = frozenset(
     ("sum", "sort", "distinct", "flatten", "join", "first", "last", "same", "take", "avg")
 )
-_TO_FORMAT_2: Final = "or change to esb = 2"
+_TO_FORMAT_2: Final = "Or change to esb = 2"
 
 
 def check_spelt_values(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker, seen: Bodies) -> None:
@@ -64,7 +64,9 @@ def _writes_own_days(route: RouteSpec, config: Config) -> bool:
 
 
 def _day_in_format_2(node: Any) -> Advice:
-    message = "this date is written as the string 2026-12-24; in format 2 the writer spells it as its format does"
+    message = (
+        "this date is written as the string 2026-12-24. With esb = 2 it is written as the output format spells dates"
+    )
     return Advice("W451", message, "formatDate(x, FORMAT) gives the same string in both formats", node.start)
 
 
@@ -152,7 +154,7 @@ class Operators:
     def _check_division(self, node: Call) -> Iterator[Advice]:
         if not is_cel_arithmetic(node) and all(map(self._may_be_whole, node.arguments)):
             one, other = (source_text(side, self._text) for side in node.arguments)
-            hint = f"write decimal({one}) / {other}, or int({one}) / int({other}) to drop it; {_TO_FORMAT_2}"
+            hint = f"write decimal({one}) / {other}, or int({one}) / int({other}) to drop it. {_TO_FORMAT_2}"
             yield Advice("W400", "/ drops the remainder when both numbers are whole: 10 / 4 is 2", hint, node.start)
 
     def _may_be_whole(self, node: Any) -> bool:
@@ -170,7 +172,7 @@ class Operators:
             return
         one, other = (source_text(side, self._text) for side in node.arguments)
         if all(_is_field(side) or _is_number_text(side) for side in node.arguments):
-            hint = f"write decimal({one}) {node.name} decimal({other}), or string() for characters; {_TO_FORMAT_2}"
+            hint = f"write decimal({one}) {node.name} decimal({other}), or string() for characters. {_TO_FORMAT_2}"
             message = f"{node.name} compares these strings character by character: 1000.00 is less than 500.00"
             yield Advice("W400", message, hint, node.start)
         elif _is_field(lower) and not self._is_guarded(lower):

@@ -79,14 +79,17 @@ def _text_or_list_advice(node: Call, names: Names) -> Advice:
 def _loop_advice(node: Macro, names: Names, variables: Iterable[str], *, is_element: bool) -> Iterator[Advice]:
     text = spelling(node.operand)
     if is_element and only_copies(node):
-        message = f"this can list the names in a single {text}, but the elements when it repeats"
+        message = f"this lists the field names if {text} comes once, but its elements when it repeats"
         yield Advice("W752", message, loop_hint(text), node.start)
     elif (
         node.name in LOOP_FORMS and node.name not in ("transformMap", *FOLDS) and depends_on_variable_name(node, names)
     ):
         is_guessed = is_element or loop_use(node)["as_index"]
         if is_guessed and not any(index_findings(node, variables)):
-            message = f"if {text} comes once, the name {node.variables[0]} decides whether its fields are walked"
+            message = (
+                f"if {text} comes once, the name {node.variables[0]} decides whether the loop goes over its "
+                "fields or over a list of one"
+            )
             yield Advice("W752", message, loop_hint(text), node.start)
 
 
