@@ -118,12 +118,12 @@ def find_config(given: Path | None, environ: Mapping[str, str]) -> Path:
         place = named / "routes.toml" if named.is_dir() else named
         if place.is_file():
             return place
-        hint = f"this is the path from {'-f' if given is not None else variable}"
+        hint = f"this is the path from {'-f' if given is not None else variable}. Correct it there"
         raise ConfigError(Problem("E103", f"configuration not found: {place}", hint))
     for place in (Path("routes.toml"), SYSTEM_WIDE):
         if place.is_file():
             return place
-    hint = f"{SYSTEM_WIDE} does not exist either; create one with esb init shop, or name one with -f or ESB_CONFIG"
+    hint = f"{SYSTEM_WIDE} does not exist either. Create one with esb init shop, or name one with -f or ESB_CONFIG"
     raise ConfigError(Problem("E103", "there is no routes.toml here", hint))
 
 

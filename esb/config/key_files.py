@@ -77,7 +77,7 @@ def parse_expiry(text: str) -> float:
     try:
         parsed = read_moment(text)
     except ValueError:
-        raise ValueError(f"{shown(text)} is not a date; write {_suggest_date(text)}") from None
+        raise ValueError(f"{shown(text)} is not a date. Write {_suggest_date(text)}") from None
     parsed = parsed if parsed.tzinfo is not None else parsed.replace(tzinfo=UTC)
     return parsed.timestamp() + (86_400 if len(text) <= len("2027-01-31") else 0)
 

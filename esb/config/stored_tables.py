@@ -49,7 +49,7 @@ def read_all_stored(data: Path) -> dict[str, StoredTable]:
             except FileNotFoundError:
                 continue
             except (OSError, msgspec.DecodeError) as error:
-                hint = "remove its folder: the next start writes it again from the store"
+                hint = "remove its folder. The next start writes it again from the store"
                 raise ConfigError(Problem("E350", f"{path} cannot be read: {error}", hint)) from None
     return found
 

@@ -132,8 +132,8 @@ def test_fractions_of_the_configuration_are_exact_and_dates_are_texts() -> None:
 
 def test_namespaces_are_prefixes_with_texts() -> None:
     assert errors(HEAD + '[namespaces]\no = "urn:o"\nxmlns = "x"\n"a b" = "x"\np = 5\n') == [
-        '6:1 E114 "xmlns" cannot be a prefix; a prefix begins with a letter; xml and xmlns are reserved',
-        '7:1 E114 "a b" cannot be a prefix; a prefix begins with a letter; xml and xmlns are reserved',
+        '6:1 E114 "xmlns" cannot be a prefix; begin the prefix with a letter. The prefixes xml and xmlns are reserved',
+        '7:1 E114 "a b" cannot be a prefix; begin the prefix with a letter. The prefixes xml and xmlns are reserved',
         '8:5 E112 the namespace of "p" must be a string; write o = "urn:example:order"',
     ]
 
@@ -267,7 +267,7 @@ LOGINS = {
     '[auth.x]\noauth2 = "https://x/token"\nidd = "me"\nsecret = "env:X"': ("6:1 E110", 'did you mean "id"?'),
     '[auth.x]\napi-key = "abc"': ("5:11 E170", "api-key needs a file with the keys"),
     "[auth.x]\nbearer = 5": ("5:10 E112", '"bearer" must be a string'),
-    '[auth.x]\nscope = "x"': ("4:7 E171", "has no login method; it has exactly one of bearer"),
+    '[auth.x]\nscope = "x"': ("4:7 E171", "has no login method; write exactly one of bearer"),
     '[auth.x]\nbearer = "secret:a"\nbasic = true': ("4:7 E171", "has bearer and basic"),
 }  # fmt: skip
 

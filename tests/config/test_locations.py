@@ -36,9 +36,11 @@ def test_a_missing_configuration_is_reported_with_what_to_do(tmp_path: Path, mon
     monkeypatch.setattr(file_paths, "SYSTEM_WIDE", tmp_path / "etc.toml")
     with pytest.raises(ConfigError, match="E103 there is no routes.toml here"):
         file_paths.find_config(None, {})
-    with pytest.raises(ConfigError, match="configuration not found: nowhere.toml. Hint: this is the path from -f"):
+    with pytest.raises(
+        ConfigError, match="configuration not found: nowhere.toml. Hint: this is the path from -f. Correct it there"
+    ):
         file_paths.find_config(Path("nowhere.toml"), {})
-    with pytest.raises(ConfigError, match="this is the path from ESB_TABLE"):
+    with pytest.raises(ConfigError, match="this is the path from ESB_TABLE. Correct it there"):
         file_paths.find_config(None, {"ESB_TABLE": "nowhere.toml"})
 
 

@@ -122,7 +122,7 @@ class AvroSchema:
     def _parse_fields(self, schema: Mapping[str, Any], namespace: str) -> tuple[AvroField, ...]:
         fields = schema.get("fields")
         if not isinstance(fields, list) or not all(isinstance(field, dict) and "name" in field for field in fields):
-            raise ValueError(f'the fields of "{schema.get("name")}" are no list of fields')
+            raise ValueError(f'the fields of "{schema.get("name")}" are not a list of fields')
         for field in fields:
             if "type" not in field:
                 raise ValueError(f'field "{field["name"]}" has no type')
@@ -147,7 +147,7 @@ class AvroSchema:
 def _parse_symbols(schema: Mapping[str, Any]) -> tuple[str, ...]:
     symbols = schema.get("symbols")
     if not isinstance(symbols, list) or not all(isinstance(one, str) and _NAME.fullmatch(one) for one in symbols):
-        raise ValueError(f'the symbols of "{schema["name"]}" are no list of names')
+        raise ValueError(f'the symbols of "{schema["name"]}" are not a list of names')
     return tuple(symbols)
 
 

@@ -261,7 +261,7 @@ class FieldChecker:
     def check(self, message: Message, formats: bool, /) -> list[Problem]:
         body = message.body
         if type(body) is bytes:
-            text = "a field list needs the fields of the body; add a read before the check"
+            text = "a field list needs the fields of the body. Add a read before the check"
             raise MessageError(text, code="M280", place="body")
         if self._has_body_prefix or self._whole_names:
             variant = self._variant_for(body)

@@ -123,7 +123,7 @@ class FieldListParser:
             self._diagnostics.add(("field",), "E112", "field must be a section", "write [field]", key=True)
             return None
         if not (fields or head.rule or "others" in self._content):
-            message = "the contract is empty, so every message would keep it"
+            message = "the contract is empty, so every message would pass it"
             self._diagnostics.add((), "E233", message, "write its fields under [field]")
         lines = []
         places = []

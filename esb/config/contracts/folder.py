@@ -98,7 +98,7 @@ class ContractFolder:
     def _unused_rules(self, contract: Contract) -> tuple[Problem, ...]:
         """Warns of Schematron that has the name of a contract of another kind."""
         files = (self.folder / f"{contract.name}{suffix}" for suffix in SCHEMATRON_SUFFIXES if contract.kind != "sch")
-        hint = "give the rules a name and a check of their own"
+        hint = "give the file of the rules another name, and add a check step for it"
         return tuple(
             Problem("W424", f"{file.name} is not checked, only {contract.files[0].name}", hint, severity="warning")
             for file in files
@@ -124,7 +124,7 @@ class ContractFolder:
             similar = get_close_matches(
                 name, [file.stem for file in self.folder.glob("*.toml") if "@" not in file.name], 1
             )
-            hint = f'did you mean "{similar[0]}"?' if similar else 'write NAME@VERSION, "partner-order@1"'
+            hint = f'did you mean "{similar[0]}"?' if similar else 'write NAME@VERSION, such as "partner-order@1"'
             raise OptionError("", f'"{name}" is not a contract', hint, code="E232")
         files = contract_files(self.folder, name)
         if not files:

@@ -125,7 +125,7 @@ class JsonChecker:
     def check(self, message: Message, formats: bool, /) -> list[Problem]:
         if type(message.body) is bytes:
             raise MessageError(
-                "a JSON Schema needs the fields of the body; add a read before the check",
+                "a JSON Schema needs the fields of the body. Add a read before the check",
                 code="M280",
                 place="body",
             )

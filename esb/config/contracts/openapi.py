@@ -45,12 +45,12 @@ def dialect_of(tree: Any) -> Dialect | None:
     if not isinstance(tree, Mapping):
         return None
     if "swagger" in tree:
-        raise ValueError(f"it is Swagger {tree['swagger']}; OpenAPI 3.0 and 3.1 are read")
+        raise ValueError(f"it is Swagger {tree['swagger']}, and esb reads only OpenAPI 3.0 and 3.1")
     if "openapi" not in tree:
         return "json" if "$schema" in tree or "$id" in tree else None
     version = str(tree["openapi"])
     if not version.startswith(("3.0", "3.1")):
-        raise ValueError(f"it is OpenAPI {one_line(version, 20)}; 3.0 and 3.1 are read")
+        raise ValueError(f"it is OpenAPI {one_line(version, 20)}, and esb reads only 3.0 and 3.1")
     return "3.0" if version.startswith("3.0") else "json"
 
 

@@ -56,7 +56,7 @@ class ProtoSchema:
         try:
             compiled = compile_proto(reader.read(file.name, "PROTOBUF"))
         except ImportError as error:
-            raise ValueError(f"its libraries are missing; {install_hint('protobuf')}") from error
+            raise ValueError(f"its libraries are missing. Hint: {install_hint('protobuf')}") from error
         self.files = [file, *reader.files[1:]]
         self.root = next(iter(compiled.message_types_by_name.values()), None)
         if self.root is None:

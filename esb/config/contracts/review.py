@@ -86,12 +86,17 @@ def _check_samples(
             )
             continue
         if kind == "bad" and not found:
-            yield _file_problem(file, "E373", f"this bad sample is valid for contract {name}", "correct one of them")
+            yield _file_problem(
+                file, "E373", f"this bad sample is valid for contract {name}", "correct the sample or the contract"
+            )
         if kind == "good":
             for problem in found:
                 message = f"{problem.place}: {problem.message}" if problem.place else problem.message
                 yield _file_problem(
-                    file, "E373", f"this good sample breaks contract {name}: {message}", "correct one of them"
+                    file,
+                    "E373",
+                    f"this good sample breaks contract {name}: {message}",
+                    "correct the sample or the contract",
                 )
 
 
@@ -126,7 +131,7 @@ def _check_sunsets(policy: VersionPolicy, name: str, diagnostics: Diagnostics, t
             continue
         if spec.sunset >= today:
             message = f"{name}@{version} is accepted until {spec.sunset} only"
-            diagnostics.warn(place, "W356", message, "notify the senders that still use it; the log has their names")
+            diagnostics.warn(place, "W356", message, "notify the senders that still use it. The log has their names")
         else:
             message = f"{name}@{version} ended on {spec.sunset}: its messages are rejected"
             diagnostics.warn(place, "W357", message, f"remove [version.{version}], or set a later date")
@@ -148,9 +153,13 @@ def _check_compatibility(policy: VersionPolicy, names: Sequence[str], folder: Pa
                 relation = f"{direction} compatible with {old}: {change.place} {change.describe()}"
                 if change.is_certain:
                     message = f"{new} is not {relation}"
-                    diagnostics.add(("compat",), "E374", message, "correct it, or use another name for the contract")
+                    diagnostics.add(
+                        ("compat",), "E374", message, "correct the new version, or use another name for the contract"
+                    )
                 else:
-                    diagnostics.warn(("compat",), "W358", f"{new} may not be {relation}", "compare both yourself")
+                    diagnostics.warn(
+                        ("compat",), "W358", f"{new} may not be {relation}", "compare the two versions by hand"
+                    )
 
 
 def find_incompatibilities(

@@ -155,7 +155,7 @@ class SchemaBundle:
         if "$ref" in schema:
             return {"$ref": schema["$ref"]}  # OpenAPI 3.0 ignores the keywords beside it
         if later := sorted(_ONLY_JSON_SCHEMA & set(schema)):
-            raise ValueError(f'OpenAPI 3.0 has no "{later[0]}"; it came with openapi: 3.1.0')
+            raise ValueError(f'OpenAPI 3.0 has no "{later[0]}", which needs openapi: 3.1.0')
         converted = dict(schema)
         if converted.pop("nullable", False) is True and isinstance(converted.get("type"), str):
             converted["type"] = [converted["type"], "null"]

@@ -100,7 +100,7 @@ class LxmlTransform(etree.Resolver):
     def __init__(self, sheet: Stylesheet) -> None:
         super().__init__()
         if found := sheet.later_feature() or sheet.foreign_code():
-            raise ValueError(f'XSLT 1.0 lacks {found}; XPath 2.0 needs queryBinding="xslt2"')
+            raise ValueError(f'XSLT 1.0 lacks {found}. For XPath 2.0 write queryBinding="xslt2"')
         self._texts = {str(file): etree.tostring(root) for file, root in sheet.files.items()}
         self._lock = Lock()
         with ThreadPoolExecutor(1) as thread:  # a stylesheet writes to the memory of the thread that has compiled it
@@ -145,7 +145,7 @@ class SchematronChecker:
                 raise
             return [Problem("M432", f"the rules cannot be applied: {error}", place="body")]
         if report.tag != f"{SVRL}schematron-output":
-            return [Problem("M432", "the rules cannot be applied: their result is no report in SVRL", place="body")]
+            return [Problem("M432", "the rules cannot be applied: their result is not an SVRL report", place="body")]
         findings = list(report.iter(f"{SVRL}failed-assert", f"{SVRL}successful-report"))
         if not findings and self._is_other_kind(root, report):
             text = f"no rule applies to a document with the root {one_line(root.tag, 200)}"

@@ -85,7 +85,9 @@ class UnusedLines:
         self._until_next = COMPARE_EVERY
         body = message.body
         fields = self._root.subfields
-        findings = [f"{field_path(path)} is spelled otherwise in the message" for path in _misspelled(self._root, body)]
+        findings = [
+            f"{field_path(path)} is spelled differently in the message" for path in _misspelled(self._root, body)
+        ]
         if not findings and fields and body and type(body) is dict and body.keys().isdisjoint(fields):
             findings = ["the message has none of its fields"]
         if not message.route:
@@ -99,7 +101,9 @@ class UnusedLines:
         self._skips[name] += 1
         if self._skips[name] == MAX_SKIPS and name not in self.applied:
             fields = ", ".join(sorted(rule.program.fields))
-            self._log(f'the rule "{name}" has applied to none of {MAX_SKIPS} messages; each lacks one of {fields}')
+            self._log(
+                f'the rule "{name}" has applied to none of {MAX_SKIPS} messages, because each lacks one of {fields}'
+            )
 
     def take(self) -> LineCounts | None:
         """Returns the counts since the last call, and begins again at zero."""
@@ -149,7 +153,7 @@ def _misspelled_columns(field: Field, in_rules: Mapping[str, Severity | None], c
             continue
         others = (column for column in columns if name in in_rules or column not in field.subfields)
         if column := next((other for other in others if _is_misspelling(name, other)), ""):
-            text = f"is not checked, because its column is spelled {shown(column)}; correct one of the names"
+            text = f"is not checked, because its column is spelled {shown(column)}. Correct one of the names"
             yield Problem("M370", text, place=field_path((*field.path, name)), severity=severity or "error")
 
 

@@ -170,7 +170,7 @@ class VersionedContract(Contract):
         if version.sunset is None or day <= version.sunset:
             return []
         newest = self.versions[0].contract.name
-        return [Problem("M372", f"{version.contract.name} ended on {version.sunset}; send {newest}", place="body")]
+        return [Problem("M372", f"{version.contract.name} ended on {version.sunset}. Send {newest}", place="body")]
 
     def has_misplaced_element(self, document: bytes) -> bool:
         return all(version.contract.has_misplaced_element(document) for version in self.versions)

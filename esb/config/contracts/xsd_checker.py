@@ -52,9 +52,9 @@ def xsd_contract(name: str, file: Path) -> Contract:
     hint = "remove it if the schema means the same without it, and write other rules in Schematron"
     warnings = [Problem("W423", later, hint, severity="warning")] if later else []
     for owner, location in files.shadowed:
-        message = f"{owner} refers to {location}, which is beside it and also in contracts/; the one beside it is used"
+        message = f"{owner} refers to {location}, which is beside it and also in contracts/. The one beside it is used"
         warnings.append(
-            Problem("W425", message, f"write ./{location}, or the way to the other one", severity="warning")
+            Problem("W425", message, f"write ./{location}, or the path of the other one", severity="warning")
         )
     order = ElementOrder(files.schemas, files.roots)
     return Contract(name, "xsd", files.files, XsdChecker(schema, order.shape, files), order, warnings)
@@ -131,8 +131,8 @@ def xml_bytes(message: Message, language: str = "an XML Schema") -> bytes:
         return body
     if not TREE_RULES[message.format].xml:
         origin = f"read as {message.format}" if message.format else "made by a map"
-        hint = 'add { write = "xml" } before the check'
-        raise MessageError(f"{language} needs XML, but the body is {origin}; {hint}", code="M233", place="body")
+        hint = 'Add { write = "xml" } before the check'
+        raise MessageError(f"{language} needs XML, but the body is {origin}. {hint}", code="M233", place="body")
     if not message.changed:
         return message.raw
     written: bytes = message.codec.encode(message.untyped_body(), message.memory)

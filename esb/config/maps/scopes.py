@@ -171,7 +171,7 @@ def _fields_below_item(tree: Any) -> Names:
 def _no_list_error(text: str) -> ExpressionError:
     path = text.removeprefix("body.")
     paths = "..." if path == text or "(" in path else f'"{path}"'
-    return ExpressionError(f"each needs a list; declare it with arrays = [{paths}] at the read", text=text)
+    return ExpressionError(f"each needs a list. Declare it with arrays = [{paths}] at the read", text=text)
 
 
 def _grouped(items: Sequence[Any], by: Sequence[Program], scope: ItemScope) -> list[list[Any]]:
@@ -263,7 +263,7 @@ def _evaluate_list(program: Program, scope: Scope) -> Any:
         if error.field == rules.messages and rules.is_one_message(error.owner):
             return [error.owner]
         if similar := find_similar_name(str(error.field), error.owner, names[-1] if names else ""):
-            text = f'{error.place} is missing; did you mean "{similar:.80}"?'
+            text = f'{error.place} is missing. Hint: did you mean "{similar:.80}"?'
             raise MissingField(text, text=error.text, offset=error.offset, place=error.place) from None
         if names == ("body",):
             refuse_member(rules, error.owner, str(error.field), error.place)

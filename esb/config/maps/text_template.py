@@ -84,7 +84,7 @@ class TextTemplate:
         scope: Callable[[Message], Mapping[str, Any]],
     ) -> None:
         if len(text) > MAX_TEMPLATE_CHARACTERS:
-            raise OptionError("", f"a template of over {MAX_TEMPLATE_CHARACTERS} characters", code="E822")
+            raise OptionError("", f"the template has over {MAX_TEMPLATE_CHARACTERS} characters", code="E822")
         self.programs: list[Program] = []
         self.warnings: list[Problem] = []
         self._format = format
@@ -135,9 +135,13 @@ class TextTemplate:
         if end is not None and end.kind == "else":
             otherwise, end = self._compile(depth, has_item=has_item)
         if end is None or end.kind != "end":
-            raise _fault(tag, f"{{{tag.kind} ...}} without its {{end}}", "write {end} behind its last line")
+            raise _fault(tag, f"{{{tag.kind} ...}} without its {{end}}", "write {end} after its last line")
         if places | {self._format.place} != {place}:
-            raise _fault(tag, "the block ends within a tag or quotes, or begins there", "close them in the block")
+            raise _fault(
+                tag,
+                "the block ends within a tag or quotes, or begins there",
+                "open and close the tag or the quotes within the block",
+            )
         program = program.with_all_matches(EVERY) if tag.kind == "each" else program
         return Block(tag.kind, program, nodes, otherwise, self._format.separator, users)
 
@@ -246,5 +250,8 @@ def _joined(texts: Iterator[str], separator: str) -> str:
         parts.append(text)
         size += len(text)
         if size > MAX_TEXT_CHARACTERS:
-            raise MessageError(f"the template makes over {MAX_TEXT_CHARACTERS} characters; split first", code="M215")
+            raise MessageError(
+                f"the template makes over {MAX_TEXT_CHARACTERS} characters. Split the message before this step",
+                code="M215",
+            )
     return separator.join(parts)

@@ -15,7 +15,7 @@ def check_former_names(config: Config, diagnostics: Diagnostics) -> None:
     """
     for name, template in config.templates.items():
         if "was" in template.route:
-            message = f'template "{name}": was belongs to one route'
+            message = f'template "{name}": was cannot be in a template, because it belongs to one route'
             diagnostics.add(("template", name, "route", "was"), "E277", message, "write it in the renamed route")
     made = {f"{name}-dead-letters": f"{target.was}-dead-letters" for name, target in config.targets.items()}
     routes = {name: route.was for name, route in config.routes.items() if route.was != made.get(name)}
@@ -38,14 +38,20 @@ def _find_fault(name: str, former: Mapping[str, str]) -> tuple[str, str] | None:
     """The message and the hint for the `was` of this name; None if it is right."""
     was = former[name]
     if was == name:
-        return "was is its own name", "write the name before the rename, or leave it out"
+        return "was has the present name, not a former one", "write the name before the rename, or leave it out"
     first = next(other for other in former if former[other] == was)
     if first != name:
-        return f'"{first}" also has was = "{was}"', "keep it only in the one that continues with the memory"
+        return (
+            f'"{first}" also has was = "{was}"',
+            "keep was only in the one that takes over the stored state of the old name",
+        )
     chain = [name]
     while was in former and was not in chain:
         chain.append(was)
         was = former[was]
     if was == name:
-        return f"was leads in a circle: {' -> '.join([*chain, name])}", "swap names in two changes, by a third name"
+        return (
+            f"was leads in a circle: {' -> '.join([*chain, name])}",
+            "swap the names in two changes, with a temporary third name",
+        )
     return None

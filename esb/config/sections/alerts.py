@@ -107,7 +107,10 @@ def _check_called_routes(alert: Alert, config: Config, diagnostics: Diagnostics)
             key = _key_for_failures(alert.spec, config.routes[called], config)
             if key:
                 place = ("alert", alert.name, key)
-                message = f"{message_prefix(place)}{key} misses a failed call of route {called}: its caller is held"
+                message = (
+                    f"{message_prefix(place)}{key} misses a failed call of route {called}, "
+                    "because the message is held in the calling route"
+                )
                 diagnostics.warn(place, "W721", message, f'let an alert with quarantined watch route "{caller}"')
                 return
 
@@ -152,7 +155,7 @@ def _alert_mistakes(spec: AlertSpec, given: Mapping[str, Any]) -> Iterator[Mista
 
 def _channel_mistakes(channel: Channel, given: Mapping[str, Any]) -> Iterator[Mistake]:
     if len(channel.kinds) != 1:
-        yield (), f"it needs exactly one of {' '.join(CHANNEL_KINDS)}", "write one [notify.NAME] for each way"
+        yield (), f"it needs exactly one of {' '.join(CHANNEL_KINDS)}", "write one [notify.NAME] for each of them"
         return
     kind = channel.kinds[0]
     for key, kinds in _KINDS_OF_KEY.items():

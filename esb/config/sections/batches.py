@@ -56,7 +56,7 @@ def _check_envelope(context: ParseContext, batch: BatchSpec, place: Place, *, ha
         context.report_invalid((*place, "envelope"), f"the envelope is invalid: {error}", hint)
         return
     if has_form and (envelope.is_xml or batch.form != "json-array"):
-        context.report_invalid((*place, "as"), "the envelope decides how the bodies are joined", "leave as out")
+        context.report_invalid((*place, "as"), "the envelope decides how the bodies are joined", "remove the key as")
 
 
 def _check_keys(context: ParseContext, batch: BatchSpec, place: Place) -> None:
@@ -85,7 +85,7 @@ def _with_counter(context: ParseContext, batch: BatchSpec, place: Place) -> Batc
             return replace(batch, counter=True)
         message = (
             f"{message_prefix(place)}a batch of interchanges that have references gets a hash as its control number: "
-            "these do not ascend, and may repeat"
+            "such numbers do not ascend, and may repeat"
         )
         context.diagnostics.warn(place, "W800", message, "add counter = true, or counter = false to keep them")
     return batch

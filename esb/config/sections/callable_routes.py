@@ -96,7 +96,10 @@ def _warn_of_group(
     message waits in a group.
     """
     if called.call_reply.kind != "from" and not _can_reply(config, called):
-        message = f'route "{caller.name}": route "{called.name}" replies only behind a group, for which no call waits'
+        message = (
+            f'route "{caller.name}": route "{called.name}" replies only after a step that gathers, '
+            "and a call does not wait for that"
+        )
         diagnostics.warn(place, "W625", message, "put the reply before the step that gathers")
 
 

@@ -37,12 +37,13 @@ def with_class_retention(config: Config, contracts: Path, diagnostics: Diagnosti
         used.add(name)
         if name in by_class and name not in classes[route.name] and _is_longer(route.retain, by_class[name]):
             message = (
-                f'route "{route.name}": the limit for {name} does not apply: only a copy or request has {contract}'
+                f'route "{route.name}": the limit for {name} does not apply, '
+                f"because {contract} is checked only for a copy or a request"
             )
             hint = f"add a check with a contract that has the class, or give the route retain with the times of {name}"
             diagnostics.warn(route.place, "W810", message, hint, key=True)
     for name in sorted(by_class.keys() - used):
-        message = f"no route has data of the class {name}"
+        message = f"no route has data of the class {name}, so its limit has no effect"
         hint = "add a check with a contract that has the class"
         diagnostics.warn(("defaults", "retain_by_class", name), "W810", message, hint, key=True)
     limits = {name: tuple(by_class[kind] for kind in sorted(own & by_class.keys())) for name, own in classes.items()}

@@ -146,7 +146,7 @@ class ComponentReader:
             return advice
         hint = suggest_name(word, self._known[kind])
         if kind in ("source", "target") and word.isidentifier() and hint.startswith("choose"):
-            return f"{hint}; for another kind, write a plugin: esb plugin new {word} --kind {kind}"
+            return f"{hint}. For another kind, write a plugin: esb plugin new {word} --kind {kind}"
         return hint
 
     def known_names(self, kind: Kind) -> list[str]:

@@ -66,7 +66,9 @@ class InheritedKeys:
             self._diagnostics.add(place, "E206", f'{prefix}no target named "{lender}"', suggest_name(lender, targets))
         elif lender in chain:
             circle = " -> ".join((*chain[chain.index(lender) :], lender))
-            self._diagnostics.add(place, "E275", f"{prefix}like leads in a circle: {circle}", "remove one of them")
+            self._diagnostics.add(
+                place, "E275", f"{prefix}like leads in a circle: {circle}", "remove like from one of these targets"
+            )
         else:
             return True
         return False

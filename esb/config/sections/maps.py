@@ -87,7 +87,10 @@ class _MapReader:
     def _is_copy(self, written: Any, place: Place) -> bool:
         is_copy = self._has_forms or may_be_copied(written)
         if is_copy and not self._has_forms and isinstance(written, str):
-            message = f'{message_prefix(place)}"..." copies the fields of its value; in version 0.3 it was a field'
+            message = (
+                f'{message_prefix(place)}"..." copies the fields of its value. '
+                "In version 0.3 it was the name of a field"
+            )
             hint = f"""write "..." = [{format_value(written)}] to copy them, or '["..."]' for a field with this name"""
             self._diagnostics.warn(place, "W431", message, hint, key=True)
         return is_copy

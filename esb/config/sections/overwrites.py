@@ -47,7 +47,10 @@ def with_overwrite_order(config: Config, diagnostics: Diagnostics) -> Config:
             diagnostics.warn(target.place, "W780", message, hint, key=True)
             continue
         if not callable(key) and has_key_in_query(key):
-            message = f'target "{name}": all values in the query count as its key, so one that changes ends the order'
+            message = (
+                f'target "{name}": all values in the query of its URL count as its order key. '
+                "If one of them changes, messages for the same record can overtake each other"
+            )
             diagnostics.warn(target.place, "W780", message, 'write the key, such as order_by = "{body.id}"', key=True)
         when_stuck = target.when_stuck if "when_stuck" in config.raw_values["target"][name] else "skip"
         partitions = target.partitions or DEFAULT_PARTITIONS

@@ -155,5 +155,5 @@ def with_whole_read_cause(error: MessageError, cause: str) -> MessageError:
     """
     if error.code != "M215":
         return error
-    text = f"{error}. The split reads the message as a whole, because {cause}; change that, or raise max_size"
+    text = f"{error}. The split reads the message as a whole, because {cause}. Change that, or raise max_size"
     return MessageError(text, code=error.code, place=error.place)

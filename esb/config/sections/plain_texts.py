@@ -52,10 +52,10 @@ def with_plain_folders(config: Config, registry: Registry, diagnostics: Diagnost
             diagnostics.add(place, "E240", message, "write an absolute path")
         if "{" in text or "}" in text:
             if _GUID.search(text) or not ExpressionChecker(config, registry, diagnostics).is_template(text):
-                reason = "it is no valid template"
+                reason = "it is not a valid template"
                 hint = "correct the expression, or write {{ and }} for braces"
             elif _ONLY_DIGITS.search(text):
-                reason = "a number is no placeholder"
+                reason = "a number is not a placeholder"
                 hint = "write {{ and }} for braces"
             elif target.batch is not None:
                 reason = "a batch has one folder for all its messages"
@@ -63,7 +63,10 @@ def with_plain_folders(config: Config, registry: Registry, diagnostics: Diagnost
             else:
                 diagnostics.folder_templates.add(place)
                 if os.path.isdir(config.folder_of(target) / text):  # noqa: PTH112 - Path raises for a name that is too long
-                    message = f"{message_prefix(place)}the files do not go to the folder that has these braces"
+                    message = (
+                        f"{message_prefix(place)}a folder with these braces in its name exists, "
+                        "but the files do not go there, because the braces are filled as placeholders"
+                    )
                     diagnostics.warn(place, "W962", message, "double each brace to use that folder, or rename it")
                 continue
             diagnostics.warn(place, "W962", f"{message_prefix(place)}the folder keeps its braces: {reason}", hint)
@@ -93,7 +96,9 @@ def _read(target: TargetSpec, checker: ExpressionChecker, diagnostics: Diagnosti
             place = (*target.place, option)
             escaped = format_value(text.replace("{", "{{").replace("}", "}}"))
             found = (
-                "is a template; version 0.3 sent it as it is" if is_template else "is no template, and is sent as it is"
+                "is a template, so its braces are filled. Version 0.3 sent it as it is"
+                if is_template
+                else "is not a valid template, and is sent as it is"
             )
             hint = f"for the string itself write {option} = {escaped} with esb = 2"
             diagnostics.warn(place, "W431", f"{message_prefix(place)}{option} {found}", hint)

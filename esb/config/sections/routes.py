@@ -60,7 +60,9 @@ def _with_successor(context: ParseContext, spec: SourceSpec, value: Mapping[str,
     if not isinstance(address, str) or not _ADDRESS.fullmatch(address):
         context.report_invalid(place, "successor must be a path or a URL", 'write successor = "/v2/orders"')
     elif spec.option("listener") is None:
-        context.report_invalid(place, f"a {spec.component.name} source cannot tell its senders of it", "leave it out")
+        context.report_invalid(
+            place, f"a {spec.component.name} source cannot tell its senders of a successor", "leave it out"
+        )
     else:
         return replace(spec, successor=address)
     return spec

@@ -45,7 +45,7 @@ def check_tracing(config: Config, diagnostics: Diagnostics) -> None:
     if tracing is None:
         return
     if not _COLLECTOR_URL.fullmatch(tracing.otlp):
-        hint = 'write "http://HOST:4318"; a login belongs into headers'
+        hint = 'write "http://HOST:4318". Put a login in headers'
         diagnostics.add((*_PLACE, "otlp"), "E112", "otlp is not the address of a receiver of OTLP over HTTP", hint)
     if tracing.sample > 1:
         diagnostics.add((*_PLACE, "sample"), "E112", f"sample is over 100%: {tracing.sample}", "write 100% or less")
@@ -94,7 +94,7 @@ def read_namespaces(value: Mapping[str, Any], diagnostics: Diagnostics) -> Mappi
                 place, "E112", f'the namespace of "{prefix}" must be a string', 'write o = "urn:example:order"'
             )
         elif not _NAMESPACE_PREFIX.fullmatch(prefix) or prefix.lower().startswith("xml"):
-            hint = "a prefix begins with a letter; xml and xmlns are reserved"
+            hint = "begin the prefix with a letter. The prefixes xml and xmlns are reserved"
             diagnostics.add(place, "E114", f'"{prefix}" cannot be a prefix', hint, key=True)
         else:
             result[prefix] = uri
@@ -165,7 +165,7 @@ class SettingsChecker:
             self._diagnostics.add(("bus", key), "E263", "approve needs the keys of the approvers", hint)
         if bus.approve and bus.reload == "watch":
             message = 'reload = "watch" cannot wait for signatures'
-            self._diagnostics.add(("bus", "reload"), "E264", message, "remove one of them")
+            self._diagnostics.add(("bus", "reload"), "E264", message, 'remove reload = "watch" or approve')
 
     def _check_digests(self) -> None:
         """Reports E711 if `[defaults] digests` names no route, or is missing although a source has a `sender`. That

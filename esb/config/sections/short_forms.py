@@ -98,7 +98,7 @@ def _parse_refusal(text: str, offset: int, key: str = "") -> OutcomeSpec:
         raise ShortFormError("E141", "reply needs a status first", right, offset=offset, key=key)
     if not 400 <= int(status) <= 499:
         raise ShortFormError(
-            "E141", f"the status must be 400 to 499, not {status}", "422 means invalid data", offset=offset, key=key
+            "E141", f"the status must be 400 to 499, not {status}", "write 422 for invalid data", offset=offset, key=key
         )
     return OutcomeSpec("reply", reason.strip(), int(status))
 

@@ -14,8 +14,8 @@ from esb.plugin.remote_steps import requested_route
 PARTS_KEY = "split"
 """The key of a step that aggregates the parts of one split message."""
 _REPEATED_REQUESTS = (
-    "for all pages of a list write items and next, cursor or page in one enrich; to repeat a request write "
-    '{{ loop = "{target}", into = ..., while = ... }}; for a request for each item write split, enrich and gather'
+    "for all pages of a list write items and next, cursor or page in one enrich. To repeat a request write "
+    '{{ loop = "{target}", into = ..., while = ... }}. To send one request for each item write split, enrich and gather'
 )
 
 

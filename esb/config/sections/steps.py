@@ -110,7 +110,7 @@ def _read_promises(context: ParseContext, step: ComponentSpec) -> dict[str, Prom
     for name, promise in declared.items():
         if promise and (requested_route(name) is not None or name in context.names.lookups):
             message = f"{message_prefix(step.place)}{promise} has no effect on {name}, which is no target"
-            hint = "leave it out; in a route, write it at the steps that send the requests"
+            hint = "leave it out. In a route, write it at the steps that send the requests"
             context.diagnostics.warn((*step.place, promise), "W309", message, hint, key=True)
         elif promise:
             promises[name] = promise

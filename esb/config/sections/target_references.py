@@ -72,4 +72,4 @@ def order_origin(target: TargetSpec) -> str:
     """Returns the remark for an error message that a target's order is a default and how to end it; "" if the
     configuration names the order.
     """
-    return ' (by default; order_by = "none" ends it)' if target.has_default_order else ""
+    return ' (by default, unless it has order_by = "none")' if target.has_default_order else ""

@@ -245,7 +245,10 @@ def _check_names(
             diagnostics.add((*scenario.place, *path), "E206", message, suggest_name(path[-1], targets), key=True)
     waits = any(source.reply.kind != "stored" for source in route.sources)
     if isinstance(scenario, TestSpec) and scenario.crash == "after answer" and waits:
-        message = f'test "{scenario.name}": the sender of this route gets the reply after the delivery'
+        message = (
+            f'test "{scenario.name}": this crash cannot happen, '
+            "because the sender of this route gets the reply after the delivery"
+        )
         diagnostics.add((*scenario.place, "crash"), "E189", message, 'write crash = "after send", or "after commit"')
     case = scenario.expect.get("case")
     cases = [known.name for known in route.cases]

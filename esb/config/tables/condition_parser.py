@@ -44,13 +44,13 @@ def parse_condition(text: str, parse_number: ParseNumber, *, lists_ranges: bool 
     if text[0] in "<>":
         return _parse_comparisons(text, parse_number)
     if text.startswith(("=", "!=")):
-        raise ValueError(f'"{text}" is not a condition; write >= 100, <= 100, DE for equal, ! DE for not equal')
+        raise ValueError(f'"{text}" is not a condition. Write >= 100, <= 100, DE for equal, ! DE for not equal')
     if found := _DOTS_RANGE.fullmatch(text):
         return _parse_comparisons(f">= {found[1]} <= {found[2]}", parse_number)
     negated = text.startswith("!")
     names = [part.strip() for part in text.removeprefix("!").split("|")]
     if not all(names):
-        raise ValueError(f'"{text}" contains an empty value; write DE | AT')
+        raise ValueError(f'"{text}" contains an empty value. Write DE | AT')
     head, prefix_text, prefixes = split_prefixes(text.removeprefix("!"))
     if prefixes:
         names = [part.strip() for part in head.split("|") if part.strip()]
@@ -131,7 +131,7 @@ def _parse_comparisons(text: str, parse_number: ParseNumber) -> Condition:
         ends[match[1][0]] = Bound(_limit(match[2], parse_number), match[1].endswith("="), _padded_to(match[2]))
         position = match.end()
     if position < len(text):
-        raise ValueError(f'"{text}" is not a range; write >= 100, or >= 100 < 500')
+        raise ValueError(f'"{text}" is not a range. Write >= 100, or >= 100 < 500')
     low = ends.get(">")
     high = ends.get("<")
     if (
@@ -139,13 +139,13 @@ def _parse_comparisons(text: str, parse_number: ParseNumber) -> Condition:
         and high is not None
         and (type_name(low.value) != type_name(high.value) or low.value > high.value)
     ):
-        raise ValueError(f'no value matches "{text}"; write >= 100 < 500')
+        raise ValueError(f'no value matches "{text}". Write >= 100 < 500')
     return Condition(low=low, high=high)
 
 
 def _limit(text: str, parse_number: ParseNumber) -> Decimal | str:
     if _LOCAL_DATE.fullmatch(text):
-        raise ValueError(f'the date "{text}" cannot be compared; write it as 2026-12-31')
+        raise ValueError(f'the date "{text}" cannot be compared. Write it as 2026-12-31')
     value = parse_number(text)
     if value is None and _COMMA_NUMBER.fullmatch(text):
         raise _not_a_number(text)
@@ -153,4 +153,4 @@ def _limit(text: str, parse_number: ParseNumber) -> Decimal | str:
 
 
 def _not_a_number(text: str) -> ValueError:
-    return ValueError(f'"{text}" is not a number; write 1000 or 1000.50, or set decimal = ","')
+    return ValueError(f'"{text}" is not a number. Write 1000 or 1000.50, or set decimal = ","')

@@ -186,7 +186,7 @@ def lookup_function(lookups: Mapping[str, Lookup]) -> Callable[..., Any]:
     def lookup(scope: Any, name: Any, key: Any, default: Any = _MISSING, *more: Any) -> Any:
         table = lookups.get(name) if isinstance(name, str) else None
         if table is None or more:
-            raise ExpressionError(f'lookup(): write lookup("NAME", key, default); names are {_names(lookups)}')
+            raise ExpressionError(f'lookup(): write lookup("NAME", key, default). The names are {_names(lookups)}')
         if type(key) is str and not table.has_empty_key:
             written = (key.strip(),)
             if written in table.rows:  # the usual case, which needs no rule

@@ -229,7 +229,10 @@ class RuleFinder:
                 ranges = cell.listed_ranges_with(values[at]) or [cell]
                 if all(has_other_length(values[at], item.padded_to) for item in ranges):
                     meaning = "a string matches a range of codes of another length, such as 1067 in 01000-09999"
-                    remedy = "write int(x) in when if it has lost its zeros; else add a column for size(x)"
+                    remedy = (
+                        "if the code has lost its leading zeros, write int(x) in when. "
+                        "If a code of another length must not match, add a column for size(x)"
+                    )
                     note_guess(meaning, remedy, is_information="unless strict")
             yield rule
 

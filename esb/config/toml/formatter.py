@@ -34,7 +34,7 @@ def format_toml(text: str, file: str) -> str:
     before = syntax.parse(text, file)
     formatted = "".join(f"{line}\n" for line in _align_comments(_space_sections(list(_split_lines(text)))))
     if repr(syntax.parse(formatted, file)) != repr(before):
-        raise EsbError(f"{file}: another layout would change what it means; it is left as it is")
+        raise EsbError(f"{file}: formatting would change what the file means, so it is left as it is")
     return formatted
 
 

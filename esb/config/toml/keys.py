@@ -97,7 +97,8 @@ class Meaning(NamedTuple):
 _MEANINGS: Final = (
     Meaning(
         "pattern glob wildcard file_pattern file_mask file_filter", "match",
-        'match chooses the files of a source: from = { file = "in", match = "*.csv" }; a target names them by name',
+        'match chooses the files of a source: from = { file = "in", match = "*.csv" }. '
+        'A target names its files with the key name',
     ),
     Meaning(
         "archive archive_dir archive_folder archive_to processed move_to", "done",
@@ -194,7 +195,10 @@ def _keys_at(path: KeyPath) -> frozenset[str]:
 def _suggest_other_section(place: Place, key: str) -> str:
     """The hint for a key that belongs to another section, or ""."""
     if key == "keep" and place[:1] == ("route",) and place[2:3] in ((), ("from",)):
-        return 'it belongs to amqp, http or a split: { split = "rows", keep = "undelivered" }; times are in retain'
+        return (
+            'it belongs to amqp, http or a split: { split = "rows", keep = "undelivered" }. '
+            "To say how long messages are kept, use retain"
+        )
     if not place or len(place) != (1 if place[0] in MAIN_FILE_ONLY else 2):
         return ""
     if place[0] == "route" and key in SOURCE - {"name"}:
@@ -214,7 +218,7 @@ def explain_misplaced(diagnostics: Diagnostics, place: Place, key: str) -> str:
     for length in range(len(header) - 1, -1, -1):
         if key in _keys_at(header[:length]):
             destination = f"to {_format_header(header[:length])}" if length else "to the top of the file"
-            return f"here it is a key of {_format_header(header)}; move it {destination}, above that header"
+            return f"here it is a key of {_format_header(header)}. Move it {destination}, above that header"
     return ""
 
 

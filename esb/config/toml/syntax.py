@@ -32,7 +32,7 @@ _HINTS: Final[tuple[tuple[str, str, str], ...]] = (
     (r"[=\[,]\s*", r"[\w.]+\s*[^,\]}#=]*(==|!=|<|>|&&|\|\|)", "put an expression in single quotes: 'body.x == 1'"),
     (r"[=\[,]\s*", r"[A-Za-z_/.~*]", "put quotes around a string"),
     (r"^\s*\[+[^\]]*", r"\s*(#|$)", "the header has no ]"),
-    (r"^\s*\[+[^\]]*", r"", 'a name is made of a-z 0-9 _ -; any other is quoted: [map."o:Order"]'),
+    (r"^\s*\[+[^\]]*", r"", 'a name is made of a-z 0-9 _ -. Put any other name in quotes: [map."o:Order"]'),
 )
 """The text of the line before the error, the text at the error (both as patterns), and the hint."""
 _BACKSLASH: Final = r"a backslash in double quotes is an escape: use single quotes, '\d' or 'C:\in'"

@@ -165,7 +165,7 @@ def _list_lookups(config: Config) -> dict[str, tuple[Mapping[str, Fact], Lookup 
             "every": facts.describe_value(query.options.every),
             "rows": "read"
             if query.name in config.lookups
-            else "not read yet (its routes stop until then; esb lookups)",
+            else "not read yet (its routes stop until esb lookups or the bus has read it)",
         }
     return {name: (item, config.lookups.get(name)) for name, item in found.items()}
 

@@ -67,13 +67,13 @@ def _list_group_queues(config: Config) -> Iterator[tuple[ComponentSpec, Leftover
     """The queues and bindings that a group of nodes declares at its own broker."""
     for _, source in remote_subscriptions(config):
         queue = f"{config.bus.name}.subscription.{source.name}"
-        note = f'the queue "{queue}" stays bound and goes on filling; delete it with rabbitmqctl delete_queue'
+        note = f'the queue "{queue}" stays bound and goes on filling. Delete it with rabbitmqctl delete_queue'
         yield source, Leftover(_OWN_BROKER, (queue,), note)
         binding = f'"{source.options.bus}.topics" with "{source.options.topic}"'
-        note = f'the queue "{queue}" stays bound to {binding}, so these events still arrive; unbind it at the broker'
+        note = f'the queue "{queue}" stays bound to {binding}, so these events still arrive. Unbind it at the broker'
         yield source, Leftover(_OWN_BROKER, (queue, binding), note)
     for target in config.targets.values():
         queue = f"{config.bus.name}.target.{target.name}"
         for name in [f"{queue}.{number}" for number in range(target.partitions)] or [queue]:
-            note = f'each unused queue of "{queue}" stays, empty; see esb docs cluster'
+            note = f'each unused queue of "{queue}" stays at the broker, empty. See esb docs cluster'
             yield target, Leftover(_OWN_BROKER, (name,), note)

@@ -188,7 +188,7 @@ def test_a_version_that_breaks_what_was_promised_is_reported_with_the_field(tmp_
     for promised in ("backward", "full"):
         assert contracts(tmp_path, {**files, "order.toml": f'compat = "{promised}"'}) == [
             "order.toml:1:10 E374 order@2 is not backward compatible with order@1: body.a must be there; "
-            "correct it, or use another name for the contract"
+            "correct the new version, or use another name for the contract"
         ]
 
 

@@ -166,8 +166,8 @@ def test_a_misspelled_line_and_a_rule_that_never_applies_are_logged_once(
         for _ in range(2 * MAX_SKIPS):
             assert checked.check(message({"Order No": "12", "total": 0})) == []
     assert caplog.messages == [
-        "contract o@1: body.order_no is spelled otherwise in the message, so nothing is checked there (route r)",
-        'contract o@1: the rule "n" has applied to none of 100 messages; each lacks one of body.totl',
+        "contract o@1: body.order_no is spelled differently in the message, so nothing is checked there (route r)",
+        'contract o@1: the rule "n" has applied to none of 100 messages, because each lacks one of body.totl',
     ]
 
 

@@ -105,7 +105,7 @@ async def test_xml_bodies_of_any_encoding_become_elements_of_the_root_and_others
         ("""envelope = '{"a": [...], "b": [...]}'""", "2 places"),
         ("envelope = '{records: [...]}'", "not JSON"),
         ("envelope = '<a>...</b>'", "not XML"),
-        ("envelope = '<a>...</a>', as = 'lines'", "leave as out"),
+        ("envelope = '<a>...</a>', as = 'lines'", "remove the key as"),
         ("each = 'result.ok'", "batch with results"),
         ("item_key = 'item.n'", "needs results"),
         ("results = 'reply', result_key = 'result.n'", "needs item_key"),

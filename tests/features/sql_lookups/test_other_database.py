@@ -85,7 +85,7 @@ def test_a_plan_names_another_database_but_no_move_to_a_connection(project: Comm
     assert [f"{item.kind} {item.text}" for item in compare_configs(moved, config_of(project))] == [
         "connection address: sqlite:///./prod.db, was sqlite:///./dev.db",
         "lookup url: sqlite:prod.db, was sqlite:dev.db",
-        "lookup rows: not read yet (its routes stop until then; esb lookups), was read",
+        "lookup rows: not read yet (its routes stop until esb lookups or the bus has read it), was read",
     ]
 
 

@@ -82,7 +82,9 @@ def first_list(shape: Shape, listed: Collection[str]) -> str:
 
 def written_in_two_forms(name: str) -> Advice:
     """The warning for an element that may repeat, in a format with lists."""
-    hint = 'write arrays = "shape" at the read, or name its path in arrays; arrays = [] keeps the result'
+    hint = (
+        'write arrays = "shape" at the read, or name its path in arrays. To keep the present result write arrays = []'
+    )
     return Advice("W445", f"{name} may repeat, and is written as a list only if it occurs several times", hint)
 
 

@@ -107,7 +107,7 @@ def _find_faults(kind: str, content: Mapping[str, Any], check: CallerCheck) -> I
             yield kind, f"{caller!r} cannot be the name of a caller", "use letters, digits, . _ - or @"
         elif kind == "certificates" and not NAME_FORM.fullmatch(name):
             hint = 'write "DNS:HOST", "URI:...", "email:...", or the whole subject: "CN=erp,O=Acme"'
-            yield kind, f'"{name}" is no name of a certificate', hint
+            yield kind, f'"{name}" is not a valid name of a certificate', hint
     if kind == "certificates" and len(set(map(comparable_name, check.callers.values()))) < len(check.callers):
         yield kind, "two callers have the same certificate", "keep one of them"
     if check.callers:
@@ -117,16 +117,24 @@ def _find_faults(kind: str, content: Mapping[str, Any], check: CallerCheck) -> I
 
 def _find_directory_faults(content: Mapping[str, Any], check: CallerCheck) -> Iterator[tuple[str, str, str]]:
     if not all(map(_is_directory_address, check.servers)):
-        yield "ldap", "ldap is no address of a directory", 'write "ldaps://HOST", or "ldap://HOST" for StartTLS'
+        yield "ldap", "ldap is not the address of a directory", 'write "ldaps://HOST", or "ldap://HOST" for StartTLS'
     for group in (group for group in check.scopes if not is_distinguished_name(group)):
         hint = 'write scopes = { "CN=Senders,OU=Groups,DC=example,DC=org" = ["orders.write"] }'
         yield "scopes", f'"{group}" is not the distinguished name of a group', hint
     if ("user" in content) != ("password" in content):
         yield "ldap", "the account for searches needs both user and password", "add the other one"
     if "user" in content and check.domain:
-        yield "domain", "with domain people search under their own name", "leave out domain, or user and password"
+        yield (
+            "domain",
+            "domain cannot be combined with user and password: people then search under their own name",
+            "leave out domain, or user and password",
+        )
     if check.filter and not re.fullmatch(r"\(.*\{user\}.*\)", check.filter):
-        yield "filter", "filter does not find an entry by the typed name", 'write filter = "(uid={user})"'
+        yield (
+            "filter",
+            "filter lacks {user}, so it cannot find an entry by the typed name",
+            'write filter = "(uid={user})"',
+        )
 
 
 def is_distinguished_name(text: str) -> bool:

@@ -44,7 +44,9 @@ def join_address(base: Any, added: Mapping[str, Any], *, is_local: bool) -> str:
         hint = "change the address in the connection, or write connection = false"
         raise OptionError(key, f"{key} cannot replace or leave the address of the connection", hint)
     if method and not (re.fullmatch(r"[A-Za-z,*]+", method) and start.startswith(("http", "/"))):
-        raise OptionError(key, f'"{method}" is no method for this connection', "only HTTP has one, such as POST")
+        raise OptionError(
+            key, f'"{method}" is not a method for this connection', "write a method, such as POST, only for HTTP"
+        )
     start, _, query = start.partition("?") if is_url and path else (start, "", "")
     joined = f"{start.removesuffix('/')}/{path.removeprefix('/')}" if start and fixed else start + path
     joined += f"{'&' if has_query else '?'}{query}" if query else ""

@@ -150,7 +150,7 @@ class Connections:
             own = {address: join_address(base, added, is_local=adapter.calls is None) if added else base, **own}
             _record_address(merge, (*place, address), (*origin, base_key), added)
         elif added:
-            raise OptionError(min(added), f'connection "{name}" has no {address}', "write it there")
+            raise OptionError(min(added), f'connection "{name}" has no {address}', "write it in the connection")
         return merge.apply(own, given, place, origin, [adapter])
 
     def _resolve_channel(self, own: dict[str, Any], place: Place, name: str) -> Values:
@@ -181,7 +181,9 @@ class Connections:
         first = self._adapters[name][0].name
         fitting = [item for item in self._adapters[name] if item.kind == kind]
         if not fitting:
-            raise OptionError(CONNECTION, f'connection "{name}" is for {first}, which is no {kind}', "name another one")
+            raise OptionError(
+                CONNECTION, f'connection "{name}" is for {first}, which cannot be a {kind}', "name another one"
+            )
         is_url = "://" in str(self._sections[name][first])
         adapter = max(fitting, key=lambda item: (item.name in own, is_url and item.calls is not None))
         for key in own:

@@ -73,7 +73,7 @@ def with_base(spec: AuthSpec, logins: Mapping[str, AuthSpec], diagnostics: Diagn
     if name is None or not diagnostics.check_defined(name, logins, place, "auth", "E209"):
         return spec
     if logins[name].kind not in _BASE_KINDS:
-        message = f"{message_prefix(place)}[auth.{name}] has {logins[name].kind}, and cannot go with a login call"
+        message = f"{message_prefix(place)}[auth.{name}] has {logins[name].kind}, and cannot be used for a login call"
         diagnostics.add(place, "E520", message, "name a login with basic, bearer, header or oauth2")
     elif logins[name].token_request.refused is not None:
         message = f"{message_prefix(place)}refused of [auth.{name}] has no effect in a login call"
@@ -100,7 +100,7 @@ def _faults_of_call(spec: AuthSpec, call: LoginCall) -> Iterator[Fault]:
     if call.body is not None and "content-type" not in map(str.lower, call.headers):
         yield "body", "the body has no type", 'add headers = { Content-Type = "text/xml" }'
     if (spec.user is None) != (spec.password is None):
-        yield "login", "user and password go together", "they are a Basic login; write fields in json or form"
+        yield "login", "user and password go together", "write both for a Basic login. Put other fields in json or form"
     for path in call.fields:
         if "" in path.split("."):
             yield "fields", f'"{path}" is not the path of a field', 'write "login.session"'

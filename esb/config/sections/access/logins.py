@@ -92,7 +92,7 @@ def read_auth(value: Mapping[str, Any], secrets: Mapping[str, str], diagnostics:
         else:
             message = "has no login method" if not kinds else f"has {' and '.join(kinds)}"
             diagnostics.add(
-                place, "E171", f'auth "{name}" {message}', f"it has exactly one of {', '.join(_KINDS)}", key=True
+                place, "E171", f'auth "{name}" {message}', f"write exactly one of {', '.join(_KINDS)}", key=True
             )
             result[name] = AuthSpec(name=name, place=place, kind="bearer")
     return {name: with_base(spec, result, diagnostics) for name, spec in result.items()}
@@ -126,7 +126,7 @@ def _check_login(
     if kind == "ldap" and importlib.util.find_spec("ldap3") is None:
         diagnostics.add((*place, kind), "E204", f"{prefix}ldap needs the package ldap3", install_hint("ldap"))
     if kind == "api-key" and not str(content[kind]).startswith("file:"):
-        hint = 'write api-key = "file:/etc/esb/partners.keys"; `esb key new` makes a line of it'
+        hint = 'write api-key = "file:/etc/esb/partners.keys". `esb key new` prints a line for that file'
         diagnostics.add((*place, kind), "E170", f"{prefix}api-key needs a file with the keys", hint)
 
 

@@ -55,7 +55,7 @@ def check_rights(config: Config, diagnostics: Diagnostics) -> None:
         for name, spec in specs.items():
             for pattern, rights in spec.rights.items():
                 if not _ROUTE_PATTERN.fullmatch(pattern):
-                    fault = f'"{pattern}" is no name of a route'
+                    fault = f'"{pattern}" is not a valid name of a route'
                     hint = 'write "orders", or "shop-*" for several'
                 elif "*" not in pattern and pattern not in routes:
                     fault = f'there is no route "{pattern}"'
@@ -115,13 +115,25 @@ def check_listed_names(config: Config, listed: Iterable[tuple[Place, str]], diag
             continue
         if spec.kind == "oidc" and spec.check.caller_claim is None and spec.name not in warned:
             warned.add(spec.name)
-            message = f'auth "{spec.name}": {name} has rights by name, and the provider decides which claim that is'
+            message = (
+                f'auth "{spec.name}": {name} has rights by name, but the claim with that name is not chosen. '
+                "A person who can change the claim can get these rights"
+            )
             hint = 'write caller_claim = "oid" for Entra ID, or another claim that nobody can change'
             diagnostics.warn(spec.place, "W650", message, hint, key=True)
         is_exact = has_typed_names(config, spec.name) and not ignores_capitals(config, spec.name)
         if is_exact and name != comparable_person(name):
-            hint = f'write "{comparable_person(name)}"' if spec.kind == "ldap" else "with esb = 2 capitals do not count"
-            diagnostics.warn(place, "W651", f'"{name}" is another person in other capitals', hint)
+            hint = (
+                f'write "{comparable_person(name)}"'
+                if spec.kind == "ldap"
+                else "check the capitals, or change to esb = 2, which ignores them"
+            )
+            diagnostics.warn(
+                place,
+                "W651",
+                f'"{name}" has capitals, so the same name with other capitals counts as another person',
+                hint,
+            )
 
 
 def check_users(users: Mapping[str, UserSpec], diagnostics: Diagnostics) -> None:
@@ -129,11 +141,14 @@ def check_users(users: Mapping[str, UserSpec], diagnostics: Diagnostics) -> None
     owners: dict[str, str] = {}
     for name, user in users.items():
         for key, fault in _find_faults(user, owners.setdefault(user.key_hash, name), name).items():
-            hint = f"esb user {'password' if key == 'password_hash' else 'key'} {name} prints the line"
+            hint = (
+                f"run esb user {'password' if key == 'password_hash' else 'key'} {name}, "
+                "and paste the line that it prints"
+            )
             diagnostics.add(("user", name, key), "E730", f'user "{name}": {key} {fault}', hint)
         if not user.key_hash and not user.password_hash:
             message = f'user "{name}" has neither key_hash nor password_hash'
-            hint = f"esb user password {name} or esb user key {name} prints the line"
+            hint = f"run esb user password {name} or esb user key {name}, and paste the line that it prints"
             diagnostics.add(("user", name), "E730", message, hint, key=True)
 
 

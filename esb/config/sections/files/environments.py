@@ -29,7 +29,7 @@ def missing_overlay_error(file: Path, environment: str) -> ConfigError:
     found = sorted(file.parent.glob(f"{file.stem}.*{file.suffix}"))
     names = [path.name[len(file.stem) + 1 : -len(file.suffix)] for path in found]
     message = f'file not found: {overlay_path(file, environment).name}, for the environment "{environment}"'
-    hint = f"--env and {ENVIRONMENT_VARIABLE} select the environment; {suggest_name(environment, names)}"
+    hint = f"--env and {ENVIRONMENT_VARIABLE} select the environment: {suggest_name(environment, names)}"
     return ConfigError(Problem("E270", message, hint, file=str(file), line=1, column=1))
 
 

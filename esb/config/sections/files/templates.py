@@ -114,7 +114,7 @@ class RouteTemplates:
         for path, gap in _placeholders({"route": spec.route, "test": spec.test}):
             if gap not in spec.params:
                 message = f'template "{name}": no parameter named "{gap}"'
-                hint = f"{suggest_name(gap, spec.params)}; for the string itself write $${{{gap}}}"
+                hint = f"{suggest_name(gap, spec.params)} (for the string itself write $${{{gap}}})"
                 self._diagnostics.add((*place, *path), "E273", message, hint)
         presets = {key: one.default for key, one in spec.params.items() if one.default is not None}
         right = len(self._diagnostics.problems) == before

@@ -257,7 +257,7 @@ def _advise_column(column: str, known: Sequence[str]) -> str:
         return "name it in when. If it has remarks, give it another name"
     if near := next((name for name in COLUMNS if name in known and _is_near(column.casefold(), name)), None):
         return f'did you mean "{near}"? If it has remarks, give it another name'
-    return f"a row cannot have this key; choose one of {', '.join(known)}" if column.casefold() in _CASE_KEYS else ""
+    return f"a row cannot have this key. Choose one of {', '.join(known)}" if column.casefold() in _CASE_KEYS else ""
 
 
 def _is_near(column: str, name: str) -> bool:

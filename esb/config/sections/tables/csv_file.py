@@ -56,7 +56,7 @@ def warn_about_cells(file: CsvFile, results: Collection[str], *, is_only_result:
     """Warns of a table without rows, of shortened numbers and errors, and of empty cells in the columns `results`.
     Unless such a column is the only result, it may be empty in most rows, as a column of notes is."""
     if not file.rows:
-        hint = "add its rows; was another sheet saved, or a filtered one?"
+        hint = "add its rows. Check whether another sheet was saved, or a filtered one"
         file.report_fault(CsvRecord([], "", 1), 0, "W890", "the table has only its header", hint, severity="warning")
     suspects = [row for row in file.rows if "E+" in row.text or "#" in row.text]
     for index, name in enumerate(file.columns):
@@ -69,7 +69,7 @@ def warn_about_cells(file: CsvFile, results: Collection[str], *, is_only_result:
             file.report_fault(rows[0], index, "W891", message, "correct the cell", severity="warning")
         rows = [row for row in file.rows if not row.cells[index].strip()] if name in results else []
         if rows and (is_only_result or 2 * len(rows) <= len(file.rows)):
-            hint = "enter its value, or an empty one is sent"
+            hint = "enter its value. Otherwise an empty value is sent"
             file.report_fault(rows[0], index, "W892", f"{name} is empty{_more(rows)}", hint, severity="warning")
 
 
@@ -81,10 +81,11 @@ def warn_about_thousands(file: CsvFile, columns: Iterable[str]) -> None:
         found = ((row, _THREE_PLACES(row.cells[index])) for row in file.rows)
         if rows := [row for row, cell in found if cell and cell[1] in unclear.get(file.mark_of_cell(cell[0]), "")]:
             message = (
-                f"{name}: {rows[0].cells[index].strip()} can have thousands or a fraction, or be a code{_more(rows)}"
+                f"{name}: {rows[0].cells[index].strip()} can be a number with a thousands separator, a fraction, "
+                f"or a code{_more(rows)}"
             )
             mark = "" if file.decimal_mark else ", and decimal for the mark of this file"
-            hint = f'write types = {{ {name} = "decimal" }}{mark}; or the type "text" for a code'
+            hint = f'write types = {{ {name} = "decimal" }}{mark}. For a code write the type "text"'
             file.report_fault(rows[0], index, "W444", message, hint, severity="warning")
 
 
@@ -98,7 +99,7 @@ def warn_about_equal_keys(file: CsvFile, column: str, cells: Iterable[tuple[CsvR
     for row, text in cells:
         above, other = first.setdefault(key_of(text, file.mark_of_keys), (row, text))
         if other != text and row is not above:
-            message = f'{column}: "{text}" is the same number as "{other}" in row {file.number_of(above)}; {effect}'
+            message = f'{column}: "{text}" is the same number as "{other}" in row {file.number_of(above)}, so {effect}'
             hint = "write both alike, or compare string(...) if they are codes"
             file.report_fault(row, file.columns.index(column), "W460", message, hint, severity="warning")
 
@@ -152,7 +153,13 @@ class CsvFile:
         self.form = form
         if data is None or (max_rows is None and data.count(b"\n") > MAX_LINES):
             message = f"the file has more than {MAX_LINES:,} lines or {MAX_BYTES // 1_000_000} MB"
-            self.report_fault(CsvRecord([], "", 1), 0, "E351", message, "ask a target for such data, with enrich")
+            self.report_fault(
+                CsvRecord([], "", 1),
+                0,
+                "E351",
+                message,
+                "keep so much data in a database or an API, and read it with enrich",
+            )
             return
         read = table_reader(path.suffix)
         if read is not None and data.startswith(b"PK"):
@@ -259,14 +266,14 @@ class CsvFile:
 
     def _warn_about_title(self, line: int) -> None:
         if not self._max_rows:  # a warning would refuse an upload
-            message = "the line is passed over as a title"
+            message = "the line is skipped as a title"
             hint = "remove it, or move it below the header if it is a row"
             self.report_fault(CsvRecord([], "", line), 0, "W955", message, hint, severity="warning")
 
     def _warn_about_late_quotes(self) -> None:
         find = self._dialect.find_late_quote
         if rows := [row for row in self.rows if '"' in row.text and find(row.text) is not None]:
-            message = f"the quotes are a part of the value, because white space stands before them{_more(rows)}"
+            message = f"the quotes are a part of the value, because there is white space before them{_more(rows)}"
             hint = "remove the tab or the no-break space"
             self.report_fault(rows[0], find(rows[0].text) or 0, "W955", message, hint, severity="warning")
 
@@ -287,7 +294,10 @@ class CsvFile:
         for index, name in enumerate(self.columns):
             if not name or name in self.columns[:index]:
                 message = f'two columns are named "{name}"' if name else "a column has no name"
-                hint = "the first line must have a different name for each column; remove a title above it"
+                hint = (
+                    "the first line must have a different name for each column. "
+                    "If there is a title above it, remove the title"
+                )
                 self.report_fault(record, index, "E351", message, hint)
 
     def _add_row(self, record: CsvRecord) -> None:
@@ -304,7 +314,11 @@ class CsvFile:
             return
         message = f"the row has {len(cells)} cells, but the file has {len(self.columns)} columns"
         hint = f'put quotes around a cell that contains "{self.delimiter}"'
-        hint = "the first line must have the column names; remove a title above it" if len(self.columns) == 1 else hint
+        hint = (
+            "the first line must have the column names. If there is a title above them, remove it"
+            if len(self.columns) == 1
+            else hint
+        )
         self.report_fault(record, min(len(cells), width) - 1, "E351", message, hint)
 
     def report_fault(

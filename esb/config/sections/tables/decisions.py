@@ -113,7 +113,7 @@ def build_decision(name: str, file: CsvFile, rules: Sequence[Rule], options: Dec
         tests = zip(file.rows, (rule.conditions[at] for rule in rules), strict=True)
         listed = [(row, test.values) for row, test in tests if not test.is_range]
         cells = [(row, name) for row, names in listed for name in sorted(item for item in names if type(item) is str)]
-        warn_about_equal_keys(file, column, cells, "the spelling of a message chooses between them")
+        warn_about_equal_keys(file, column, cells, "the spelling in a message decides which row matches")
     if len(rules) <= MAX_COMPARED_ROWS:
         _warn_about_gaps(file, rules, options)
     return Decision(name, options.when, options.match, tuple(rules), texts)

@@ -62,10 +62,12 @@ def holidays_in(files: Mapping[str, bytes]) -> Holidays:
     @cache
     def days_of(name: str) -> frozenset[date]:
         if name not in files:
-            raise ExpressionError(f"file not found: {LOOKUPS_FOLDER}/{name:.60}; {MISSING_FILE_HINT}", code="M461")
+            raise ExpressionError(
+                f"file not found: {LOOKUPS_FOLDER}/{name:.60}. Hint: {MISSING_FILE_HINT}", code="M461"
+            )
         days, faults = read_closed_days(name, files[name])
         if faults:
-            raise ExpressionError(f"{faults[0]}; {CLOSED_DAYS_HINT}", code="M461")
+            raise ExpressionError(f"{faults[0]}. Hint: {CLOSED_DAYS_HINT}", code="M461")
         return days
 
     return days_of

@@ -169,7 +169,7 @@ def _load_query_result(folder: Path, query: LookupQuery, diagnostics: Diagnostic
             rows = CsvFile(file, _QUERY_FORM, diagnostics, wanted=query.options.named_columns)
             return _build_lookup(rows, query.name, query.options, diagnostics)
         reason = f"lookup {query.name} must be read again: {wrong}"
-    hint = f"run esb lookups {query.name}; a running bus does it by itself"
+    hint = f"run esb lookups {query.name}. A running bus does it by itself"
     diagnostics.add_unavailable(("lookup", query.name, "sql"), "E690", reason, hint, reason)
     return None
 

@@ -71,7 +71,7 @@ def test_the_key_is_the_order_unless_the_target_names_another() -> None:
 
 def test_an_error_about_the_default_order_says_how_to_end_it() -> None:
     [found] = errors(HEAD + OUT + 'key = "{source.key}"\n' + ROUTE + 'do = [{ delay = "1s" }]\n')
-    assert '(by default; order_by = "none" ends it)' in found
+    assert '(by default, unless it has order_by = "none")' in found
 
 
 async def test_a_failed_record_holds_back_its_key_but_no_record_without_a_key() -> None:
