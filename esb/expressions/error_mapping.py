@@ -11,7 +11,7 @@ from operator import getitem
 from types import FrameType, TracebackType
 from typing import Any
 
-from esb.errors import ExpressionError, MessageError, MissingField, Problem, counted
+from esb.errors import ExpressionError, MessageError, MissingField, Problem, counted, with_hint
 from esb.expressions.checks.suggestions import did_you_mean, is_money
 from esb.expressions.generation.path_codegen import field_chain
 from esb.expressions.library.functions import Function
@@ -68,7 +68,7 @@ class LazyMissingField(MissingField):
             return f"{self.place} is missing: nothing matches {', '.join(values)}"
         if isinstance(owner, Mapping):
             hint = did_you_mean(str(self.field), [key for key in owner if isinstance(key, str)][:200])
-            return f"{self.place} is missing{f'; {hint}' if hint else ''}"
+            return with_hint(f"{self.place} is missing", hint)
         if isinstance(owner, (list, tuple)):
             return f"{self.place} is missing: the list has {counted(len(owner), 'item')}, counted from 0"
         return f"{self.place} is missing: its parent is {'null' if owner is None else 'empty'}"
@@ -241,7 +241,7 @@ class ErrorMapper:
     def _no_value_error(self, node: Any, argument: int) -> MissingField:
         part = _operands(node)[min(argument, len(_operands(node)) - 1)]
         holder = self._source(part)
-        message = f"{holder} has no value; write default({holder}, ...) to supply one"
+        message = f"{holder} has no value. Write default({holder}, ...) to supply one"
         return MissingField(message, text=self._text, offset=part.start, place=holder)
 
     def _no_fields_error(self, node: Select, owner: Any) -> ExpressionError:
@@ -252,7 +252,7 @@ class ErrorMapper:
             return self._missing_field(node, {}, node.field)
         path = self._source(node)
         holder = self._source(node.operand)
-        hint = "; a read step makes a tree of it" if isinstance(owner, bytes) else ""
+        hint = ". Add a read step, which makes a tree of it" if isinstance(owner, bytes) else ""
         message = f"{holder} is {describe_value(owner)}: it has no field {node.field}{hint}"
         return self._type_error(message, self._field_offset(node), path, node.operand, owner)
 
@@ -263,7 +263,7 @@ class ErrorMapper:
         if self._tree is None or not is_path or is_in_brackets or not isinstance(value, (list, tuple)):
             return self._error(message, offset, "M254", place)
         advice = ListAdvice(self._text, self._tree, self._functions, holder, value)
-        error = self._error(f"{message}; {advice.hint}", offset, "M254", place)
+        error = self._error(with_hint(message, advice.hint), offset, "M254", place)
         error.for_all_items = advice.for_all_items
         return error
 
@@ -291,7 +291,7 @@ class ErrorMapper:
             what = {"loop": f"a loop goes over {_LOOP_OPERANDS}", "has()": "it has no fields", ".?": "it has no fields"}
             message = f"{holder} is {describe_value(values[0])}: {what.get(operator, 'it has no such items')}"
             if operator == "loop" and isinstance(part, Select) and isinstance(values[0], str):
-                message += "; for a list of one, name it in arrays of the read step"
+                message += ". For a list of one, name it in arrays of the read step"
         else:
             message = f"{holder} is {describe_value(values[0])}: {operator.removesuffix('_')} does not take it"
         return self._type_error(message, part.start, holder, part, values[0])
@@ -310,21 +310,21 @@ class ErrorMapper:
                 whole = isinstance(values[other], int) and not ("." in values[at] or is_money(holders[at]))
                 wanted = "int" if whole else "decimal"
                 to_join = f", or string({holders[other]}) to join strings" if operator == "+" else ""
-                return of_operand(at, f"a string; write {wanted}({holders[at]}){to_join}")
+                return of_operand(at, f"a string. Write {wanted}({holders[at]}){to_join}")
         for at in (0, 1):
             if isinstance(error, InexactMismatch) and isinstance(values[at], float):
-                finding = f"a double: combined with a decimal it is not exact; write decimal({holders[at]})"
+                finding = f"a double: combined with a decimal it is not exact. Write decimal({holders[at]})"
                 return of_operand(at, finding, "M256")
             if values[at] is None:
                 return of_operand(at, f"null: {operator} does not take it")
         if operator in "+-" and isinstance(values[0], date) and isinstance(values[1], NUMBERS):
-            return of_operand(0, f"{describe_value(values[0])}; write addDays({holders[0]}, n) for days")
+            return of_operand(0, f"{describe_value(values[0])}. Write addDays({holders[0]}, n) for days")
         if operator == "in":
-            hint = f"; write {holders[1]}.contains({holders[0]})" if isinstance(values[1], str) else ""
+            hint = f". Write {holders[1]}.contains({holders[0]})" if isinstance(values[1], str) else ""
             return of_operand(1, f"{describe_value(values[1])}: in looks into lists and maps{hint}")
         for at, other in ((0, 1), (1, 0)):
             if type(values[at]) is int and isinstance(values[other], float):
-                return of_operand(at, f"an integer and {holders[other]} a double: write decimal({holders[at]})")
+                return of_operand(at, f"an integer and {holders[other]} a double. Write decimal({holders[at]})")
         one, two = (f"{holder} is {describe_value(value)}" for holder, value in zip(holders, values, strict=True))
         message = f"{one} and {two}: {operator} takes {_OPERAND_TYPES.get(operator, 'two of one type')}"
         at = int(not isinstance(values[0], list))

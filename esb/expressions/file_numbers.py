@@ -45,7 +45,7 @@ def cell_number(text: str, mark: Mark = "", delimiter: str = ",") -> Decimal | N
     text = text.replace("\u2212", "-")
     if not mark and delimiter != "," and _THOUSANDS_OR_FRACTION.fullmatch(text):
         whole = text.replace(".", "")
-        raise ValueError(f'"{text}" can be {whole} or a number with a fraction; write decimal = "," or "."')
+        raise ValueError(f'"{text}" can be {whole} or a number with a fraction. Write decimal = "," or "."')
     if mark != "," or _SCIENTIFIC.fullmatch(text):
         number = _ungrouped_number(text.replace(",", ".") if mark == "," else text)
         if number is not None:
@@ -95,7 +95,10 @@ def note_doubted_comma(text: str, place: str = "") -> None:
     found = _WITH_OTHER_MARK["."].fullmatch(text.replace("\u2212", "-"))
     if found is not None and found[1]:
         meaning = "a number such as 1,250 of a file with a found delimiter is read as 1250, but can be a fraction"
-        remedy = 'name the delimiter in the read if it has thousands, or else make "," the decimal mark'
+        remedy = (
+            "if the comma separates thousands, name the delimiter in the read. "
+            'If it is the decimal mark, write decimal = ","'
+        )
         note_guess(meaning, remedy, place, is_information="unless strict")
 
 
@@ -160,13 +163,13 @@ def _read(scope: BodyScope, text: str, convert: Callable[[str], Any]) -> Any:
         number = cell_number(text.strip(), "" if mark == "?" else mark, ";")
     except ValueError:
         whole = text.strip().replace(".", "")
-        raise UnreadableValue(text, f'can be {whole} or a number with a fraction; {_DECLARE} or "."') from None
+        raise UnreadableValue(text, f'can be {whole} or a number with a fraction. Hint: {_DECLARE} or "."') from None
     if number is None and mark == "?" and "," in text and cell_number(text.strip(), ",") is not None:
-        raise UnreadableValue(text, f"is not a number; for a decimal comma {_DECLARE}")
+        raise UnreadableValue(text, f"is not a number. For a decimal comma {_DECLARE}")
     if mark == "," and "." in text and "," not in text:
         if is_own and number is None and _ungrouped_number(text.strip()) is not None:  # its 1.125 would be misread
-            raise UnreadableValue(text, 'has a decimal point, but the file is read with a comma; write decimal(x, ".")')
+            raise UnreadableValue(text, 'has a decimal point, but the file is read with a comma. Write decimal(x, ".")')
         if not is_own and number is not None and scope.refuses_thousands():
             reason = "is not from the file, and can have thousands or a fraction"
-            raise UnreadableValue(text, f'{reason}; write decimal(x, ".") or decimal(x, ",")')
+            raise UnreadableValue(text, f'{reason}. Write decimal(x, ".") or decimal(x, ",")')
     return convert(text if number is None else str(number))

@@ -16,7 +16,7 @@ from esb.message.trees.item_scope import body_scope
 from esb.message.trees.missing_names import find_other_case, refuse_other_case
 
 MISSING_REMEDY: Final = (
-    "if the sender has renamed it, correct the name and replay from this message; if it is optional, write"
+    "if the sender has renamed it, correct the name and replay from this message. If it is optional, write"
 )
 
 
@@ -43,7 +43,9 @@ def note_missing(scope: Any, name: str, compared: str = "") -> None:
 def note_compared(field: str) -> None:
     """Gives the information that `<` or `>` has met a missing field."""
     meaning = "a missing field makes < and > false"
-    remedy = f'{MISSING_REMEDY} has(x) or default(x, ...); for cases, missing = "quarantine" holds such messages'
+    remedy = (
+        f'{MISSING_REMEDY} has(x) or default(x, ...). To hold such messages at the cases, write missing = "quarantine"'
+    )
     report = LISTENER.get() or WORK.get().report
     report(Guess(meaning, remedy, field, is_notice=True, is_information=True, lacks=field))
 

@@ -75,7 +75,7 @@ def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: 
         if maker_of_ids:
             rule.note("point zero")
     elif maker_of_ids:
-        raise ExpressionError(f"{maker_of_ids}() got an integer with .0; {remedy}", code="M258")
+        raise ExpressionError(f"{maker_of_ids}() got an integer with .0. Hint: {remedy}", code="M258")
     else:
         note_guess("an integer keeps its .0 in a string", remedy, place, is_information=True)
 
@@ -91,7 +91,7 @@ def check_seconds(scope: Any, value: Any) -> None:
             return  # it is read as that day
         remedy = "write date(string(x), FORMAT) or hl7Time(x) for a date, or fromMillis(int(x) * 1000) for seconds"
         if TreeRules.of(body_scope(scope).format).calendar_times or (isinstance(value, str) and len(digits) in (6, 8)):
-            raise ExpressionError(f"timestamp() got the digits of a date, not seconds; {remedy}", code="M259")
+            raise ExpressionError(f"timestamp() got the digits of a date, not seconds. Hint: {remedy}", code="M259")
         note_guess("timestamp() takes digits that spell a date for seconds since 1970", remedy, is_notice=True)
 
 

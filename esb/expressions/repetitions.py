@@ -9,7 +9,7 @@ from typing import Any, Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.errors import ExpressionError
+from esb.errors import ExpressionError, with_hint
 from esb.expressions.format_rules import Rule
 from esb.expressions.missing_fields import check_missing
 from esb.expressions.values import Optional
@@ -210,7 +210,7 @@ def _walks_items(use: ListUse) -> bool:
 
 
 def _two_meanings(use: ListUse, found: str, hint: str) -> ExpressionError:
-    return ExpressionError(f"{use.text} {found}; {hint}", code="M752", place=use.text)
+    return ExpressionError(with_hint(f"{use.text} {found}", hint), code="M752", place=use.text)
 
 
 def is_length(compared_with: int | None) -> bool:
@@ -313,7 +313,7 @@ def refuse_member(rules: TreeRules, tree: Any, name: str, place: str) -> None:
         return
     head = _head_above(tree, name)
     if head:
-        text = f"{place} is a member of {head} in this tree; write the path through it"
+        text = f"{place} is a member of {head} in this tree. Write the path through it"
         raise ExpressionError(text, code="M752", place=place)
 
 
@@ -360,7 +360,7 @@ def refuse_several(scope: Any, body: Any, name: Any, known: Collection[str]) -> 
 def several_messages(place: str, count: int, rules: TreeRules) -> ExpressionError:
     """The error for a path that is meant for one message."""
     found = f"{place} is meant for one message, and the body is a list of {count}"
-    return ExpressionError(f'{found}; add {{ split = "body.{rules.messages}" }} before it', code="M751", place=place)
+    return ExpressionError(f'{found}. Add {{ split = "body.{rules.messages}" }} before it', code="M751", place=place)
 
 
 FUNCTIONS: Final = (as_list, absent_list, refuse_several, full_names)

@@ -201,7 +201,7 @@ def only_match(matches: list[Any], place: str) -> Any:
     """The one match of a selector. Raises KeyAbsent for none, and ExpressionError for several."""
     if len(matches) > 1:
         hint = f"write {place}[0] for the first, or {place}[*] for all"
-        message = f"{place} has {len(matches)} matches, where one value is wanted; {hint}"
+        message = f"{place} has {len(matches)} matches, where one value is wanted. Hint: {hint}"
         raise ExpressionError(message, code="M440", place=place)
     if not matches:
         raise KeyAbsent({}, "")

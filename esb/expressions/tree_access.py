@@ -7,7 +7,7 @@ from datetime import date
 from decimal import Decimal
 from typing import Any, Final, NoReturn
 
-from esb.errors import ExpressionError
+from esb.errors import ExpressionError, with_hint
 from esb.expressions.operators import ABSENT, Meter, TypeMismatch, find
 from esb.expressions.values import NONE, KeyedMap, Optional, describe_value
 from esb.message.trees.item_scope import body_scope
@@ -181,7 +181,7 @@ def refuse_repeated(scope: Any, value: Any, place: str, others: Any) -> None:
         hint = f"write {place}.1 for the first, or {place}.exists(x, x.1 == ...) for any"
     else:
         return
-    raise ExpressionError(f"{message}; {hint}", code="M254", place=place)
+    raise ExpressionError(with_hint(message, hint), code="M254", place=place)
 
 
 def require_bool(value: Any) -> bool:

@@ -119,6 +119,6 @@ class TwoMeanings(ExpressionError):
 
     def __init__(self) -> None:
         super().__init__(
-            "+ got two strings that are numbers; write decimal(a) + decimal(b) to add them, or string(a) + string(b)"
+            "+ got two strings that are numbers. Write decimal(a) + decimal(b) to add them, or string(a) + string(b)"
             " to join them"
         )

@@ -24,7 +24,7 @@ def double_escapes(tree: Any, pattern: str) -> Iterator[Problem]:
     for piece in _pieces(tree):
         if found := re.search(pattern, piece):
             message = f"esb escapes this value itself, so {found[0]} is escaped a second time"
-            yield Problem("W951", message, "give the plain value", severity="warning")
+            yield Problem("W951", message, "write the plain value, without the escaping", severity="warning")
             return
 
 

@@ -61,7 +61,7 @@ class TimeChecks:
             return _as_in_format_2(node)
         match written:
             case Call(name="timestamp", arguments=(Constant(value=int(number)),)) if day := day_of_number(number):
-                message = f"timestamp({number}) counts seconds since 1970; in format 2 it is the start of {day}"
+                message = f"timestamp({number}) counts seconds since 1970. With esb = 2 it is the start of {day}"
                 findings.append(finding_at(node, "W451", message, f'write date("{number}", "%Y%m%d")'))
         return node
 
@@ -113,7 +113,9 @@ class TimeChecks:
             message = f'the date format names another time zone than "{option.value}", which is used'
             yield finding_at(option, "W450", message, "leave out the time zone, or write %z in the format")
         elif node.name == "date" and self._is_new and forms and not any(form.has_time for form in forms):
-            hint = f'leave it out; for the start of the day there write timestamp(x, "{option.value}")'
+            hint = (
+                f'leave the time zone out. For the start of the day in that zone write timestamp(x, "{option.value}")'
+            )
             yield finding_at(option, "W450", "a date has no time zone", hint)
 
     def _differences(self, node: Call) -> Iterator[Finding]:
@@ -122,7 +124,7 @@ class TimeChecks:
         elif is_utc(self._zone):
             return
         elif node.name in GETTERS and [part.type for part in node.arguments] == ["timestamp"]:
-            message = f"{node.name}() takes the time in UTC; in format 2 it takes the time in {self._zone}"
+            message = f"{node.name}() takes the time in UTC. With esb = 2 it takes the time in {self._zone}"
             yield finding_at(node, "W451", message, f'write {node.name}("{self._zone}") or {node.name}("UTC")')
         elif node.name in ("+", "-") and any(map(_is_day, node.arguments)) and len(_offsets(self._zone)) > 1:
             if any(map(_is_days_as_hours, node.arguments)):
@@ -140,10 +142,10 @@ def review_written(tree: Any, zone: tzinfo, format: ConfigFormat, *, as_text: bo
     for node in _results(tree):
         if _is_day(node):
             shown = "in UTC" if as_text and not is_utc(zone) else "at midnight"
-            message = f"date() without a time is written as a timestamp {shown}; in format 2 it is a date"
+            message = f"date() without a time is written as a timestamp {shown}. With esb = 2 it is a date"
             yield finding_at(node, "W451", message, _AS_DAY)
         elif node.type == "timestamp" and not is_utc(zone) and (as_text or _origin(node) is None):
-            message = f"this time is written in UTC; in format 2 it is written in {zone}"
+            message = f"this time is written in UTC. With esb = 2 it is written in {zone}"
             yield finding_at(node, "W451", message, 'formatDate(t, "%Y-%m-%dT%H:%M:%SZ") gives UTC in both formats')
 
 

@@ -126,7 +126,7 @@ def decimal(value: Any, decimal_mark: Any = None) -> Decimal:
         return read_decimal(f"{whole}.{fraction}")
     found = _number_pattern(decimal_mark).fullmatch(text)
     if found is None or (found[1] and found[4]):
-        raise UnreadableValue(text, f'is no number with "{decimal_mark}" before its decimal places')
+        raise UnreadableValue(text, f'is not a number with "{decimal_mark}" before its decimal places')
     whole = found[2] if found[2].isdigit() else _NO_DIGIT.sub("", found[2])
     return read_decimal(f"{found[1] or found[4]}{whole}.{found[3] or ''}")
 
@@ -161,7 +161,7 @@ def phone(value: Any, country: Any) -> str:
         found = rules.country_code + digits
     else:
         raise UnreadableValue(
-            text, f"is no whole telephone number of {country}: it begins with {rules.trunk_prefix} or +"
+            text, f"is not a complete telephone number of {country}: it must begin with {rules.trunk_prefix} or +"
         )
     if not (found.isascii() and found.isdigit()) or not 7 <= len(found) <= 15 or found.startswith("0"):
         raise UnreadableValue(text, "is not a telephone number")
@@ -172,7 +172,7 @@ def dialling_rules(country: Any) -> DiallingRules:
     """The dialling rules of a country. Raises ExpressionError for an unknown country."""
     found = DIALLING_RULES.get(_require_text("phone", country, 1))
     if found is None:
-        raise UnreadableValue(country, f"is no country that phone() knows: {', '.join(sorted(DIALLING_RULES))}")
+        raise UnreadableValue(country, f"is not a country that phone() knows: {', '.join(sorted(DIALLING_RULES))}")
     return found
 
 

@@ -41,7 +41,7 @@ def to_int(value: Any) -> int:
             return int(value)
         if _INTEGER.fullmatch(value) is None:
             raise UnreadableValue(
-                value, f"is not an integer{'; decimal(...) reads it' if _DECIMAL.fullmatch(value) else ''}"
+                value, f"is not an integer{'. Write decimal(...) to read it' if _DECIMAL.fullmatch(value) else ''}"
             )
         return checked_int(int(value))
     if kind is int:
@@ -50,7 +50,7 @@ def to_int(value: Any) -> int:
         return checked_int(int(value))
     if isinstance(value, float):
         if not INT_MIN < value < INT_MAX:
-            raise ExpressionError("the double is over 64 bit", code="M255")
+            raise ExpressionError("the double is over 64 bit, which is too large for an integer", code="M255")
         return _truncate(value)
     if kind is Decimal:
         return checked_int(_truncate(value))
@@ -62,7 +62,7 @@ def to_int(value: Any) -> int:
 def _truncate(value: Decimal | float) -> int:
     """The same value is refused as a text, so the format of a message must not decide in silence."""
     if isinstance(value, Decimal) and value.adjusted() > 30:
-        raise ExpressionError("the decimal is over 64 bit", code="M255")
+        raise ExpressionError("the decimal is over 64 bit, which is too large for an integer", code="M255")
     if (whole := int(value)) != value:
         remedy = "write decimal(x) to keep it, round(x) to round it, or int(math.trunc(x)) to cut it"
         note_guess("int() cuts the fraction off a number", remedy, is_information=True)

@@ -10,7 +10,7 @@ from decimal import Decimal
 from functools import lru_cache
 from typing import Any, Final, TypeVar
 
-from esb.errors import ExpressionError
+from esb.errors import ExpressionError, with_hint
 from esb.expressions.library.conversions import to_decimal
 from esb.expressions.library.time_functions import GETTERS, NS_PER_SECOND, find_timestamp, parse_zone, read_timestamp
 from esb.expressions.operators import TypeMismatch, UnreadableValue
@@ -177,7 +177,7 @@ class DateFunctions:
         read = as_day_or_time(value)
         if read is None:
             if isinstance(value, str) and not value.strip().isdigit():
-                raise NoDay(value, f'is not a date or time for {function}; date(x, "%d.%m.%Y") reads other forms')
+                raise NoDay(value, f'is not a date or time for {function}. For other forms write date(x, "%d.%m.%Y")')
             read = read_day_argument(value, function)
         if not isinstance(read, datetime):
             return read
@@ -189,7 +189,7 @@ class DateFunctions:
                 return self.timestamp(moment_in(day, zone).isoformat())
             self._note("day_as_number")
         if abs(number) >= _MAX_SECONDS:
-            message = "the timestamp is out of range: years are 1 to 9999; fromMillis(x) reads milliseconds"
+            message = "the timestamp is out of range: years are 1 to 9999. For milliseconds write fromMillis(x)"
             raise ExpressionError(message, code="M255")
         return self.result_time(checked_timestamp(int(number * NS_PER_SECOND)))
 
@@ -203,7 +203,7 @@ class DateFunctions:
     def _checked(self, form: str, *, is_read: bool) -> ParsedFormat:
         if (fault := find_fault(form, is_read=is_read)) is not None:
             if self._format.applies("date_format"):
-                raise ExpressionError("; ".join(filter(None, fault)), code="M460")
+                raise ExpressionError(with_hint(*fault), code="M460")
             self._note("date_format")
         return parse_format(form)
 
@@ -274,7 +274,7 @@ class DateFunctions:
             read = reader.read(text, zone or self.zone)
         except UnknownZone as error:
             reason = f"has the zone {error}, which {zone or self.zone} does not have at that time"
-            raise AmbiguousTime(text, f"{reason}; name its time zone as the third argument") from None
+            raise AmbiguousTime(text, f"{reason}. Name its time zone as the third argument") from None
         except ValueError:
             raise _misfit(text, form) from None
         if read.moment.year >= 2050 and "%y" in form.text:
@@ -326,7 +326,7 @@ def read_day_argument(value: Any, function: str, argument: int = 0) -> date:
         try:
             return as_day_or_time(value) or read_day_or_time(value)
         except ValueError:
-            reason = 'is not a date of the form "%Y-%m-%d"; date(x, "%d.%m.%Y") reads other forms'
+            reason = 'is not a date of the form "%Y-%m-%d". For other forms write date(x, "%d.%m.%Y")'
             raise UnreadableValue(value, reason) from None
     if type(value) is not bool and isinstance(value, NUMBERS):
         day = day_of_number(to_decimal(value))
@@ -400,7 +400,7 @@ def _only_result(text: str, forms: list[ParsedFormat], parsers: list[Callable[[A
         return next(iter(found))
     listed = ", ".join(f'"{form.text}"' for form in (found.values() if found else forms))[:200]
     raise UnreadableValue(
-        text, f"is another date by each of {listed}" if found else f"is not a date of the forms {listed}"
+        text, f"is a different date in each of the forms {listed}" if found else f"is not a date of the forms {listed}"
     )
 
 
@@ -412,9 +412,9 @@ def _check_unambiguous(local: datetime, text: str) -> None:
     exists = local.astimezone(UTC).astimezone(local.tzinfo).replace(tzinfo=None) == local.replace(tzinfo=None)
     if exists:
         first, second = (_write_offset(offset) for offset in offsets)
-        reason = f"occurs twice in {local.tzinfo}, because the clocks go back; read its offset with %z, or write"
+        reason = f"occurs twice in {local.tzinfo}, because the clocks go back. Read its offset with %z, or write"
         raise AmbiguousTime(text, f'{reason} "{first}" or "{second}" as the third argument of date()')
-    raise AmbiguousTime(text, f"does not exist in {local.tzinfo}, because the clocks go forward; correct the time")
+    raise AmbiguousTime(text, f"does not exist in {local.tzinfo}, because the clocks go forward. Correct the time")
 
 
 def _write_offset(offset: timedelta | None) -> str:

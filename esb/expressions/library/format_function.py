@@ -97,11 +97,15 @@ def _read_clause(before: str, found: re.Match[str]) -> _Clause:
     if percent:
         return _Clause(before, "%")
     if verb not in _ARGUMENT_TYPES and verb != "s":
-        return _Clause(before, fault=f'format() knows no "{found[0][:20]}", but %s %d %f %.2f %e %b %o %x %X %%')
+        return _Clause(
+            before, fault=f'format() does not know "{found[0][:20]}". It knows %s %d %f %.2f %e %b %o %x %X %%'
+        )
     if precision is not None and (verb not in "fe" or len(precision) > 3):
-        return _Clause(before, fault=f'format(): "{found[0][:20]}"; digits go with %f and %e, up to 999')
+        return _Clause(
+            before, fault=f'format(): "{found[0][:20]}" is not valid. Only %f and %e take a number of digits, up to 999'
+        )
     if len(width) > 3:
-        return _Clause(before, fault=f'format(): "{found[0][:20]}"; a width goes up to 999, padLeft() further')
+        return _Clause(before, fault=f'format(): "{found[0][:20]}" is wider than 999. For more write padLeft()')
     return _Clause(before, verb, flags, width=int(width or 0), precision=int(precision or 6))
 
 
@@ -118,7 +122,7 @@ def _format_clause(scope: Any, clause: _Clause, remaining: Iterator[Any], by_val
     elif verb == "s":
         text = "" if by_value and not isinstance(value, str) and _is_empty(value) else to_display_text(value)
     elif by_value and verb in "dfe" and _is_empty(value):
-        raise MissingField(f"format(): %{verb} got a field without a value; write default(x, 0) to supply one")
+        raise MissingField(f"format(): %{verb} got a field without a value. Write default(x, 0) to supply one")
     else:
         text = _format_value(verb, _as_number(scope, value, verb, by_value), clause.precision, by_value)
     return (

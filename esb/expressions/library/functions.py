@@ -165,7 +165,9 @@ def value_of(value: Any) -> Any:
     """`a.?b.value()`. Raises ExpressionError for an optional without a value."""
     found = require_optional(value, "value()")
     if not found.has_value:
-        raise ExpressionError("value() of an optional that has none; orValue(x) gives x then", code="M258")
+        raise ExpressionError(
+            "value() of an optional that has none. Write orValue(x) to get x in that case", code="M258"
+        )
     return found.value
 
 
@@ -186,7 +188,7 @@ def uuid(scope: Mapping[str, Any], *names: Any) -> str:
     try:
         message_id = scope["message"]["id"]
     except KeyError:
-        raise ExpressionError("uuid() follows from the id of a message, and there is none here") from None
+        raise ExpressionError("uuid() is computed from the id of a message, and there is none here") from None
     made = derived_uid("uuid", message_id, *map(conversions.to_string, names))
     return f"{made[:14]}4{made[15:]}"  # many receivers accept only the versions 1 to 5
 

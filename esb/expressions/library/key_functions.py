@@ -61,7 +61,7 @@ class KeyFunctions:
             found = self._find_by_key(operand_text(value), codes, mark_of_scope(scope), other)
         if found is ABSENT:
             shown = "" if value is None else str(operand_text(value))
-            raise UnknownCode(shown, f"is no code of the map; it has {', '.join(map(str, codes))[:120]}")
+            raise UnknownCode(shown, f"is no code of the map. The map has {', '.join(map(str, codes))[:120]}")
         return found
 
     def _find_by_key(self, value: Any, codes: Mapping[Any, Any], mark: str, other: Any) -> Any:

@@ -117,7 +117,7 @@ def comparable(values: list[Any], function: str) -> list[Any]:
 
 def _two_orders(function: str, as_numbers: str) -> ExpressionError:
     message = f'{function}() got strings that sort differently as numbers, such as "10" and "9"'
-    return ExpressionError(f"{message}; write {as_numbers}, or list.sortBy(x, string(...)) for strings", code="M770")
+    return ExpressionError(f"{message}. Write {as_numbers}, or list.sortBy(x, string(...)) for strings", code="M770")
 
 
 def refuse_colliding(entries: Mapping[Any, Any], key: Any) -> None:

@@ -108,8 +108,8 @@ def _match_pattern(part: str, text: str) -> re.Match[str]:
     whole = "" if found is None else found["whole"]
     is_in_order = _WHOLE_PART.fullmatch(whole) and "0#" not in whole.replace(",", "")
     if found is None or not is_in_order or not (whole or found["fraction"]):
-        hint = 'write it like "#,##0.00" or "000000", and for a decimal comma add the argument ","'
-        raise UnreadableValue(text, f"is no pattern of a number; {hint}")
+        hint = 'Write it like "#,##0.00" or "000000", and for a decimal comma add the argument ","'
+        raise UnreadableValue(text, f"is no pattern of a number. {hint}")
     return found
 
 
@@ -124,7 +124,9 @@ def _number_formatter(pattern: Any, mark: Any = ".", separator: Any = None) -> C
     _check_mark(mark)
     between = {".": ",", ",": "."}[mark] if separator is None else text_argument(separator, "formatNumber", 3)
     if between == mark or len(between) > 1:
-        raise ExpressionError("formatNumber() separates thousands by one character, not the decimal mark", code="M258")
+        raise ExpressionError(
+            "formatNumber() separates thousands by one character, which must differ from the decimal mark", code="M258"
+        )
     is_percent = "%" in "".join(form.positive)
     digits = _python_format(form)
 

@@ -46,7 +46,7 @@ def parse_replacement(replacement: str, pattern: str) -> tuple[str | int, ...]:
         if place % 2 == 0 or piece == "\\":
             pieces.append(piece)
         elif not (piece.isascii() and piece.isdigit()):
-            raise UnreadableValue(replacement, r"is no replacement: write \1 for a group, and \\ for a backslash")
+            raise UnreadableValue(replacement, r"is no replacement. Write \1 for a group, and \\ for a backslash")
         elif int(piece) > groups:
             raise UnreadableValue(replacement, f"names group {piece}, and the pattern has {groups}")
         else:
@@ -78,7 +78,9 @@ def wanted_group(pattern: str) -> int:
     """Returns the group that is extracted: 1, or 0 for the whole match. Raises ExpressionError."""
     groups: int = compile_pattern(pattern).groups
     if groups > 1:
-        raise ExpressionError(f"the pattern has {groups} groups; keep one, write the others as (?:...)", code="M259")
+        raise ExpressionError(
+            f"the pattern has {groups} groups. Keep one, and write the others as (?:...)", code="M259"
+        )
     return groups
 
 

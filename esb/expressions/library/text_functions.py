@@ -97,7 +97,7 @@ def substring(value: Any, start: Any, end: Any = None) -> str:
     first = _require_position(value, start, "substring()")
     last = len(value) if end is None else _require_position(value, end, "substring()")
     if first > last:
-        raise ExpressionError(f"substring(): it would start at {first} and end before, at {last}", code="M258")
+        raise ExpressionError(f"substring(): it would start at {first} and end before that, at {last}", code="M258")
     return str(value[first:last])
 
 

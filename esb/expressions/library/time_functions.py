@@ -10,6 +10,7 @@ from functools import lru_cache
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
+from esb.errors import with_hint
 from esb.expressions.operators import TypeMismatch, UnreadableValue
 from esb.expressions.time_arithmetic import NS_PER_DAY, checked_duration, checked_timestamp
 from esb.expressions.values import duration_ns, is_written_in_zone, timestamp_ns
@@ -59,7 +60,7 @@ def read_timestamp(text: str) -> datetime:
     found = _TIMESTAMP.fullmatch(text)
     if found is None:
         raise UnreadableValue(
-            text, 'is not a timestamp like 2026-03-01T02:10:00Z; date(x, "%d.%m.%Y") reads other forms'
+            text, 'is not a timestamp like 2026-03-01T02:10:00Z. For other forms write date(x, "%d.%m.%Y")'
         )
     day, clock, fraction, where = found.groups()
     try:
@@ -95,7 +96,7 @@ def read_duration(text: str) -> timedelta:
     if rest == "0":
         return timedelta(0)
     if not parts or "".join(count + unit for count, unit in parts) != rest or len(rest) > 100:
-        raise UnreadableValue(text, f"is not a duration; {_duration_hint(rest[:100])}")
+        raise UnreadableValue(text, with_hint("is not a duration", _duration_hint(rest[:100])))
     return checked_duration(sign * sum(int(Decimal(count) * _UNIT_NS[unit]) for count, unit in parts))
 
 
@@ -118,7 +119,7 @@ def write_duration(value: timedelta) -> str:
 def _offset(text: str) -> int:
     found = _OFFSET.fullmatch(text)
     if found is None or int(found[2]) > 23 or int(found[3]) > 59:
-        raise UnreadableValue(text, "is not an offset; write for example +02:00")
+        raise UnreadableValue(text, "is not an offset. Write for example +02:00")
     seconds = int(found[2]) * 3600 + int(found[3]) * 60
     return -seconds if found[1] == "-" else seconds
 
@@ -131,7 +132,7 @@ def parse_zone(name: str) -> tzinfo:
     try:
         return ZoneInfo(name)
     except (KeyError, ValueError, OSError):
-        raise UnreadableValue(name, "is not a time zone; write for example Europe/Berlin or +02:00") from None
+        raise UnreadableValue(name, "is not a time zone. Write for example Europe/Berlin or +02:00") from None
 
 
 def _getter(name: str, part_of: Callable[[datetime], int], unit_ns: int | None = None) -> Callable[..., int]:

@@ -219,7 +219,7 @@ def _unknown_character(text: str, place: int) -> ExpressionProblems:
         return syntax_error(text, place, place + len(field), f"{field} cannot follow a dot", hint)
     if letter == "@" and before.endswith("["):
         hint = 'write [@role=BY] for the item with this value, or ["@role"] for the attribute'
-        return syntax_error(text, place, place + 1, "this is no selector", hint)
+        return syntax_error(text, place, place + 1, "this is not a valid selector", hint)
     if letter.isalpha():
         hint = f'write ["{_word_at(text, place)}"] for a field'
         return syntax_error(text, place, place + 1, f"{letter!r} cannot be part of a name here", hint)

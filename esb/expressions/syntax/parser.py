@@ -248,7 +248,13 @@ class Parser:
                 node = self._subscript(node)
             elif self._is_at("{") and isinstance(node, (Name, Select)):
                 hint = "write a map: {...}"
-                raise syntax_error(self.text, node.start, self._current.end, "messages of types are not offered", hint)
+                raise syntax_error(
+                    self.text,
+                    node.start,
+                    self._current.end,
+                    "esb does not support typed messages, such as Name{field: 1}",
+                    hint,
+                )
             else:
                 break
         return node

@@ -14,7 +14,7 @@ NO_INTEGER = '"x" is not an integer'
     [
         ('{"a": 7, "n": «7»}', "body.n", "is too small"),
         ('{"items": [{"n": -1}, {"m": [], "n": «-1»}], "n": -1}', "body.items[1].n", "is too small"),
-        ('{"a": {"n": «null»}, "n": null}', "map.m.q", "map.m.q: body.a.n has no value; write default(body.b, ...)"),
+        ('{"a": {"n": «null»}, "n": null}', "map.m.q", "map.m.q: body.a.n has no value. Write default(body.b, ...)"),
         ('{"zip": "«»"}', "", "a case needs body.zip, which has no value"),
         ('{"x": 1, "note": "an x", "n": "«x»"}', "", NO_INTEGER),
         ('[{"n": "1"}, {"n": "«x»"}, {"n": "x"}]', "", NO_INTEGER),

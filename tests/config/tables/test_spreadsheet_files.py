@@ -149,10 +149,10 @@ def test_a_number_that_may_be_two_is_never_guessed(tmp_path: Path) -> None:
     products = GERMAN["products"].replace("1.100,50", "1.100")
     found = problems(written(tmp_path, SEMICOLONS, **{**GERMAN, "products": products}))
     assert [problem.message for problem in found] == [
-        'price: "1.100" can be 1100 or a number with a fraction; write decimal = "," or "."',
-        'stock: "1.200" can be 1200 or a number with a fraction; write decimal = "," or "."',
-        'total: "1.000" can be 1000 or a number with a fraction; write decimal = "," or "."',
-        'total: "1.000" can be 1000 or a number with a fraction; write decimal = "," or "."',
+        'price: "1.100" can be 1100 or a number with a fraction. Write decimal = "," or "."',
+        'stock: "1.200" can be 1200 or a number with a fraction. Write decimal = "," or "."',
+        'total: "1.000" can be 1000 or a number with a fraction. Write decimal = "," or "."',
+        'total: "1.000" can be 1000 or a number with a fraction. Write decimal = "," or "."',
     ]
 
 

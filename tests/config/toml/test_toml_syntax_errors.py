@@ -149,7 +149,7 @@ def test_a_key_in_the_wrong_section_gets_a_hint_where_it_belongs(text: str, expe
 
 
 SAID = {
-    '[target.a]\nfile = "a"\nretry = 5\n': '"retry" must be a string; write retry = "NAME", and its settings in [retry.NAME]',
+    '[target.a]\nfile = "a"\nretry = 5\n': '"retry" must be a string. Write retry = "NAME", and its settings in [retry.NAME]',
     '[target.a]\nfile = "a"\nauth = { bearer = "x" }\n': 'write auth = "NAME", and its settings in [auth.NAME]',
     '[target.a]\npulsar = "host"\n': 'for another kind, write a plugin: esb plugin new pulsar --kind target',
     '[route.a]\nfrom = { schedule = "0 6 * * *" }\nto = "erp"\n': 'no source named "schedule"; write timer = ...',

@@ -132,7 +132,7 @@ def _find_directory_faults(content: Mapping[str, Any], check: CallerCheck) -> It
     if check.filter and not re.fullmatch(r"\(.*\{user\}.*\)", check.filter):
         yield (
             "filter",
-            "filter lacks {user}, so it cannot find an entry by the typed name",
+            "filter must be in parentheses and contain {user}, to find an entry by the typed name",
             'write filter = "(uid={user})"',
         )
 

@@ -106,7 +106,7 @@ def test_typed_columns_are_read_with_the_decimal_mark_of_the_file(body: str) -> 
     [
         (
             "1;1200;1.234;true",
-            'line 2: price "1.234" can be 1234 or a number with a fraction; write decimal = "," or "."',
+            'line 2: price "1.234" can be 1234 or a number with a fraction. Write decimal = "," or "."',
         ),
         ("1;1200;5,000;true", 'line 2: price "5,000" is not a number such as 12.50; write decimal = "," or "."'),
         ("1;1.5;5;true", 'line 2: qty "1.5" is not an integer'),
