@@ -89,7 +89,11 @@ def test_inherited_dead_letters_get_their_route() -> None:
     [
         (LIKE, 'like = "bose"\n', '10:8 E206 target "erp": no target named "bose"; did you mean "base"?'),
         (LIKE, "like = [1]\n", '10:8 E112 target "erp": like names one target; write like = "NAME"'),
-        (LIKE, 'like = "erp"\n', '10:8 E275 target "erp": like leads in a circle: erp -> erp; remove one of them'),
+        (
+            LIKE,
+            'like = "erp"\n',
+            '10:8 E275 target "erp": like leads in a circle: erp -> erp; remove like from one of these targets',
+        ),
         ('limit = "10/s"', 'like = "erp"', '10:8 E275 target "erp": like leads in a circle: base -> erp -> base'),
         ('B = "2"', 'B = "{bdy.x}"', '6:28 E221 target "erp": '),
     ],

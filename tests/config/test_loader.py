@@ -34,7 +34,7 @@ def test_all_faults_are_reported_at_once_by_place() -> None:
         '3:2 E110 unknown section or key "defaluts"; did you mean "defaults"?',
         '5:8 E114 "Plant 1" cannot be a name; names are a-z 0-9 _ -, at most 48, and begin with a-z or 0-9',
         '6:9 E112 "drain" is wrong: a duration needs its unit; write "30s"',
-        '7:10 E112 "budget" must be an integer, not a string. Write budget = 12',
+        '7:10 E112 "budget" must be an integer, not a string; write budget = 12',
         '11:1 E168 route "orders": owner is missing; write owner = "team@example.org" here or under [defaults]',
     ]
 
@@ -58,7 +58,7 @@ def test_a_configuration_that_is_not_there_is_an_error_and_no_crash(tmp_path: Pa
 
 SETTINGS = {
     'start = "lastgood"': '"start" cannot be "lastgood"; did you mean "last-good"?',
-    'hide = "iban"': '"hide" must be a list, not a string. Write hide = ["iban"]',
+    'hide = "iban"': '"hide" must be a list, not a string; write hide = ["iban"]',
     'http = "8080"': '"8080" is not an address to listen on; write "127.0.0.1:8080", or ":8080" for every interface',
     'http = "127.0.0.1:99999"': '"127.0.0.1:99999" is not an address',
     'time_zone = "Europe/Berln"': 'no time zone "Europe/Berln"',
@@ -134,7 +134,7 @@ def test_namespaces_are_prefixes_with_texts() -> None:
     assert errors(HEAD + '[namespaces]\no = "urn:o"\nxmlns = "x"\n"a b" = "x"\np = 5\n') == [
         '6:1 E114 "xmlns" cannot be a prefix; begin the prefix with a letter. The prefixes xml and xmlns are reserved',
         '7:1 E114 "a b" cannot be a prefix; begin the prefix with a letter. The prefixes xml and xmlns are reserved',
-        '8:5 E112 the namespace of "p" must be a string. Write o = "urn:example:order"',
+        '8:5 E112 the namespace of "p" must be a string; write o = "urn:example:order"',
     ]
 
 

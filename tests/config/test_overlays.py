@@ -106,17 +106,17 @@ def test_every_value_shows_its_origin_and_what_it_overrides(tmp_path: Path) -> N
 
 
 FAULTS = {
-    '[target.erp]\ntimeout = "5"': 'routes.prod.toml:2:11 E112 target "erp": "timeout" is wrong: "5" is not a duration; '
+    '[target.erp]\ntimeout = "5"': 'routes.prod.toml:2:11 E112 target "erp": "timeout" is wrong: "5" is not a duration. Hint: '
     'write "5s"',
-    "[target.epr]\n": 'routes.prod.toml:1:9 E271 the configuration has no target "epr"; did you mean "erp"?',
-    '[var]\ncuontry = "AT"': 'routes.prod.toml:2:1 E271 the configuration has no var "cuontry"; did you mean "country"?',
-    'include = ["x.toml"]': "routes.prod.toml:1:1 E271 include cannot be changed by an environment; write it in the "
+    "[target.epr]\n": 'routes.prod.toml:1:9 E271 the configuration has no target "epr". Hint: did you mean "erp"?',
+    '[var]\ncuontry = "AT"': 'routes.prod.toml:2:1 E271 the configuration has no var "cuontry". Hint: did you mean "country"?',
+    'include = ["x.toml"]': "routes.prod.toml:1:1 E271 include cannot be changed by an environment. Hint: write it in the "
     "main configuration",
-    '[bus]\nplugins = "x"': "routes.prod.toml:2:1 E271 [bus] plugins cannot be changed by an environment; write it in the "
+    '[bus]\nplugins = "x"': "routes.prod.toml:2:1 E271 [bus] plugins cannot be changed by an environment. Hint: write it in the "
     "main configuration",
-    '[target.erp]\nexsits = "error"': 'routes.prod.toml:2:1 E110 target "erp": unknown key "exsits"; did you mean "exists"?',
-    "esb = 2": "routes.prod.toml:1:1 E106 this file has format 2, and routes.toml has format 1; write esb = 1, or leave it out",
-    "[bus": "routes.prod.toml:1:5 E101 expected ']' at the end of a table declaration; the header has no ]",
+    '[target.erp]\nexsits = "error"': 'routes.prod.toml:2:1 E110 target "erp": unknown key "exsits". Hint: did you mean "exists"?',
+    "esb = 2": "routes.prod.toml:1:1 E106 this file has format 2, and routes.toml has format 1. Hint: write esb = 1, or leave it out",
+    "[bus": "routes.prod.toml:1:5 E101 expected ']' at the end of a table declaration. Hint: the header has no ]",
 }  # fmt: skip
 
 
@@ -130,7 +130,7 @@ def test_a_fault_is_reported_at_its_line_of_the_environments_file(text: str, exp
 
 def test_an_environment_without_its_file_is_an_error() -> None:
     assert [line for line in lint_messages(CONFIG) if "E270" in line] == [
-        '1:1 E270 file not found: routes.prod.toml, for the environment "prod"; --env and ESB_ENV select the environment; none is defined'
+        '1:1 E270 file not found: routes.prod.toml, for the environment "prod"; --env and ESB_ENV select the environment: none is defined'
     ]
 
 

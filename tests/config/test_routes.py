@@ -312,7 +312,7 @@ def test_a_case_after_the_otherwise_and_a_name_twice_are_reported() -> None:
 
 ROUTES = {
     'to = "erp"\nmatch = "al"': '10:9 E113 route "a": "match" cannot be "al"; did you mean "all"?',
-    'to = "erp"\nonce = 5': '10:8 E112 route "a": "once" must be a string. Write once = "5"',
+    'to = "erp"\nonce = 5': '10:8 E112 route "a": "once" must be a string; write once = "5"',
     'to = "erp"\nonce = "{body.x"': '10:9 E226 route "a": a { without its }',
     'to = "erp"\nkeys = { order = 5 }': '10:8 E112 route "a": keys must be { NAME = STRING, ... }',
     'to = "erp"\nkeys = { order = "{bdy}" }': '10:20 E221 route "a": there is no variable "bdy"',
@@ -362,7 +362,7 @@ STEPS = {
     '{ topic = "x" }': ("9:9 E203", 'no step named "topic"; topic is a source'),
     "{ keep = 'true' }": ("9:7 E111", '"reason" is missing; add reason = ...'),
     "{ keep = 'tru', reason = \"x\" }": ("9:17 E221", 'no variable "tru"'),
-    '{ read = "json", if = 5 }': ("9:29 E112", '"if" must be a string. Write if = "5"'),
+    '{ read = "json", if = 5 }': ("9:29 E112", '"if" must be a string; write if = "5"'),
     "{ read = \"json\", if = 'header.x ==' }": ("9:41 E220", ""),
     '{ map = "nope" }': ("9:16 E207", 'no map named "nope"; define it under [map.nope]'),
     '{ use = "nope" }': ("9:15 E210", 'no steps named "nope"; define it under [steps.nope]'),

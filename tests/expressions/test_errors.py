@@ -11,7 +11,7 @@ from esb.errors import ExpressionError, MissingField
 @pytest.mark.parametrize(
     ("text", "code", "offset", "output"),
     [
-        ("body.Order.count > 1 && body.Order.Totl > 3", "M251", 35, 'body.Order.Totl is missing; did you mean "Total"?'),
+        ("body.Order.count > 1 && body.Order.Totl > 3", "M251", 35, 'body.Order.Totl is missing. Hint: did you mean "Total"?'),
         ("body.Order.Country > 3", "M254", 0, "body.Order.Country is a string. Write int(body.Order.Country)"),
         ("3 < body.Order.Total", "M254", 4, "body.Order.Total is a string. Write decimal(body.Order.Total)"),
         ("body.Order.price < body.Order.Total", "M254", 19, "body.Order.Total is a string. Write decimal(body.Order.Total)"),
@@ -31,7 +31,7 @@ from esb.errors import ExpressionError, MissingField
             "body.Order.Lines.Line.Sku == 'A'",
             "M254",
             22,
-            "body.Order.Lines.Line is a list: it has no field Sku; write body.Order.Lines.Line[*].exists(x, x.Sku == 'A')"
+            "body.Order.Lines.Line is a list: it has no field Sku. Hint: write body.Order.Lines.Line[*].exists(x, x.Sku == 'A')"
             " for all items, or body.Order.Lines.Line[0].Sku for the first",
         ),
         ("body.Order.count.size", "M254", 17, "body.Order.count is an integer: it has no field size"),
@@ -51,10 +51,10 @@ from esb.errors import ExpressionError, MissingField
             "'D' in body.Order.Country",
             "M254",
             7,
-            "body.Order.Country is a string: in looks into lists and maps; write body.Order.Country.contains('D')",
+            "body.Order.Country is a string: in looks into lists and maps. Write body.Order.Country.contains('D')",
         ),
         ("body.Order.count.map(x, x)", "M254", 0, "body.Order.count is an integer: a loop goes over lists and maps"),
-        ("body.Order.Lines.Line['x']", "M254", 22, "body.Order.Lines.Line is a list: it has no field x; write"
+        ("body.Order.Lines.Line['x']", "M254", 22, "body.Order.Lines.Line is a list: it has no field x. Hint: write"
          " body.Order.Lines.Line[*]['x'] for all items, or body.Order.Lines.Line[0]['x'] for the first"),
         ("1 / (body.Order.count - 5)", "M257", 0, "/ by zero"),
         ("body.?Order.?zip.value()", "M258", 0, "value() of an optional that has none. Write orValue(x) to get x in that case"),
@@ -96,7 +96,7 @@ STATEMENTS = {"S": [{"Id": "1", "N": [{"A": "1"}, {"A": "2"}]}, {"Id": "2", "N":
 )
 def test_the_advice_for_a_list_works_when_it_is_pasted(frame: str, path: str, of_all: object, of_first: object) -> None:
     failed, scope = error(frame.format(path), body=STATEMENTS), {**SCOPE, "body": STATEMENTS}
-    every, first = str(failed).split("; write ")[1].removesuffix(" for the first").split(" for all items, or ")
+    every, first = str(failed).split(". Hint: write ")[1].removesuffix(" for the first").split(" for all items, or ")
     assert every in failed.for_all_items
     assert ENVIRONMENT.compile(failed.for_all_items).evaluate(scope) == of_all
     assert of_first is None or ENVIRONMENT.compile(frame.format(first)).evaluate(scope) == of_first
@@ -107,7 +107,7 @@ def test_the_advice_for_a_list_works_when_it_is_pasted(frame: str, path: str, of
     [("3 < {}", "body.Order.Total"), ("{} > 3", 'body.Order["@id"]'), ("{}", "'D' in body.Order.Country")],
 )
 def test_the_advice_for_a_text_works_when_it_is_pasted(frame: str, part: str) -> None:
-    advice = str(error(frame.format(part))).split("; write ")[1]
+    advice = str(error(frame.format(part))).split(". Write ")[1]
     assert ENVIRONMENT.compile(frame.format(advice)).evaluate(SCOPE) is True
 
 

@@ -88,8 +88,8 @@ def test_a_field_that_is_not_there_is_named_with_its_path(text: str, place: str)
 
 
 def test_a_missing_field_suggests_similar_ones() -> None:
-    assert str(error("body.Order.Totl")) == 'body.Order.Totl is missing; did you mean "Total"?'
-    assert str(error("body.Order.lines.Line")) == 'body.Order.lines is missing; did you mean "Lines"?'
+    assert str(error("body.Order.Totl")) == 'body.Order.Totl is missing. Hint: did you mean "Total"?'
+    assert str(error("body.Order.lines.Line")) == 'body.Order.lines is missing. Hint: did you mean "Lines"?'
     assert "counted from 0" in str(error("body.Order.Lines.Line[2]"))
 
 

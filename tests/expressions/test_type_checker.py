@@ -69,12 +69,12 @@ DATE_HINT = 'to write a date or a part of it, use formatDate(x, "%d.%m.%Y")'
         ("body.x.map(y)", "E223", 7, "map is not written like this", "write list.map(x, x.field)"),
         ("body.x.all(1, true)", "E223", 7, "all is not written like this", "write list.all(x, x > 0)"),
         ("has(body)", "E223", 0, "has is not written like this", "write has(body.note)"),
-        ("size(body.x) == '1'", "E224", 0, "an integer == a string does not go together"" ", ""),
-        ("header.netPrice > 5", "E224", 0, "a string > an integer does not go together"" ", "write decimal(header.netPrice)"),
-        ("header.count > 5", "E224", 0, "a string > an integer does not go together"" ", "write int(header.count)"),
-        ("'n' + size(body.x)", "E224", 0, "a string + an integer does not go together"" ", "write string(size(body.x))"),
-        ("decimal(body.x) * double(body.y)", "E224", 0, "a decimal * a double does not go together"" ", "write decimal(double(body.y))"),
-        ("'a' in header.x", "E224", 0, "a string in a string does not go together"" ", "write header.x.contains('a')"),
+        ("size(body.x) == '1'", "E224", 0, "an integer == a string does not go together", ""),
+        ("header.netPrice > 5", "E224", 0, "a string > an integer does not go together", "write decimal(header.netPrice)"),
+        ("header.count > 5", "E224", 0, "a string > an integer does not go together", "write int(header.count)"),
+        ("'n' + size(body.x)", "E224", 0, "a string + an integer does not go together", "write string(size(body.x))"),
+        ("decimal(body.x) * double(body.y)", "E224", 0, "a decimal * a double does not go together", "write decimal(double(body.y))"),
+        ("'a' in header.x", "E224", 0, "a string in a string does not go together", "write header.x.contains('a')"),
         ("size(body.x) && true", "E224", 0, "&& takes true or false, and size(body.x) is an integer", ""),
         ("'a' ? 1 : 2", "E224", 0, "? : takes true or false, and 'a' is a string", ""),
         ("!size(body.x)", "E224", 0, "! of an integer", ""),
@@ -116,7 +116,7 @@ def test_a_valid_expression_has_no_findings() -> None:
 
 def test_the_error_says_the_first_finding() -> None:
     with pytest.raises(
-        ExpressionProblems, match=r"a single = is not a comparison \(at character 8 of body\.x = 3\); write =="
+        ExpressionProblems, match=r"a single = is not a comparison \(at character 8 of body\.x = 3\)\. Hint: write =="
     ):
         Environment().compile("body.x = 3")
 

@@ -117,7 +117,7 @@ def compare_fields(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Stricte
 def _compare_keywords(old: ExpandedSchema, new: ExpandedSchema, keys: Sequence[str]) -> Iterator[StricterRule]:
     for key in keys:
         if old.get(key) != new.get(key):
-            yield StricterRule(f"has a change in its keyword {key}, which cannot be compared", is_certain=False)
+            yield StricterRule(f"{key} has changed, which cannot be compared", is_certain=False)
 
 
 def _can_be_map(schema: ExpandedSchema) -> bool:

@@ -236,7 +236,7 @@ async def test_a_session_follows_the_configuration(
         ('[group.a]\nauth = "soo"', "E831"),
         ('[group.a]\nauth = "out"\n[auth.out]\nbearer = "secret:sso"', "knows no groups"),
         ('[group.a]\nauth = "ad"\nname = "Admins"\n[auth.ad]\nldap = "ldaps://dc"\nbase = "dc=a"', "distinguished"),
-        ('[auth.ad]\nldap = "dc.example.org"\nbase = "dc=a"', "no address of a directory"),
+        ('[auth.ad]\nldap = "dc.example.org"\nbase = "dc=a"', "not the address of a directory"),
         ('[auth.ad]\nldap = "ldap://dc"\nbase = "dc=a"\nuser = "esb"', "both user and password"),
         ('[auth.ad]\nldap = "ldap://dc"\nbase = "dc=a"\nfilter = "(uid=ann)"', "by the typed name"),
         ('[auth.b]\noidc = "https://login.example.org"\nid = "esb"\nsecret = "sesame"', "E172"),

@@ -162,7 +162,7 @@ def test_a_good_sample_keeps_its_contract_and_a_bad_one_does_not(tmp_path: Path)
             "x@1.samples/good-2.xml": "<Order/>",
         },
     )
-    assert [line.split(";")[0] for line in reported][:4] == [
+    assert [line.split(". Hint: ")[0] for line in reported][:4] == [
         "order@1.samples/bad-2.json:1:1 E373 this bad sample is valid for contract order@1",
         "order@1.samples/good-2.json:1:1 E373 this good sample breaks contract order@1: body.id: is missing",
         'order@1.samples/good-4.txt:1:1 E372 this sample cannot be read: no codec named "txt"',
@@ -187,7 +187,7 @@ def test_a_version_that_breaks_what_was_promised_is_reported_with_the_field(tmp_
     assert contracts(tmp_path, {**files, "order.toml": 'compat = "forward"'}) == []
     for promised in ("backward", "full"):
         assert contracts(tmp_path, {**files, "order.toml": f'compat = "{promised}"'}) == [
-            "order.toml:1:10 E374 order@2 is not backward compatible with order@1: body.a must be there; "
+            "order.toml:1:10 E374 order@2 is not backward compatible with order@1: body.a must be there. Hint: "
             "correct the new version, or use another name for the contract"
         ]
 

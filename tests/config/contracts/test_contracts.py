@@ -96,7 +96,7 @@ def test_times_that_a_step_made_are_checked_as_they_will_be_written(folder: Path
 
 
 def test_a_json_contract_on_bytes_asks_for_a_read(folder: Path) -> None:
-    with pytest.raises(MessageError, match="add a read before"):
+    with pytest.raises(MessageError, match="Add a read before"):
         output(folder, "order@1", b"{}")
 
 

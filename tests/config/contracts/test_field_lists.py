@@ -163,7 +163,7 @@ def test_a_field_name_may_contain_any_character(tmp_path: Path) -> None:
 
 
 def test_a_field_list_on_bytes_asks_for_a_read(folder: Path) -> None:
-    with pytest.raises(MessageError, match="add a read before"):
+    with pytest.raises(MessageError, match="Add a read before"):
         findings(folder, b"{}")
 
 

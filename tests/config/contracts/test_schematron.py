@@ -181,7 +181,7 @@ def test_a_rule_that_fails_on_a_message_refuses_it_with_the_line_of_the_rule(tmp
 
 def test_xpath_2_needs_its_binding_and_the_extra(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     content = pattern('<assert test="exists(Qty)"/>')
-    with pytest.raises(OptionError, match='exists.* needs queryBinding="xslt2"'):
+    with pytest.raises(OptionError, match='exists.* For XPath 2.0 write queryBinding="xslt2"'):
         problems_of(tmp_path, {"a@1.sch": schema(content, "xslt")})
     monkeypatch.setitem(sys.modules, "saxonche", None)
     with pytest.raises(OptionError, match="E204 .*pip install 'saxonche>="):

@@ -173,7 +173,7 @@ def test_a_misspelled_line_and_a_rule_that_never_applies_are_logged_once(
 
 @pytest.mark.parametrize("column", ["amount", "A mount", "Amuont", "Ammount", "Amont"])
 def test_a_column_that_is_spelled_otherwise_is_a_finding(tmp_path: Path, column: str) -> None:
-    text = f'is not checked, because its column is spelled "{column}"'
+    text = f'is not checked, because its column is spelled "{column}". Correct one of the names'
     assert findings(tmp_path, 'Amount = { range = "0..9" }', {column: "10"}) == [f"body.Amount {text}"]
     whole = findings(tmp_path, '"rows.Amount" = { range = "0..9" }', {"rows": [{column: "10"}]})
     assert whole == [f"body.rows.Amount {text}"]
@@ -188,7 +188,10 @@ def test_an_optional_column_may_be_absent_beside_another(tmp_path: Path, column:
 @pytest.mark.parametrize(("holds", "count"), [("int(body.amount) < 9", 1), ("!has(body.amount)", 0)])
 def test_a_column_that_a_rule_spells_otherwise_is_a_finding(tmp_path: Path, holds: str, count: int) -> None:
     found = findings(tmp_path, f'Amount = {{}}\n[[rule]]\nname = "n"\nholds = "{holds}"', {"Amount": "10"})
-    assert found == ['body.amount is not checked, because its column is spelled "Amount"'] * count
+    assert (
+        found
+        == ['body.amount is not checked, because its column is spelled "Amount". Correct one of the names'] * count
+    )
 
 
 @pytest.mark.parametrize(

@@ -165,7 +165,7 @@ def test_a_target_that_cannot_recognise_a_repeat_is_reported_r16() -> None:
 
     assert warned('http = "POST http://x/"') == [
         'warning 13:9 W302 if a response gets lost, target "t" may receive a message twice; write id_header = "Idempotency-Key" if it '
-        'checks such a header, or use a retry policy with unknown = { as = "park" }. If a repeat does no harm, write only_reads or safe_to_repeat. If the target can be asked, write ask_first'
+        'checks such a header. To let a person decide instead, use a retry policy with unknown = { as = "park" }. If a repeat does no harm, write only_reads or safe_to_repeat. If the target can be asked, write ask_first'
     ]
     assert warned('http = "POST http://x/"\nid_header = "X-Id"') == []
     assert "write id_column or upsert" in warned('sql = "sqlite:///shop.db"\ntable = "orders"')[0]

@@ -66,7 +66,7 @@ def test_a_map_whose_field_the_target_does_not_accept_is_reported_with_both_owne
     (line,) = flow_problems(tmp_path, MAP, more=f"[map.m]\n{fields}\n")
     assert line.startswith(
         f'11:7 {code} route "a" (tests@example.org): according to map m, {output} for erp-order@3, '
-        "which target erp (tests@example.org) accepts;"
+        "which target erp (tests@example.org) accepts. Hint:"
     )
 
 

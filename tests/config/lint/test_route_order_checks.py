@@ -64,7 +64,7 @@ def test_an_order_that_holds_or_is_not_asked_for_has_no_warning(text: str) -> No
 @pytest.mark.parametrize(
     ("step", "hint"),
     [
-        ('{ set = { "body.id" = "body.sku" } }', 'write order_by = "all" in [route.r], better a key'),
+        ('{ set = { "body.id" = "body.sku" } }', 'write order_by = "all" in [route.r] (or better, a key'),
         ('{ split = "body.items" }', f"write {KEY} beside its split"),
         ('{ resequence = "{body.n}", gap = "1m" }', f"move what follows resequence into another route with {KEY}"),
     ],
@@ -159,4 +159,6 @@ def test_in_a_group_the_wait_for_once_ends_the_order_of_a_target_that_overwrites
     text, broker = route(to='"put"', keys='once = "{body.event}"'), '[bus]\nbroker = "amqp://127.0.0.1:9/plant"\n'
     assert about_order(text) == []
     [line] = about_order(broker + text)
-    assert 'W784 route "r": a later message can overtake one that waits for the other nodes at once' in line
+    assert (
+        'W784 route "r": a later message can overtake one that waits for the other nodes to check its once key' in line
+    )

@@ -80,7 +80,7 @@ def test_several_values_in_the_query_of_a_constant_path_do_not_show_the_key() ->
     query = PUT.replace("/{header.id}", "?id={header.id}&request={message.id}")
     assert about_order(query) == []
     [line] = about_order(query.replace("{message.id}", "{header.price}"))
-    assert 'W780 target "api": all values in the query count as its key' in line
+    assert 'W780 target "api": all values in the query of its URL count as its order key' in line
 
 
 @pytest.mark.slow

@@ -72,7 +72,7 @@ async def test_a_declared_code_arrives_with_its_letters() -> None:
 def test_a_file_of_numbers_lists_its_columns() -> None:
     read = READ.replace("TYPES", ', columns = ["a", "b"], types = { TYPES }') + ', { write = "json" }'
     [line] = warnings(read.replace("TYPES", 'a = "int"'))
-    assert "columns without a type (b) can be taken for thousands" in line
+    assert "columns without a type (b) may hold numbers with a thousands separator" in line
     assert warnings(read.replace("TYPES", 'a = "int", b = "decimal"')) == []
     lines = lint_messages(route_config(READ.replace("TYPES", "") + ', { write = "json" }'))
     assert any("list its columns" in line for line in lines)

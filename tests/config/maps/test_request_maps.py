@@ -138,4 +138,6 @@ def test_a_map_is_no_key_of_a_lookup(tmp_path) -> None:
     (tmp_path / "lookups" / "units.csv").write_text("code,name\na,b\n")
     text = config("{ a = 'body.ref' }").replace('enrich = "erp"', 'enrich = "units"')
     file = written(tmp_path, text + '[lookup.units]\ncsv = "units.csv"\nkey = "code"\n')
-    assert any("a map is no key" in problem.message for problem in find_problems(file, registry()))
+    assert any(
+        "with must be the key of a row, not a map" in problem.message for problem in find_problems(file, registry())
+    )

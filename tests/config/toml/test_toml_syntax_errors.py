@@ -123,10 +123,10 @@ def test_a_windows_path_that_became_a_tab_is_reported() -> None:
 
 LANDED = {
     '[route.a]\nfrom = { http = "POST /a" }\n[route.a.retain]\nbody = "7d"\nto = "erp"\n': (
-        '11:1 E110 route "a": unknown key "to"; here it is a key of [route.a.retain]; move it to [route.a], above that header'
+        '11:1 E110 route "a": unknown key "to"; here it is a key of [route.a.retain]. Move it to [route.a], above that header'
     ),
     '[route.a]\nfrom = { http = "POST /a" }\n[[route.a.cases]]\notherwise = true\nto = "erp"\nunmatched = "dead"\n': (
-        '12:1 E110 route "a": unknown key "unmatched"; here it is a key of [[route.a.cases]]; move it to [route.a], '
+        '12:1 E110 route "a": unknown key "unmatched"; here it is a key of [[route.a.cases]]. Move it to [route.a], '
         "above that header"
     ),
     '[bus]\nowner = "x@example.org"\n': '8:1 E110 unknown key "owner"; it belongs to [defaults]',
@@ -135,10 +135,10 @@ LANDED = {
     ),
     '[route.a]\nid_header = "X-Id"\n': ('8:1 E110 route "a": unknown key "id_header"; it belongs to a [target.NAME]'),
     '[bus.outbox]\nrows = 5\ndata = "x"\n': (
-        '9:1 E110 unknown key "data"; here it is a key of [bus.outbox]; move it to [bus], above that header'
+        '9:1 E110 unknown key "data"; here it is a key of [bus.outbox]. Move it to [bus], above that header'
     ),
     '[bus]\ninclude = ["x.toml"]\n': (
-        '8:1 E110 unknown key "include"; here it is a key of [bus]; move it to the top of the file, above that header'
+        '8:1 E110 unknown key "include"; here it is a key of [bus]. Move it to the top of the file, above that header'
     ),
 }
 
@@ -149,9 +149,9 @@ def test_a_key_in_the_wrong_section_gets_a_hint_where_it_belongs(text: str, expe
 
 
 SAID = {
-    '[target.a]\nfile = "a"\nretry = 5\n': '"retry" must be a string. Write retry = "NAME", and its settings in [retry.NAME]',
+    '[target.a]\nfile = "a"\nretry = 5\n': '"retry" must be a string; write retry = "NAME", and its settings in [retry.NAME]',
     '[target.a]\nfile = "a"\nauth = { bearer = "x" }\n': 'write auth = "NAME", and its settings in [auth.NAME]',
-    '[target.a]\npulsar = "host"\n': 'for another kind, write a plugin: esb plugin new pulsar --kind target',
+    '[target.a]\npulsar = "host"\n': 'For another kind, write a plugin: esb plugin new pulsar --kind target',
     '[route.a]\nfrom = { schedule = "0 6 * * *" }\nto = "erp"\n': 'no source named "schedule"; write timer = ...',
     '[route.a]\nfrom = { file = "in" }\nto = "a"\n': 'no target named "a"; that is a route: write "route:a"',
     '[topic."a.b"]\n[route.a]\nfrom = { file = "in" }\nto = "a.b"\n': 'that is a topic: write "topic:a.b"',

@@ -111,7 +111,7 @@ def test_a_schema_is_known_by_its_content(file: Path, text: str, part: str, gaps
         (MAIN, "needs ../common/c.xsd"),
         ("-- orders\nCREATE TABLE orders (no text);", "names of its columns"),
         ("Source field;Target field\nno;No\n", "table of field mappings"),
-        ('{"swagger": "2.0", "paths": {}}', "OpenAPI 3.0 and 3.1 are read"),
+        ('{"swagger": "2.0", "paths": {}}', "esb reads only OpenAPI 3.0 and 3.1"),
         ("type: object\nproperties:\n  no: {type: string}\n", "in YAML: convert it to JSON"),
     ],
     ids=["roots", "missing", "sql", "mappings", "swagger", "yaml"],

@@ -268,7 +268,7 @@ def test_a_receiver_that_fails_is_logged_once_and_holds_up_no_message(tmp_path: 
     ("old", "new", "reported"),
     [
         ('otlp = "http://', 'otlp = "', "E112 otlp is not the address"),
-        ('otlp = "http://', 'otlp = "http://me:pw@', "a login belongs into headers"),
+        ('otlp = "http://', 'otlp = "http://me:pw@', "Put a login in headers"),
         ("otlp =", 'sample = "200%"\notlp =', "E112 sample is over 100%"),
         ("otlp =", 'headers = { authorization = "Bearer x" }\notlp =', "E172"),
         ("otlp =", 'headers = { x = "secret:none" }\notlp =', "E213"),

@@ -380,14 +380,14 @@ async def test_claims_are_the_same_after_a_restart_in_a_replay_and_in_a_plan(
         ('auth.a.users = "acme"', "has the wrong type"),
         ('auth.a.users."a:b" = "secret:acme"', "cannot be the name"),
         ('auth.a = { users.acme = "secret:acme", scopes.acne = ["a"] }', "is not among the users"),
-        ('auth.a.certificates.acme = "erp.example"', "no name of a certificate"),
+        ('auth.a.certificates.acme = "erp.example"', "not a valid name of a certificate"),
         ('auth.a.certificates = { a = "CN=a, O=b", b = "CN=a,O=b" }', "the same certificate"),
         ('auth.a.plugin = "none"', "no plugin has an authenticator"),
         ('auth.a.certificates.a = "CN=a"\n' + route("r", 'auth = "a"'), "does not ask for client certificates"),
         ('auth.a.api-key = "file:k"\n' + route("r", 'auth = "a", scopes = ["a"]'), "no caller of [auth.a] has scopes"),
         ('auth.a.users.a = "secret:acme"\nroute.r = { from = { mllp = ":1", auth = "a" }, to = ["out"] }', "no effect"),
         (route("r", 'scopes = ["a"]'), "only a caller that logs in"),
-        (route("r", 'scopes = ["a b"]'), "is no scope"),
+        (route("r", 'scopes = ["a b"]'), "is not a valid scope"),
     ],
 )
 def test_check_finds_a_login_that_cannot_work(text: str, expected: str, tmp_path: Path) -> None:

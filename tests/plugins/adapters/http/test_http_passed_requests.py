@@ -365,7 +365,7 @@ def test_a_whole_path_wins_over_a_prefix_and_a_long_prefix_over_a_short_one() ->
 @pytest.mark.parametrize(
     ("parts", "words"),
     [
-        ({"source": "* /old/{id}"}, "no source with a prefix"),
+        ({"source": "* /old/{id}"}, "not an HTTP source with a prefix"),
         ({"source": "* /{rest...}/x"}, "mixes text and a parameter"),
         ({"base": "/api?a=1"}, "the query is that of the caller"),
         ({"target": "redirects = true"}, "passed on as they are"),

@@ -155,7 +155,7 @@ async def test_a_list_with_a_similar_name_is_not_an_absent_one(format: str, name
     body = {**CODECS, "xml": xml_codec()}[format].encode({"cart": {name: [{"n": 1}]}})
     sent, [reason] = await run(f'{{ read = "{format}" }}, {between} {{ split = "body.cart.items" }}', body)
     assert not sent
-    assert f'body.cart.items is missing; did you mean "{name}"?' in reason
+    assert f'body.cart.items is missing. Hint: did you mean "{name}"?' in reason
 
 
 async def test_each_refuses_a_similar_name_but_not_other_fields() -> None:
