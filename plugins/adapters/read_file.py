@@ -115,7 +115,7 @@ class FileReader:
             if not stat.S_ISREG(before.st_mode):
                 raise Rejected(f"{path.name} is not a file", code="D501")
             if before.st_size > (limit := self._options.max_size):
-                raise Rejected(f"{path.name} has more than {limit}; the option max_size is the limit", code="D501")
+                raise Rejected(f"{path.name} has more than {limit}. Raise the option max_size to read it", code="D501")
             with open(descriptor, "rb", closefd=False) as file:
                 content = file.read(before.st_size + 1)
             if len(content) != before.st_size or os.fstat(descriptor).st_mtime_ns != before.st_mtime_ns:
@@ -142,7 +142,7 @@ class FileReader:
 
 def _check(options: ReadFileOptions) -> None:
     if (options.name is None) == (not options.newest):
-        raise OptionError("name", "it needs either name or newest", 'write name = "{body}" or newest = "*.csv"')
+        raise OptionError("name", "read_file needs either name or newest", 'write name = "{body}" or newest = "*.csv"')
     for pattern in file_names.as_patterns(options.newest):
         try:
             file_names.check_pattern(pattern)

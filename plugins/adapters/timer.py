@@ -110,7 +110,7 @@ class Timer:
 async def _open(options: TimerOptions, context: Context) -> AsyncIterator[Timer]:
     if (options.cron is None) == (context.every is None):
         raise OptionError(
-            "timer", "a timer needs either every or cron", 'every = "5m" or cron = "0 6 * * 1-5"', code="E241"
+            "timer", "a timer needs either every or cron", 'write every = "5m" or cron = "0 6 * * 1-5"', code="E241"
         )
     check_options(options)
     yield Timer(options, context)
@@ -145,7 +145,7 @@ def _zone_warnings(options: TimerOptions, bus: ZoneInfo) -> Iterable[OptionError
         clocks = product((1, 7), cron.hours, cron.minutes)
         ticks = (datetime(2025, month, 15, hour, minute, tzinfo=zone) for month, hour, minute in clocks)
         if any(tick.astimezone(bus).day != tick.day for tick in ticks):
-            text = f"the route takes the day in {bus}, and at a tick that is not the day in {zone}"
+            text = f"the route takes the day in {bus}, but the timer fires at a time when {zone} has another date"
             hint = f'write time_zone = "{zone}" under [bus], or name the zone of the day: plainDate(now, "{zone}")'
             yield OptionError("zone", text, hint, code="W452")
 

@@ -158,7 +158,7 @@ class _Extraction:
             raise _archive_error(f"two members are called {_display_name(name)}")
         self._names.add(normalized)
         if len(self._names) > self._limits.files:
-            raise _archive_error(f"over {self._limits.files} members (option unpack: files)")
+            raise _archive_error(f"it has over {self._limits.files} members (option unpack: files)")
         self._check_size(self._size + size)
 
     def extract(self, data: Readable, name: str, scratch: Path, declared_size: int = 0) -> Member:
@@ -172,7 +172,8 @@ class _Extraction:
         """Raises MessageError if the directory of a zip file is too large for the allowed number of members."""
         if size > _ZIP_ENTRY_BYTES * (self._limits.files + 100):
             raise _archive_error(
-                f"a directory of {size} bytes, for over {self._limits.files} members (option unpack: files)"
+                f"it has a directory of {size} bytes, which suggests over {self._limits.files} members "
+                "(option unpack: files)"
             )
 
     def tar_byte_counter(self) -> Callable[[int], None]:
@@ -194,9 +195,11 @@ class _Extraction:
     def _check_size(self, size: int) -> None:
         """Raises MessageError if so many unpacked bytes exceed the limit `size` or `ratio`."""
         if size > self._limits.size:
-            raise _archive_error(f"over {self._limits.size} unpacked (option unpack: size)")
+            raise _archive_error(f"it has over {self._limits.size} unpacked (option unpack: size)")
         if size > _RATIO_FREE_BYTES and size > self._packed * self._limits.ratio:
-            raise _archive_error(f"over {self._limits.ratio} times larger unpacked than packed (option unpack: ratio)")
+            raise _archive_error(
+                f"it is over {self._limits.ratio} times larger unpacked than packed (option unpack: ratio)"
+            )
 
 
 def _name_parts(name: str) -> list[str]:
@@ -210,7 +213,7 @@ def _check_name(name: str) -> None:
     if name.startswith(("/", "\\")) or _DRIVE_LETTER.match(name):
         raise _archive_error(f"the member {_display_name(name)} has an absolute name")
     if ".." in parts:
-        raise _archive_error(f"the member {_display_name(name)} leads out of the archive by ..")
+        raise _archive_error(f"the member {_display_name(name)} leads out of the archive, because its name has ..")
     if not parts or "\0" in name or len(name) > _MAX_NAME_CHARS:
         raise _archive_error(f"the member {_display_name(name)} has a name that no file can have")
 

@@ -37,7 +37,9 @@ class BadFiles:
 
         Call it before the file moves, so that a crash cannot hide the file.
         """
-        reason = f"{display_name(path)}; the reason is in the file beside it. Correct it, or take it away"
+        reason = (
+            f"{display_name(path)}; the reason is in the file beside it. Correct the rejected file, or take it away"
+        )
         await self._problems.report(json.dumps([origin, path]), "degraded", _TITLE, reason)
         self._remember(origin, path)
 

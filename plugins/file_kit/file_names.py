@@ -76,7 +76,9 @@ def check_pattern(pattern: str) -> None:
     if _BRACES.search(pattern):
         raise ValueError(f"{shown} has braces, which mean themselves in a pattern; {_LIST_HINT}")
     if "/" in pattern:
-        raise ValueError(f"{shown} has a folder; match is for names, write the folder in file, or recursive = true")
+        raise ValueError(
+            f"{shown} has a folder, but match is only for names; write the folder in file, or recursive = true"
+        )
     if "\\" in pattern or (pattern.startswith("^") and pattern.endswith("$")):
         raise ValueError(f'{shown} is a regular expression; write a pattern with * and ?, such as "orders-*.csv"')
     if pattern.startswith("."):

@@ -17,7 +17,7 @@ Folder = TypeVar("Folder")
 File = TypeVar("File")
 HELD_AFTER_S: Final = 60.0
 """An older file is reported when a settled one has waited for it this long."""
-HOLDS_UP: Final = 'it has not settled, and with order = "mtime" newer files wait for it'
+HOLDS_UP: Final = 'it has not settled, so its sender may still be writing. With order = "mtime" newer files wait for it'
 _NAME_AND_TIME: Final = attrgetter("name", "mtime")
 
 

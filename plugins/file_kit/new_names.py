@@ -27,7 +27,11 @@ def fit_name(stem: str, ending: str) -> str:
 def check_name(name: str) -> None:
     """Raises Rejected for a text that cannot be the name of a file."""
     if not name or _NOT_IN_NAME.search(name) or name.startswith((".", "-")) or len(os.fsencode(name)) > MAX_NAME_BYTES:
-        raise Rejected(f"{name[:40]!r} cannot be a file's name", code="D470")
+        raise Rejected(
+            f"{name[:40]!r} cannot be a file's name. A name has 1 to {MAX_NAME_BYTES} bytes, "
+            "no slash or control character, and no dot or dash at its start",
+            code="D470",
+        )
 
 
 def check_windows_name(name: str) -> None:

@@ -84,7 +84,7 @@ def waiting_order(folder: str, options: WritingOptions) -> str | None:
 def name_in_use(name: str, exists: str) -> Occupied | Rejected:
     """The error for a delivery whose name another file has."""
     if exists == "wait":
-        return Occupied(f"{name} still exists; deliveries wait until the receiver has fetched it")
+        return Occupied(f"{name} still exists. Deliveries wait until the receiver has fetched it")
     return Rejected(f"{name} already exists", code="D471")
 
 

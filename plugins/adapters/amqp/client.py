@@ -182,7 +182,7 @@ class Client(asyncio.Protocol):
             self._transport = await self._loop.start_tls(tcp_transport, self, login.tls, server_hostname=login.host)
         start = await self._request(b"AMQP\0\0\x09\x01", commands.Connection.Start)
         if "PLAIN" not in start.mechanisms.split():
-            raise ConnectionEnded(f"the broker knows no login by password, but {start.mechanisms}", 403)
+            raise ConnectionEnded(f"the broker offers no login by password, only {start.mechanisms}", 403)
         client_properties: Any = {"product": "esb", "connection_name": login.name, "capabilities": CAPABILITIES}
         start_ok = commands.Connection.StartOk(
             client_properties, mechanism="PLAIN", response=f"\0{login.user}\0{login.password}", locale="en_US"
@@ -410,7 +410,7 @@ class Client(asyncio.Protocol):
             kind, _, length = unpack(data, offset)
             end = offset + 7 + length
             if kind not in _FRAME_KINDS or (length > self._max_frame_bytes and not self._is_open):
-                self._abort("what answers is no AMQP 0-9-1 broker")
+                self._abort("the server at this address is no AMQP 0-9-1 broker")
                 return
             if end >= size:
                 break

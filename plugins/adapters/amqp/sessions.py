@@ -297,7 +297,9 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         if self._refused_count < self.window.prefetch:
             self._context.health("degraded" if problem else "up", problem)
         else:
-            self._context.health("down", f"{problem}; no others come while these are here (prefetch)", code="A302")
+            self._context.health(
+                "down", f"{problem}. No other messages come, because the refused ones fill the prefetch", code="A302"
+            )
 
     async def rescue(self, waiting: Sequence[ReceivedMessage], store: Callable[[Incoming], Awaitable[bool]], /) -> None:
         """Stores the messages that their queue may soon delete. Nothing is consumed meanwhile: the queue would count

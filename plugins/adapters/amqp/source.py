@@ -138,7 +138,7 @@ class Queue:
     async def _open_queue(self, *, create: bool) -> AsyncIterator[QueueSession]:
         """Opens a session for an ordinary queue. With `create` the queue is declared first."""
         if self._options.start is not None:
-            raise Unavailable("it is no stream, and only a stream has a start; remove start", code="D488")
+            raise Unavailable("it is no stream, and only a stream has a start. Remove the option start", code="D488")
         async with open_client(self._options, self._context) as client:
             session = QueueSession(client, self._options, self._context, self._unacknowledged, self._sizes)
             if self._begins_with_one:
@@ -181,7 +181,7 @@ def check_options(options: AmqpSource) -> None:
     names = [("queue", options.queue), ("exchange", options.exchange)]
     check_short_strings([*names, *(("bindings", key) for key in options.bindings)])
     if options.prefetch is not None and not 1 <= options.prefetch <= 65_535:
-        raise OptionError("prefetch", f"is {options.prefetch}", "it is 1 to 65535", code="E242")
+        raise OptionError("prefetch", f"prefetch is {options.prefetch}", "write 1 to 65535", code="E242")
     if options.bindings and not (options.declare and options.exchange):
         hint = 'write declare = true and exchange = "NAME" beside it'
         raise OptionError("bindings", "bindings need declare and exchange", hint, code="E242")
@@ -235,10 +235,10 @@ def _leftovers(options: AmqpSource) -> list[Leftover]:
     server = f"{host}:{port}"
     queue = f'the queue "{options.queue}" in the virtual host "{vhost}"'
     queue_notice = (
-        f"{queue} stays bound and goes on filling; if nobody else reads it, delete it with rabbitmqctl delete_queue"
+        f"{queue} stays bound and goes on filling. If nobody else reads it, delete it with rabbitmqctl delete_queue"
     )
     bound = [f'{queue} stays bound to "{options.exchange}" with "{key}"' for key in options.bindings]
-    effect = ", so these messages still arrive; unbind it at the broker (esb docs amqp)"
+    effect = ", so these messages still arrive. Unbind it at the broker (esb docs amqp)"
     return [
         Leftover(server, (queue,), queue_notice),
         *(Leftover(server, (queue, text), text + effect) for text in bound),

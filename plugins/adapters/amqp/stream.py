@@ -242,7 +242,7 @@ class Stream:
         """Raises Unavailable if several nodes would read the stream."""
         if self._is_known_stream and self._context.runs_on_other_nodes:
             reason = "it is a stream, and only one node knows how far it has read"
-            raise Unavailable(f'{reason}; write node = "NAME" beside queue', code="D488")
+            raise Unavailable(f'{reason}. Write node = "NAME" beside queue', code="D488")
 
     async def find_start(self) -> StreamOffset:
         """Returns the offset at which a new consumer begins. Raises DeliveryError or NotAStream."""

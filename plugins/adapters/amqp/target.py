@@ -353,7 +353,9 @@ def _publish_error(error: BaseException, envelope: Envelope) -> DeliveryError:
     if isinstance(error, Unroutable) and envelope.is_reply:
         return Rejected(f"the caller has gone: no queue takes the reply to {where}", code="D971")
     if isinstance(error, Unroutable):
-        return Unavailable(f"no queue takes what goes to {where}", code="D482")
+        return Unavailable(
+            f"no queue takes what goes to {where}. Bind a queue at the broker, or correct routing_key", code="D482"
+        )
     if isinstance(error, PublishRefused):
         refused = f"a queue behind {where} has not taken the message"
         if envelope.has_one_queue:
@@ -368,7 +370,7 @@ def _publish_error(error: BaseException, envelope: Envelope) -> DeliveryError:
 def _parse_priority(text: str) -> int | None:
     """Returns a priority as a number, or None for an empty text. Raises OptionError."""
     if text and not (text.isdecimal() and len(text) <= 3 and int(text) <= 255):
-        raise OptionError("priority", f"is {quoted(text)}", "it is 0 to 255", code="E242")
+        raise OptionError("priority", f"is {quoted(text)}", "write 0 to 255", code="E242")
     return int(text) if text else None
 
 

@@ -90,15 +90,15 @@ class Transport:
         headers = {name.decode("latin-1").lower(): text.decode(errors="replace") for name, text in response.raw_headers}
         if response.status in _REDIRECTS and "x-amz-bucket-region" not in headers:
             response.close()
-            raise Unavailable(f"{self._place} answered with a redirect ({response.status}); check endpoint and region")
+            raise Unavailable(f"{self._place} answered with a redirect ({response.status}). Check endpoint and region")
         answer = AioAWSResponse(request.url, response.status, headers, response)
         content = None if request.stream_output else await answer.content
         if response.status == 200 and is_foreign_page(headers, None if request.method == "HEAD" else content):
             response.close()
-            raise MaybeSent(f"{self._place} answered with a web page; check endpoint and proxy")
+            raise MaybeSent(f"{self._place} answered with a web page. Check endpoint and proxy")
         is_receiving = sent.get("X-Amz-Target", "").endswith(".ReceiveMessage")
         if response.status == 200 and is_receiving and lacks_messages(content or b""):
-            raise Unavailable(f"the answer of {self._place} is no list of messages; check endpoint and proxy")
+            raise Unavailable(f"the answer of {self._place} is no list of messages. Check endpoint and proxy")
         return answer
 
 
@@ -136,7 +136,11 @@ class ConfiguredKeys(AioCredentials):  # type: ignore[misc]
         except EsbError as error:
             raise Unauthorized(str(error), code="D432") from error
         if not all(key.isascii() and key.isprintable() for key in keys if key):
-            raise Unauthorized("a key has a line break or another character that no key has", code="D432")
+            raise Unauthorized(
+                "a key has a line break or another character that no key has. "
+                "Check the secrets of access_key, secret_key and session_token",
+                code="D432",
+            )
         return ReadOnlyCredentials(*keys)
 
 

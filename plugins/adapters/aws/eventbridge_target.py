@@ -55,7 +55,7 @@ def check_options(options: EventBridgeOptions) -> None:
             continue
         fault = _fault(option, text)
         if fault:
-            raise OptionError(option, fault, "EventBridge would take no such event")
+            raise OptionError(option, fault, "correct it, because EventBridge would take no such event")
 
 
 def _fault(option: str, text: str) -> str:
@@ -120,7 +120,7 @@ def _result(where: str, result: Any) -> Result:
     if result.get("ErrorCode"):
         return answered_error(where, result["ErrorCode"], result.get("ErrorMessage", ""), 200)
     if not result.get("EventId"):
-        return MaybeSent(f"{where} has named no result for it")
+        return MaybeSent(f"{where} has named no result for this event")
     return Receipt(note=f"event {result['EventId']}")
 
 

@@ -109,7 +109,11 @@ def check_access(options: AwsOptions) -> None:
 def _check_login(options: AwsOptions) -> None:
     if options.metadata_service is not None:
         if options.access_key or options.secret_key or options.session_token:
-            raise OptionError("metadata_service", "the keys have no effect if metadata_service is set", "leave out one")
+            raise OptionError(
+                "metadata_service",
+                "the keys have no effect if metadata_service is set",
+                "leave out the keys or metadata_service",
+            )
     elif options.access_key is None or options.secret_key is None:
-        hint = f'{_KEYS_HINT}; for the role of this machine write metadata_service = "instance" or "container"'
+        hint = f'{_KEYS_HINT}. For the role of this machine write metadata_service = "instance" or "container"'
         raise OptionError("", "the login is missing", hint)

@@ -40,7 +40,9 @@ def folder_of(options: BucketOptions) -> str:
         hint = 'write "s3://BUCKET/FOLDER", and the address of the server in endpoint'
         raise OptionError("url", "this is not the URL of a folder in a bucket", hint)
     if re.search(r"[*?{]|/\.\.?(/|$)", found[2]):
-        raise OptionError("url", "the URL must end with a folder", "a source has match for names, a target has name")
+        raise OptionError(
+            "url", "the URL must end with a folder", "write file names in match for a source, or in name for a target"
+        )
     return f"/{found[1]}{found[2]}"
 
 
@@ -105,15 +107,15 @@ class Objects:
         Raises Unavailable if the bucket is not found, so a return shows that it exists.
         """
         place = located(path)
-        failure = f"the bucket {place['Bucket']} is not found at {self.service.place}; check endpoint"
+        failure = f"the bucket {place['Bucket']} is not found at {self.service.place}"
         try:
             page = await self.service.call("list_objects_v2", Bucket=place["Bucket"], Prefix=place["Key"], MaxKeys=1)
         except ServiceError as error:
             if error.status != 404:
                 raise
-            raise Unavailable(f"{failure} ({error})", code="D960") from error
+            raise Unavailable(f"{failure} ({error}). Check endpoint", code="D960") from error
         if "IsTruncated" not in page:
-            raise Unavailable(f"{failure} (the answer is not the listing of a bucket)", code="D960")
+            raise Unavailable(f"{failure} (the answer is not the listing of a bucket). Check endpoint", code="D960")
         return next((str(item.get("Key")) for item in page.get("Contents", ())), None)
 
     async def conditionally(self, operation: str, condition: Mapping[str, str], /, **parameters: Any) -> Response:
@@ -159,7 +161,7 @@ class Objects:
         A web server at the wrong address may answer any request with the status 200.
         """
         if not (response.get("ETag") or response.get("Key")):
-            raise MaybeSent(f"{self.service.place} has answered without the ETag of the object; check endpoint")
+            raise MaybeSent(f"{self.service.place} has answered without the ETag of the object. Check endpoint")
 
     async def copy(self, path: str, new_path: str, size: int, etag: str) -> None:
         """Copies on the server, if the object still has this ETag."""

@@ -61,7 +61,7 @@ class S3Session:
         with _refusing():
             found = await self._objects.head(path)
             if found is None and await self._objects.first_key(path) == located(path)["Key"]:
-                raise Refused("the bucket lists it, and does not find it; check endpoint")
+                raise Refused("the bucket lists it, but a request for it finds nothing. Check endpoint")
         if found is None:
             return None
         self._listed[path] = _entry(path.rpartition("/")[2], found.get("ContentLength", 0), found)

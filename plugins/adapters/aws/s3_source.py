@@ -69,12 +69,14 @@ def check_options(options: S3SourceOptions) -> None:
     check_bucket(options)
     file_options.check_options(_as_file_options(options))
     if options.trigger is not None and (options.after != "leave" or options.notifications is not None):
-        hint = 'write after = "leave" and no notifications; a single object is always complete'
+        hint = 'write after = "leave" and no notifications, or leave trigger out: a single object is always complete'
         raise OptionError("trigger", "a trigger is possible only where objects stay and are listed", hint)
     if options.notifications is not None:
         check_queue("notifications", options.notifications, _queue_options(options))
         if options.order not in ("path", "name"):
-            raise OptionError("order", "notifications come in no order", "leave out one of them")
+            raise OptionError(
+                "order", "notifications come in no order, so order has no effect", "leave out one of them"
+            )
 
 
 def calls(options: S3SourceOptions, context: Context) -> list[Remote]:

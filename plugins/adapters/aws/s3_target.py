@@ -156,7 +156,7 @@ class S3Target:
         except Unauthorized:
             if self._exists == "wait":
                 raise name_in_use(located(path)["Key"], self._exists) from None
-            text = f"{located(path)['Key']} already exists, and cannot be compared: the keys may not read it"
+            text = f"{located(path)['Key']} already exists, and cannot be compared: the access keys may not read it"
             raise Rejected(text, code="D471") from None
 
     async def _write(self, delivery: Delivery, path: str) -> bool:

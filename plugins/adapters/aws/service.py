@@ -85,7 +85,7 @@ def answered_error(where: str, name: str, reason: str, status: int) -> DeliveryE
     """The error for the answer to a request, or to one entry of a batch."""
     name = name.removeprefix("AWS.SimpleQueueService.")
     if name in _WRONG_KEYS:
-        return Unauthorized(f"{where} refuses the keys ({name}); check them, the region, and the clock of this machine")
+        return Unauthorized(f"{where} refuses the keys ({name}). Check them, the region, and the clock of this machine")
     text = one_line(f"{where} answered {name or status}: {reason}".removesuffix(": "), len(where) + MAX_REASON_CHARS)
     if name in _THROTTLED or status == 429:
         return Throttled(text)

@@ -138,7 +138,14 @@ def refusing_pointers(queue: str, message: SqsMessage) -> Incoming:
     """
     incoming = to_incoming(queue, message)
     if any(name in incoming.headers for name in _POINTER_ATTRIBUTES) or _POINTER.match(message["Body"]):
-        return replace(incoming, problem=Problem("M590", "the body is only a pointer to an object in S3"))
+        return replace(
+            incoming,
+            problem=Problem(
+                "M590",
+                "the body is only a pointer to an object in S3. "
+                "If the route fetches the object itself, write take_pointers = true",
+            ),
+        )
     return incoming
 
 

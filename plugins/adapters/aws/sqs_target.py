@@ -67,7 +67,7 @@ def check_options(options: SqsTargetOptions) -> None:
     if options.delay is not None and (options.delay > MAX_DELAY_S or options.delay % 1):
         raise OptionError("delay", f"delay is {options.delay}", "SQS takes whole seconds, and 15m at most")
     if len(options.headers) > MAX_HEADERS:
-        hint = f"SQS takes {MAX_ATTRIBUTES} attributes, and esb needs some itself; write {MAX_HEADERS} at most"
+        hint = f"SQS takes {MAX_ATTRIBUTES} attributes, and esb needs some itself. Write {MAX_HEADERS} at most"
         raise OptionError("headers", f"there are {len(options.headers)} headers", hint)
     for name in options.headers:
         _check_attribute_name("headers", name)
@@ -125,7 +125,9 @@ class SendBatches:
             item.get("Id"): Receipt(note=f"message {item.get('MessageId')}") for item in response.get("Successful", ())
         }
         results.update((item.get("Id"), entry_error(where, item)) for item in response.get("Failed", ()))
-        return [results.get(entry["Id"]) or MaybeSent(f"{where} has named no result for it") for entry in numbered]
+        return [
+            results.get(entry["Id"]) or MaybeSent(f"{where} has named no result for this message") for entry in numbered
+        ]
 
     def _attributes(self, delivery: Delivery) -> dict[str, str]:
         """The attributes in the order of their importance, as many as SQS takes. It takes none with an empty value."""

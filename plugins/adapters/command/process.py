@@ -151,7 +151,9 @@ def _collect_output(process: subprocess.Popen[bytes], limits: ProgramLimits) -> 
                     selector.unregister(key.fileobj)
             del stderr[:-MAX_EVIDENCE_BYTES]
             if len(output) > limits.max_output:
-                raise ProgramKilled(f"it put out over {limits.max_output} bytes", bytes(stderr), timed_out=False)
+                raise ProgramKilled(
+                    f"it put out over {limits.max_output} bytes (option max_output)", bytes(stderr), timed_out=False
+                )
     while (status := os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT | os.WNOHANG)) is None:
         check_deadline()
         time.sleep(0.005)

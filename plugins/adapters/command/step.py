@@ -68,7 +68,9 @@ class CommandFilter:
         """Returns the message with the program's output as its body. Raises MessageError when the program fails, or
         Dropped."""
         if type(message.body) is not bytes and message.changed and message.codec is None:
-            raise MessageError("run: a mapped body has no format; add a write before it", code="M221", place="body")
+            raise MessageError(
+                "run: a mapped body has no format. Add a write step before this one", code="M221", place="body"
+            )
         body = message.written()
         secrets = {name: self._context.secret(reference) for name, reference in self._options.secrets.items()}
         environment = {name: _argument(text, message) for name, text in self._env.items()} | secrets
@@ -117,7 +119,9 @@ def _argument(text: Text, message: Message) -> str:
     """The filled template. Raises MessageError for a list or a map."""
     value = text.fill(message)
     if isinstance(value, (list, dict)):
-        fault = f"run: {text.text:.60} is a list or a map, and a program needs a string; use one item, or join"
+        fault = (
+            f"run: {text.text:.60} is a list or a map, and a program needs a string. Use one item, or join the items"
+        )
         raise MessageError(fault, code="M261", place=text.text[:80])
     return str(value)
 

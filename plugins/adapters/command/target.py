@@ -129,7 +129,9 @@ class CommandRunner:
         outcome = self._classify(result.code)
         if outcome != "delivered":
             reason = (
-                f"{options.run[0]} ended with {result.code}" if result.code >= 0 else f"signal {-result.code} ended it"
+                f"{options.run[0]} ended with {result.code}"
+                if result.code >= 0
+                else f"signal {-result.code} ended {options.run[0]}"
             )
             raise _ERROR_TYPES[outcome](reason, evidence=redact_stderr(result.stderr, secrets))
         note = redact_stderr(result.stderr, secrets)[:1000]

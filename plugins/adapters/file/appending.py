@@ -124,7 +124,10 @@ class AppendingTarget:
                         (BodyLines.of(item.delivery, item.body) for item in remaining), skip=written, now=now
                     )
                 except HeadMismatch as error:
-                    reason = f"{error.file} begins with another header than this message"
+                    reason = (
+                        f"{error.file} begins with another header than this message, "
+                        "so its lines are not appended. Move the file away, or write the same columns"
+                    )
                     self._fail(name, [remaining.popleft()], Rejected(reason, code="D473"))
                     continue
                 except Rejected as refusal:

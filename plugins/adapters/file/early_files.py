@@ -86,5 +86,5 @@ def describe_grown(file: AcceptedFile, size: int) -> str:
     message = f"message {file.message}" if file.message else "its message"
     return (
         f"{_REASON_BEGIN}: {message} has its first {file.size} bytes of {size}. Let its sender use a name"
-        " that ends in .part until then, or make settled longer"
+        " that ends in .part until the file is complete, or make settled longer"
     )

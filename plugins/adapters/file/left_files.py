@@ -67,7 +67,11 @@ class ReadOnlyFolder:
                         entries.append(entry)
         entries += [Entry(name, is_folder=True) for name in self._list_lost(folder)]
         if has_claimed(folder / "work") and not self._has_claiming_sibling(folder):
-            entries.append(Entry("", problem='work has unfinished files, which only after = "move" or "delete" reads'))
+            entries.append(
+                Entry(
+                    "", problem='work has unfinished files, which a source reads only with after = "move" or "delete"'
+                )
+            )
         return entries
 
     def _list_lost(self, folder: Path) -> set[str]:

@@ -72,7 +72,9 @@ def check_roll(roll: Roll) -> None:
         raise OptionError("roll.rows", "rows must be 1 or more")
     if roll.every is not None and not _is_regular(roll.every):
         hint = 'write "1h", "6h", "1d" or "7d": whole days, or minutes that divide a day'
-        raise OptionError("roll.every", "these periods do not begin at the same time each day", hint)
+        raise OptionError(
+            "roll.every", "with this value of every, the periods do not begin at the same time each day", hint
+        )
 
 
 def _is_regular(every: float) -> bool:

@@ -266,7 +266,9 @@ class FileSource:
             if self.accepts(folder, name):
                 leftover.append(path)
             elif not any(source.accepts(folder, name) for source in self._active.sources):
-                reason = f"no route takes this name any more; move it to {folder.name} under one that is taken"
+                reason = (
+                    f"no route takes this name any more. Move the file to {folder.name} under a name that a route reads"
+                )
                 self._handover.stuck_files[display_name(name)] = reason
         return leftover
 
@@ -320,9 +322,12 @@ class FileSource:
             reason = "it is a marker file, and its data file is missing"
             return Unread(reason, source_rules.UNREAD_AFTER_S, is_about_marker=True)
         if name.endswith(".bad.csv"):
-            return Unread("its name ends in .bad.csv; if its rows are corrected, give it another name", 0.0)
+            return Unread("its name ends in .bad.csv. If its rows are corrected, give it another name", 0.0)
         if not self.accepts(folder, name) or not file_names.matches(name, self._options.match):
-            return Unread("no route reads a file of this name; correct match or the name", source_rules.UNREAD_AFTER_S)
+            return Unread(
+                "no route reads a file of this name. Correct the option match, or rename the file",
+                source_rules.UNREAD_AFTER_S,
+            )
         if trigger is None:
             return None
         age = source_rules.MARKER_AFTER_S if trigger.is_shared else source_rules.UNREAD_AFTER_S

@@ -54,7 +54,7 @@ def check_options(options: FileOptions) -> None:
             raise OptionError(
                 name,
                 f"{name} must be another folder than the watched one, without ..",
-                "it may contain {today}",
+                'write a subfolder such as "archive", which may contain {today}',
                 code="E240",
             )
     source_rules.check_outcome_folders(options.after, options.done, options.bad, moves=options.after != "leave")

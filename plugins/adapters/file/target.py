@@ -268,7 +268,11 @@ def check_options(options: FileTargetOptions) -> None:
         hint = "collect the lines with a gather step, and leave append out"
         raise OptionError(option, f"{option} needs a complete file, but with append more lines can follow", hint)
     if options.append and options.exists == "wait":
-        raise OptionError("exists", "append adds to the file that exists, and never waits", "leave out one of them")
+        raise OptionError(
+            "exists",
+            'exists = "wait" has no effect with append, which adds to the file that exists and never waits',
+            "leave out one of them",
+        )
     mode = parse_mode(options.mode)
     if options.append and mode is not None and not mode & stat.S_IWUSR:
         raise OptionError("mode", "with this mode esb cannot append to its own file", 'begin with 6, as in "640"')

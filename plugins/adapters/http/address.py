@@ -31,7 +31,7 @@ def parse_origin(root: str) -> Origin:
     if not parts.hostname:
         raise ValueError("the URL has no host")
     if parts.username is not None or parts.password is not None:
-        raise ValueError('the URL contains a login; use auth = "NAME"')
+        raise ValueError('the URL contains a login. Use auth = "NAME"')
     port = parts.port or (443 if parts.scheme == "https" else 80)
     return Origin(parts.scheme, parts.hostname, port, parts.netloc)
 

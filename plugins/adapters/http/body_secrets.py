@@ -139,6 +139,7 @@ class EchoNotice:
         if not self._has_warned and received.status < 300 and received.body != passed_on.body:
             self._has_warned = True
             self._context.logger("http").warning(
-                "%s: a response repeats a secret of its request, and goes on without it", self._context.name
+                "%s: a response repeats a secret of its request. The response goes on with the secret hidden",
+                self._context.name,
             )
         return passed_on

@@ -60,7 +60,6 @@ REPLY_HEADERS: Final[tuple[str, ...]] = (
     "content-disposition",
     "last-modified",
     "link",
-    "content-range",
 )
 """The headers of a response that its reply always keeps."""
 
@@ -152,19 +151,19 @@ def delivery_error(response: Response, outcome: OutcomeClass, now: float) -> Del
             return Unauthorized(reason, evidence=evidence)
         case "permanent" if 300 <= response.status < 400:
             location = response.headers.get("location", "nowhere")[:200]
-            hint = "redirects are not followed"
+            hint = "Redirects are not followed"
             if location != "nowhere":
                 hint += " without redirects = true"
-            return Rejected(f"{reason} and points to {location}; {hint}", evidence=evidence, code="D441")
+            return Rejected(f"{reason} and points to {location}. {hint}", evidence=evidence, code="D441")
         case "permanent" if response.status == 415:
-            hint = 'it does not take this Content-Type; set headers = { Content-Type = "..." } in the target'
+            hint = 'it does not take this Content-Type. Set headers = { Content-Type = "..." } in the target'
             return Rejected(f"{reason}: {hint}", evidence=evidence)
         case "permanent" | "delivered":
             return Rejected(reason, evidence=evidence)
         case "unknown":
             return MaybeSent(reason, evidence=evidence)
         case "transient" if response.status == 407:
-            return Unavailable(f"the proxy {reason}: check proxy_login", evidence=evidence, code="D415")
+            return Unavailable(f"the proxy {reason}. Check proxy_login", evidence=evidence, code="D415")
         case "transient":
             return Unavailable(reason, evidence=evidence)
 
@@ -173,8 +172,8 @@ def describe_incomplete(response: Response) -> str:
     """Says why a response is not complete."""
     if response.body:
         return "the answer broke off, or is longer than max_reply"
-    advice = "a server without content must answer 204, or without these headers"
-    return f"the answer has zero bytes, but its length or encoding needs some; {advice}"
+    advice = "A server without content must answer 204, or without these headers"
+    return f"the answer has zero bytes, but its length or encoding needs some. {advice}"
 
 
 def to_receipt(response: Response) -> Receipt:

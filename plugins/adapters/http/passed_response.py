@@ -65,7 +65,8 @@ class ResponseHeaders:
         ):
             self._logged_names.update(left_out)
             self._log.info(
-                "D550 headers of the response are left out: %.500s; see response_headers", ", ".join(left_out)
+                "D550 headers of the response are left out: %.500s. See the option response_headers",
+                ", ".join(left_out),
             )
         return replace(receipt, reply=replace(reply, headers={**reply.headers, **passed})) if passed else receipt
 

@@ -63,11 +63,15 @@ def header_filter(patterns: Sequence[str], context: Context, *, passes_requests:
         if name in listed_names:
             return ""
         if is_login_header(name):
-            return "a login passes only by its name"
+            return "a login passes only if pass_headers lists its name"
         if passes_requests and _OVERRIDING.fullmatch(name.replace("_", "-")):
-            return "it could change the path, the method or the sender; it passes only by its name"
+            return (
+                "it could change the path, the method or the sender, so it passes only if pass_headers lists its name"
+            )
         if name in _ABOUT_BYTES:
-            return "a step may have changed the body; it passes only by its name"
-        return "the response would lack content; it passes only by its name" if name in _ABOUT_REQUEST else ""
+            return "a step may have changed the body, so it passes only if pass_headers lists its name"
+        if name in _ABOUT_REQUEST:
+            return "the response would lack content, so it passes only if pass_headers lists its name"
+        return ""
 
     return HeaderFilter(patterns, context.logger("http"), refusal=refusal)

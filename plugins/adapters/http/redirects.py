@@ -125,9 +125,9 @@ def check_no_web_page(response: Response) -> None:
     outage. Only a 303 says that its page is the result, and a form for a password is none even then."""
     is_page = response.headers.get("content-type", "").lower().startswith(_PAGE_TYPES)
     if _PASSWORD_FIELD.search(response.body):
-        cause = "a login page; check the login of the target"
+        cause = "a login page. Check the login of the target"
     elif is_page and any(step.startswith("302") for step in response.redirects):
-        cause = "a web page; write an `ok` that recognises the result"
+        cause = "a web page. Write an `ok` that recognises the result"
         note_guess(
             "a web page behind a 302 does not count as a result", "write an ok that recognises it", is_information=True
         )
@@ -225,5 +225,5 @@ def without_repeat(steps: Collection[str], is_result: bool, *, is_verdict: bool 
     except DeliveryError as error:
         if not is_result or (is_verdict and isinstance(error, Rejected)):
             raise
-        reason = f"answered {', '.join(steps)}, so the request is not sent again; its result is missing: {error}"
+        reason = f"answered {', '.join(steps)}, so the request is not sent again. Its result is missing: {error}"
         raise MaybeSent(reason, evidence=error.evidence, code="D531", is_answered=True) from error

@@ -282,8 +282,8 @@ class HttpCaller:
         if response.is_unconfirmed and response.body and not self._has_warned:
             self._has_warned = True
             self._context.logger("http").warning(
-                "%s: a response has no length and TLS did not end properly, so a cut one would count as whole; "
-                "write close_notify = true to refuse such responses, or false",
+                "%s: a response has no length and TLS did not end properly, so a cut response would count as whole. "
+                "Write close_notify = true to refuse such responses, or false to accept them",
                 self._context.name,
             )
         return response

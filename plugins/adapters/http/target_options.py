@@ -81,7 +81,7 @@ def check_options(options: HttpTarget) -> None:
     url = match[2]
     root = ROOT.match(url)
     if root is None:
-        raise OptionError("http", "the URL begins with http:// or https://", f'write "{match[1]} https://..."')
+        raise OptionError("http", "the URL must begin with http:// or https://", f'write "{match[1]} https://..."')
     check_secret_place(url, "http")
     if "{" in root[0] and not options.hosts:
         raise OptionError(
@@ -101,7 +101,7 @@ def check_options(options: HttpTarget) -> None:
     if options.proxy is not None:
         check_origin("proxy", options.proxy, 'write "http://proxy:3128"')
     if (options.cert is None) != (options.key is None):
-        raise OptionError("cert", "cert and key go together")
+        raise OptionError("cert", "cert and key go together", "write both, or neither")
 
 
 def option_warnings(options: HttpTarget) -> Iterator[OptionError]:
@@ -119,7 +119,10 @@ def option_warnings(options: HttpTarget) -> Iterator[OptionError]:
 def _idle_when_passing(options: HttpTarget) -> Iterator[OptionError]:
     """Warns of the options that have no effect with the method `*`."""
     if options.cookies:
-        message = "with the method * cookies keeps no cookie of a response, because all callers would share its session"
+        message = (
+            "with the method *, the option cookies keeps no cookie of a response, "
+            "because all callers would share its session"
+        )
         yield OptionError("cookies", message, 'remove it, and write pass_headers = ["cookie"]', code="W309")
     for name in ("response_headers", "partial"):
         if getattr(options, name) not in (None, False):
@@ -133,7 +136,11 @@ def _idle_when_passing(options: HttpTarget) -> Iterator[OptionError]:
 def _check_passing(options: HttpTarget) -> None:
     """Raises OptionError for the options that the method `*` does not allow."""
     if "?" in options.http or "#" in options.http:
-        raise OptionError("http", "with the method * the query is that of the caller", "end the URL with its path")
+        raise OptionError(
+            "http",
+            "the URL cannot have a query: with the method * the query is that of the caller",
+            "end the URL with its path",
+        )
     for name in ("ok", "later", "classes", "reason", "redirects", "upload", "cloudevents", "secrets"):
         if getattr(options, name):
             raise OptionError(name, "with the method * messages are passed on as they are", f"remove {name}")

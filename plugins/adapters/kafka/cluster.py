@@ -107,7 +107,7 @@ class Cluster:
         if options.extensions and context.auth is None:
             raise Unauthorized(f'{context.name} has extensions, which need auth = "NAME"', code="D910")
         if options.user is not None and context.auth is not None:
-            raise Unauthorized(f"{context.name} has both user and auth; keep one", code="D910")
+            raise Unauthorized(f"{context.name} has both user and auth. Keep only one of them", code="D910")
         for broker in options.calls(context):
             check_egress(broker.host, broker.port)
         try:

@@ -89,7 +89,7 @@ def check_source(options: KafkaSource) -> None:
     if not options.group:
         raise OptionError("group", "group is empty", 'write for example group = "esb"')
     if not 1 <= options.session_timeout <= 300:
-        raise OptionError("session_timeout", f"is {options.session_timeout}", "it is 1s to 5m")
+        raise OptionError("session_timeout", f"session_timeout is {options.session_timeout}", 'write "1s" to "5m"')
     try:
         options.begin  # noqa: B018  # it raises
     except ValueError as error:

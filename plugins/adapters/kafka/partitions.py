@@ -97,7 +97,7 @@ class Watch:
         """Describes the topic anew, and raises Unavailable if it was deleted and made again since it was opened."""
         found = await cluster.describe(topic.name)
         if found.id != topic.id:
-            raise Unavailable("the topic was deleted and made again; it is read from its start", code="D911")
+            raise Unavailable("the topic was deleted and made again, so it is read from its start", code="D911")
         return found
 
     async def note_commit(self, failure: str) -> None:

@@ -51,7 +51,10 @@ def _leftovers(options: KafkaSource) -> list[Leftover]:
     """Describes what stays at the brokers when the source is removed: the offsets of its group."""
     brokers = ",".join(sorted(broker.strip().lower() for broker in options.brokers.split(",")))
     position = f'the position of the group "{options.group}" in "{options.topic}"'
-    note = f"{position} stays until it expires, and its lag grows; kafka-consumer-groups --delete-offsets removes it"
+    note = (
+        f"{position} stays until it expires, and its lag grows. "
+        "To remove it, run kafka-consumer-groups --delete-offsets"
+    )
     return [Leftover(brokers, (position,), note)]
 
 

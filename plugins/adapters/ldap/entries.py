@@ -45,7 +45,10 @@ def entry_tree(dn: str, values: Values, options: LdapOptions) -> dict[str, Any]:
         is_binary = name != asked or asked.lower() in binary
         texts = [_text(name, value, is_binary) for value in values.get(name.lower(), ())]
         if asked in options.attributes and len(texts) > 1:
-            raise Rejected(f"an entry has {len(texts)} values in {name}; name it in lists", code="D502")
+            raise Rejected(
+                f"an entry has {len(texts)} values in {name}, but attributes allows only one. Name it in lists",
+                code="D502",
+            )
         tree[name] = texts if asked in options.lists else next(iter(texts), None)
     return tree
 
@@ -62,4 +65,6 @@ def _text(name: str, value: bytes, is_binary: bool) -> str:
     try:
         return value.decode()
     except UnicodeDecodeError:
-        raise Rejected(f"an entry has bytes in {name} that are no text; name it in binary", code="D502") from None
+        raise Rejected(
+            f"an entry has bytes in {name} that are no text. Name the attribute in the option binary", code="D502"
+        ) from None

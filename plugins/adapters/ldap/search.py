@@ -47,7 +47,11 @@ class DirectorySearch:
             return Receipt(note=note, reply=Reply(status=404, body=b"null"))
         body = msgspec.json.encode(entries[0] if self._options.rows == "one" else entries)
         if len(body) > MAX_RESPONSE_BYTES:
-            raise Rejected(f"the entries have more than {MAX_RESPONSE_BYTES // 10**6} MB; ask for less", code="D502")
+            raise Rejected(
+                f"the entries have more than {MAX_RESPONSE_BYTES // 10**6} MB. "
+                "Narrow the filter, or ask for fewer attributes",
+                code="D502",
+            )
         return Receipt(note=note, reply=Reply(body=body))
 
     async def probe(self) -> str:
@@ -98,7 +102,7 @@ class DirectorySearch:
                 others += sum(item["type"] == "searchResRef" for item in page)
                 if len(entries) > self._limit:
                     most = "one entry" if options.rows == "one" else f"{self._limit} entries"
-                    raise Rejected(f"more than {most} found; narrow the filter, or change the option rows", code="D502")
+                    raise Rejected(f"more than {most} found. Narrow the filter, or change the option rows", code="D502")
             entries.sort(key=lambda item: item["dn"].lower())
             return [entry_tree(item["dn"], self._values(connection, item), options) for item in entries], others
 
@@ -118,7 +122,11 @@ class DirectorySearch:
                 if ranged and ranged[1] != "*":
                     waiting += self._next_range(connection, entry["dn"], name, int(ranged[1]) + 1)
         if unasked := values.keys() - {name.partition(";")[0].lower() for name in self._asked}:
-            raise Rejected(f"the directory calls an attribute {min(unasked)}; write that name", code="D502")
+            raise Rejected(
+                f"the directory calls an attribute {min(unasked)}, but the target asks for it by another name. "
+                "Write the directory's name",
+                code="D502",
+            )
         return values
 
     @property
@@ -131,7 +139,7 @@ class DirectorySearch:
         attributes = (pair for item in page for pair in item.get("raw_attributes", {}).items())
         found = [(key, values) for key, values in attributes if values and f";range={first}-" in key.lower()]
         if not found:
-            raise Unavailable(f"the directory does not send the values of {name} behind the first {first}", code="D502")
+            raise Unavailable(f"the directory does not send the values of {name} after the first {first}", code="D502")
         return found
 
     def _search(

@@ -46,7 +46,9 @@ def parse_addresses(text: str, most: int | None) -> list[Address]:
     """
     entries = [text] if most == 1 and text.strip() else _entries(text)
     if most is not None and len(entries) > most:
-        raise ValueError(f"{len(entries)} addresses, and the configuration has {most}")
+        raise ValueError(
+            f"the value has {len(entries)} addresses, and the configuration has {most}. A value cannot add recipients"
+        )
     return [parse_address(entry) for entry in entries]
 
 

@@ -209,7 +209,7 @@ def _body_text(body: bytes, media: ContentType) -> str:
     try:
         return body.decode(encoding).removeprefix("\ufeff")
     except UnicodeError:
-        raise ValueError(f'the body is not a text in {encoding}; send it with attachment = "NAME"') from None
+        raise ValueError(f'the body is not a text in {encoding}. Send it with attachment = "NAME"') from None
 
 
 def _text(text: str, kind: str) -> bytes:

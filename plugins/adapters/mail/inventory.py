@@ -146,7 +146,9 @@ class _Walk:
         if depth > MAX_DEPTH:
             raise DecodeError("the parts of the mail are nested too deep", code="M214")
         if part.kind == "message/partial":
-            raise DecodeError("the mail is one fragment of a divided mail (message/partial); have it sent whole")
+            raise DecodeError(
+                "the mail is one fragment of a divided mail (message/partial). Ask its sender to send it whole"
+            )
         if part.kind == "multipart/encrypted":
             raise DecodeError("the mail is encrypted")
         if part.kind.startswith("multipart/"):

@@ -137,7 +137,7 @@ class Mailbox:
             self._select()
         except Rejected as error:
             if token and _NOT_CONNECTED in str(error):
-                raise Unauthorized(f"{error}; the token gives no right to the mailbox {self._options.user}") from None
+                raise Unauthorized(f"{error}. The token gives no right to the mailbox {self._options.user}") from None
             raise
 
     def _select(self) -> None:
@@ -150,13 +150,13 @@ class Mailbox:
         self._names = {folder: quoted(self._find(spelled(folder))) for folder in used}
         if len({name.lower() for name in self._names.values()}) < len(used):
             names = ", ".join(self._names.values())
-            raise Rejected(f"done and bad need folders of their own; at {self._server} the folders are {names}")
+            raise Rejected(f"done and bad need folders of their own. At {self._server} the folders are {names}")
         self._call(f'open the folder "{options.folder}"', "select", self._names[options.folder])
         self.validity = self._response("UIDVALIDITY")
         flags = self._response("PERMANENTFLAGS").lower().strip("()").split()
         flag = self._options.flag
         if self._options.after == "mark" and flags and "\\*" not in flags and flag.lower() not in flags:
-            raise Rejected(f"{self._server} cannot keep the flag {flag}; write flag = '\\Seen', or after = \"move\"")
+            raise Rejected(f"{self._server} cannot keep the flag {flag}. Write flag = '\\Seen', or after = \"move\"")
 
     def _find(self, name: str) -> str:
         """Returns a folder's name at the server: as it is written if that folder exists, else within the user's
@@ -186,7 +186,9 @@ class Mailbox:
         self._client = _Client(wire, name)
         if server.security == "starttls":
             if "STARTTLS" not in self._client.capabilities:
-                raise Unavailable(f"{server} offers no STARTTLS; starttls = false logs in without TLS", code="D413")
+                raise Unavailable(
+                    f"{server} offers no STARTTLS. To log in without TLS, write starttls = false", code="D413"
+                )
             self._client.starttls(secure)
 
     def _log_in(self, token: str) -> None:

@@ -40,4 +40,4 @@ def token_login(offered: Collection[str], server: Server, user: str, token: str)
         name = user.replace("=", "=3D").replace(",", "=2C")
         response = f"n,a={name},\1host={server.host}\1port={server.port}\1{bearer}"
         return TokenLogin("OAUTHBEARER", response.encode(), b"\1", token)
-    raise Unauthorized(f"{server} offers no login by XOAUTH2 or OAUTHBEARER; write password in place of auth")
+    raise Unauthorized(f"{server} offers no login by XOAUTH2 or OAUTHBEARER. Write password in place of auth")

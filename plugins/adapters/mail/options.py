@@ -99,7 +99,11 @@ class ClientOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     def _security(self, host: str, *, is_implicit: bool) -> Literal["tls", "starttls", "none"]:
         if is_implicit:
             if self.starttls is not None:
-                raise OptionError("starttls", "this URL has TLS from the first byte", "leave starttls out")
+                raise OptionError(
+                    "starttls",
+                    "starttls has no effect, because this URL has TLS from the first byte",
+                    "leave starttls out",
+                )
             return "tls"
         if self.starttls is False and self.tls is not None:
             raise OptionError("tls", "tls has no effect with starttls = false", "leave one of them out")
@@ -238,7 +242,7 @@ class MailContent(Struct, frozen=True):
         """
         patterns = (options.match,) if isinstance(options.match, str) else options.match
         if not patterns or not all(patterns):
-            raise OptionError("match", "no name would fit", 'write for example "*.csv"')
+            raise OptionError("match", "no name would fit this match", 'write for example "*.csv"')
         if options.take != "attachments" and patterns != ("*",):
             raise OptionError("match", f'match has no effect with take = "{options.take}"', "leave it out")
         if options.take != "attachments" and options.unpack is not False:
@@ -338,7 +342,9 @@ class ImapSource(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only
         if not re.fullmatch(r"(?i)\\(seen|flagged|answered)|[\w$.-]+", self.flag, re.ASCII):
             raise OptionError("flag", f'"{self.flag}" is not a flag', "write a word, or '\\Seen'")
         if not re.fullmatch(r"[ -~]*", self.search):
-            raise OptionError("search", "a search is one line of ASCII", "write for example 'FROM \"@example.org\"'")
+            raise OptionError(
+                "search", "a search must be one line of ASCII", "write for example 'FROM \"@example.org\"'"
+            )
         for option, value, after in (("done", self.done, "move"), ("flag", self.flag, "mark")):
             if value != "esb-done" and self.after != after:
                 raise OptionError(
@@ -356,7 +362,9 @@ def refuse_auth(context: Context) -> None:
 
 def _check_login(user: str | None, password: Secret | None) -> None:
     if (user is None) != (password is None):
-        raise OptionError("user" if password is None else "password", "user and password go together")
+        raise OptionError(
+            "user" if password is None else "password", "user and password go together", "write both, or neither"
+        )
 
 
 def _check_addresses(option: str, template: str) -> None:

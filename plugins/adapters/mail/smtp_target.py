@@ -209,7 +209,9 @@ class MailSender:
             await client.helo()
         if server.security == "starttls":
             if not client.supports_extension("starttls"):
-                raise Unavailable(f"{server} offers no STARTTLS; starttls = false sends without TLS", code="D413")
+                raise Unavailable(
+                    f"{server} offers no STARTTLS. To send without TLS, write starttls = false", code="D413"
+                )
             await client.starttls()
             await client.ehlo()
 

@@ -29,7 +29,11 @@ def frames_of(marks: Marks | None) -> Frames:
     start = read_bytes(given.start, "frame")
     end = read_bytes(given.end, "frame")
     if not end.strip(b"\r\n") or start == end:
-        raise OptionError("frame", "nothing ends a message", 'write for example end = "<FS>"')
+        raise OptionError(
+            "frame",
+            "nothing ends a message: end is empty, only a line break, or the same as start",
+            'write for example end = "<FS>"',
+        )
     return Frames(start=start, end=end, short_end=end[:1] if end == MLLP.end else b"")
 
 

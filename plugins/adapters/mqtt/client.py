@@ -188,7 +188,7 @@ def refusal(options: BrokerOptions, reason: Reason) -> DeliveryError:
     """The error for a CONNACK that refuses the connection."""
     if reason.code in LOGIN_REFUSALS:
         return Unauthorized(f"{options.url} refuses the login: {reason.text}", code="D480")
-    hint = '; write version = "3.1.1"' if reason.code == UNSUPPORTED_VERSION and options.version == "5" else ""
+    hint = '. Write version = "3.1.1"' if reason.code == UNSUPPORTED_VERSION and options.version == "5" else ""
     return Unavailable(f"{options.url} refuses the connection: {reason.text}{hint}", code="D481")
 
 
@@ -469,8 +469,8 @@ class Client:
         if flags.is_disconnect_packet_from_server:
             self.abort(ClosedByBroker(f"{url} has closed the connection: {reason.text}", reason.code))
         elif not self._welcomed.done():
-            hint = "check the version, TLS and the client certificate"
-            self.abort(Unavailable(f"{url} has closed the connection before the login; {hint}", code="D481"))
+            hint = "Check the version, TLS and the client certificate"
+            self.abort(Unavailable(f"{url} has closed the connection before the login. {hint}", code="D481"))
         else:
             # Later, so that `_read` can name a packet that it could not read as the cause.
             self._loop.call_soon(self.abort, ClosedByBroker(f"{url} has closed the connection"))

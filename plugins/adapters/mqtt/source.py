@@ -445,7 +445,7 @@ def _leftovers(options: MqttSource) -> list[Leftover]:
     host, port = split_url(options.url)
     server = f"{host.lower()}:{port}"
     session = f'the session of the client id "{options.client_id}"'
-    note = f"{session} stays and collects messages until it expires; a clean start with that id ends it"
+    note = f"{session} stays and collects messages until it expires. A clean start with that id ends it"
     found = [Leftover(server, (session,), note)]
     for name in options.filters:
         note = f'the subscription to "{name}" stays in {session}, unless the same source connects from the same node'

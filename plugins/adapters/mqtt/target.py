@@ -152,7 +152,11 @@ class Publisher:
                 client = await self._single.get()
             except DeliveryError:
                 return answer
-        raise Rejected(f"{answer}, {CLOSINGS} times after this message to {quoted(message.topic)}", code="D930")
+        raise Rejected(
+            f"{answer}, {CLOSINGS} times after this message to {quoted(message.topic)}. "
+            "The broker seems to refuse the message",
+            code="D930",
+        )
 
     async def _publish(
         self, client: Client, delivery: Delivery, message: Publication
@@ -291,7 +295,9 @@ def check_options(options: MqttTarget) -> None:
             continue
         fault = topic_fault(_literal_ends(text))
         if fault:
-            raise OptionError(option, f"{option} {fault}", "a message goes to one topic; + and # are for subscribers")
+            raise OptionError(
+                option, f"{option} {fault}", "write one plain topic, because + and # are only for subscribers"
+            )
     for name in options.headers:
         if fault := text_fault(name):
             raise OptionError("headers", f"the name of a header {fault}", "write a plain name")

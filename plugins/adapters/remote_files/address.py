@@ -68,7 +68,7 @@ def parse_address(url: str, schemes: tuple[str, ...], *, implicit: bool = False,
         raise OptionError("url", "the URL has no user", hint)
     user, path = unquote(parts.username or "") or user, unquote(parts.path)
     if "?" in url or "*" in path:
-        raise OptionError("url", "the URL must end with a folder", "a source takes a pattern of names in match")
+        raise OptionError("url", "the URL must end with a folder", "for a source, write the pattern of names in match")
     if ".." in path.split("/") or not (url + user + path).isprintable():
         raise OptionError("url", "the URL cannot contain .. or control characters", hint)
     folder = posixpath.normpath("/" + path.lstrip("/")) if path else "/~"

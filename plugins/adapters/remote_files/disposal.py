@@ -187,8 +187,8 @@ class Disposal:
     ) -> None:
         """Moves a file that has grown since it was read to `bad`, and records it in `grown`."""
         reason = (
-            f"the upload was not finished: {message} has only {file.size} of {size} bytes;"
-            " raise settled, or use trigger"
+            f"the upload was not finished: {message} has only {file.size} of {size} bytes."
+            " Raise settled, or use trigger"
         )
         self._log.warning("%s: %s", display_name(path), reason)
         self.grown[path] = reason

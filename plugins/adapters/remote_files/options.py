@@ -203,7 +203,7 @@ def pinned_fingerprints(options: SftpOptions) -> frozenset[str]:
     """The fingerprints of `host_key`, which may be given as such or as public keys. Raises OptionError."""
     address = address_of(options)
     hint = (
-        'write host_key = "SHA256:..." as the owner of the server gives it; '
+        'write host_key = "SHA256:..." as the owner of the server gives it. '
         f"`ssh-keyscan -p {address.port} {address.host} | ssh-keygen -lf -` shows what the server presents"
     )
     if not options.host_key:
@@ -239,7 +239,11 @@ def _check_target(options: TargetOptions, address: Address) -> None:
     check_marker(options)
     mode_of(options)
     if options.receipts is True:
-        raise OptionError("receipts", "receipts names a folder on the server", 'write receipts = "~/esb-receipts"')
+        raise OptionError(
+            "receipts",
+            "receipts names a folder on the server, so it cannot be true",
+            'write receipts = "~/esb-receipts"',
+        )
     if isinstance(options.receipts, str):
         _check_other_folder("receipts", options.receipts, address)
 
@@ -249,7 +253,9 @@ def _check_sftp(options: SftpOptions) -> None:
     if options.key is None and options.password is None:
         raise OptionError("url", "the login is missing", 'write key = "secret:NAME" or password = "secret:NAME"')
     if options.key is None and options.passphrase is not None:
-        raise OptionError("passphrase", "passphrase is for a key", "for the password of the user write password")
+        raise OptionError(
+            "passphrase", "passphrase is for a key, but key is not set", "for the password of the user write password"
+        )
 
 
 def _check_ftp(options: FtpOptions, address: Address) -> None:
@@ -260,7 +266,9 @@ def _check_ftp(options: FtpOptions, address: Address) -> None:
     if not all(command.strip() and command.isprintable() for command in file_names.as_patterns(options.site)):
         raise OptionError("site", "a SITE command must be one line of text", 'write site = ["RECFM=FB", "LRECL=80"]')
     if isinstance(options, TargetOptions) and options.ascii and options.verify:
-        raise OptionError("ascii", "the server converts the text, so it cannot be compared", "write verify = false")
+        raise OptionError(
+            "ascii", "with ascii the server converts the text, so the upload cannot be compared", "write verify = false"
+        )
     if isinstance(options, TargetOptions) and options.ascii and options.compression != "none":
         raise OptionError("ascii", "the server would convert the packed bytes as text", "leave ascii out")
     if options.tls is not None:
@@ -271,7 +279,7 @@ def _check_smb(options: SmbOptions, address: Address) -> None:
     if not address.folder.startswith("/") or not address.share or "\\" in address.folder:
         raise OptionError("url", "the URL must name a share, and have / between its folders", SMB_HINT)
     if options.user and address.user != options.user.replace(";", "\\"):
-        raise OptionError("user", "the URL has another user", "leave out one of them")
+        raise OptionError("user", "the URL has another user than the option user", "leave out one of them")
     if options.password is None:
         raise OptionError("url", "the password is missing", 'write password = "secret:NAME"')
     is_source = isinstance(options, SmbSourceOptions)

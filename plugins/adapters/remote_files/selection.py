@@ -66,7 +66,7 @@ class Selection:
         if self.is_marker(name):
             return "it is a marker file, and its data file is missing"
         if not self.reads(name):
-            return "no route reads a file of this name; correct match or the name"
+            return "no route reads a file of this name. Correct the option match, or rename the file"
         if self.trigger is None or (self.trigger.is_shared and age_s < source_rules.MARKER_AFTER_S):
             return None
         return f"it waits for its marker file {self.trigger.marker_name(name)}"

@@ -139,7 +139,7 @@ def check_count(count: int) -> None:
     It is not Refused, because the rest of the listing stays unread, and so the session cannot go on.
     """
     if count > MAX_ENTRIES:
-        raise OSError(f"the folder has more than {MAX_ENTRIES} entries; move old files away")
+        raise OSError(f"the folder has more than {MAX_ENTRIES} entries. Move old files away")
 
 
 def inside(folder: str, entries: Iterable[Entry]) -> list[Entry]:

@@ -216,7 +216,7 @@ class SftpSession:
         try:
             await self._call(self._client.chmod(os.fsencode(path), mode))
         except Refused as error:
-            raise Refused(f"its mode cannot be set: {error}; if the server allows none, leave mode out") from error
+            raise Refused(f"its mode cannot be set: {error}. If the server allows none, leave mode out") from error
 
     async def _set_mode_or_remove(self, path: str, mode: int) -> None:
         """Sets the permissions of a new file, and removes the file if the server refuses that.
@@ -321,7 +321,7 @@ async def log_in(options: SftpOptions, context: Context) -> Login:
         raise Unauthorized(f'{address.server} refuses the login of "{address.user}"') from error
     except asyncssh.Error as error:
         is_old = isinstance(error, asyncssh.KeyExchangeFailed) and not options.legacy
-        hint = "; if the server has only old algorithms, write legacy = true" if is_old else ""
+        hint = ". If the server has only old algorithms, write legacy = true" if is_old else ""
         raise Unavailable(f"no SFTP with {address.server}: {describe(error)[:200]}{hint}") from error
     except OSError as error:
         raise unreachable(error, address.server, options.connect, host=address.host) from error
@@ -332,7 +332,7 @@ def _read_key(text: str, passphrase: str | None) -> list[asyncssh.SSHKey]:
     try:
         return [asyncssh.import_private_key(f"{text}\n", passphrase)]
     except ValueError as error:
-        reason = f"the secret of key is not a private key in the format of OpenSSH or PEM that can be used: {error}"
+        reason = f"the secret of key is not a private key that can be used (OpenSSH or PEM format): {error}"
         raise Unauthorized(reason, code="D432") from None
 
 

@@ -46,7 +46,7 @@ _REFUSED: Final = {
     0xC00000CC: "there is no such share",
     0xC0000103: "it is not a folder",
     0xC0000121: "it is read-only",
-    0xC0000257: "it lies behind a DFS link; write the URL of the server and the share that the link leads to",
+    0xC0000257: "it lies behind a DFS link. Write the URL of the server and the share that the link leads to",
 }
 _LOGIN_REFUSED: Final = {
     0xC0000064: "", 0xC000006A: "", 0xC000006D: "", 0xC000006E: ": the account is restricted",
@@ -230,7 +230,7 @@ def _login_error(error: Exception, address: Address, seconds: float) -> Delivery
     if isinstance(cause, OSError):
         return unreachable(cause, address.server, seconds, host=address.host)
     if isinstance(error, NoEncryption):
-        return Unavailable(f"{address.server} cannot encrypt; allow SMB 3 there, or write encrypt = false", code="D413")
+        return Unavailable(f"{address.server} cannot encrypt. Allow SMB 3 there, or write encrypt = false", code="D413")
     refusal = f'{address.server} refuses the login of "{address.user}"'
     if not isinstance(error, SMBResponseException):
         if "guest" in str(error):

@@ -284,7 +284,7 @@ class RemoteSource:
     async def _return_refused(self, session: Session) -> None:
         """Adds the rows that targets have refused since the last poll to the rejected rows of their files. Nothing goes
         back to a server on which files do not move."""
-        with self._problems.reporting(self._root, "cannot take back refused rows"):
+        with self._problems.reporting(self._root, "cannot get the files with the refused rows"):
             async for item in self._context.refused_rows():
                 if self._options.moves:
                     file = RemoteFile(join(self._root, item.folder) if item.folder else self._root, item.name, 0, 0.0)

@@ -144,7 +144,7 @@ class RemoteTarget:
         """Returns the delivery error for a failed upload: MaybeSent if the receiver may have the file."""
         if isinstance(error, Vanished):
             needed = ["rename = false"] * self._options.rename + ["verify = false"] * isinstance(error, Emptied)
-            hint = f"; if the server passes on each upload at once, write {', '.join(needed)}" if needed else ""
+            hint = f". If the server passes on each upload at once, write {', '.join(needed)}" if needed else ""
             reason = f"the upload of {name} has vanished from {self._address}, and may have been taken{hint}"
             return MaybeSent(reason, code="D850", is_answered=True)
         if isinstance(error, Refused):
@@ -263,7 +263,7 @@ class RemoteTarget:
         try:
             size = await session.size(upload.part)
         except Refused as error:
-            raise Refused(f"its size cannot be checked: {error}; to skip the check, write verify = false") from error
+            raise Refused(f"its size cannot be checked: {error}. To skip the check, write verify = false") from error
         if size is None:
             raise Vanished
         try:
@@ -279,8 +279,8 @@ class RemoteTarget:
             await rename(upload.part, join(upload.folder, name))
         except Refused as error:
             if await self._size(session, upload.part) is not None:
-                hint = "if it allows no rename, write rename = false"
-                raise Refused(f"the server refuses to rename the temporary file: {error}; {hint}") from error
+                hint = "If it allows no rename, write rename = false"
+                raise Refused(f"the server refuses to rename the temporary file: {error}. {hint}") from error
             if self._receipts is not None:
                 with suppress(Refused):
                     await self._receipts.remove(session, upload)

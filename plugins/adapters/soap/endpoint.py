@@ -207,7 +207,7 @@ def find_route(routes: Sequence[SoapRoute], envelope: Envelope, action: str) -> 
     if len({item.name for item in found}) != 1:
         actions = " or ".join(sorted({f'"{item.action}"' for item in fitting}))
         subcodes = [f"{{{WSA}}}ActionNotSupported"] if envelope.addressing("Action") else []
-        raise Fault("Sender", f'the action "{action[:200]}" does not fit the body; it must be {actions}', subcodes)
+        raise Fault("Sender", f'the action "{action[:200]}" does not fit the body. It must be {actions}', subcodes)
     stated = envelope.addressing("Action")
     is_foreign = stated not in (found[0].action, found[0].request.action, "")
     if is_foreign and any(stated == item.request.action for item in offered):

@@ -186,7 +186,7 @@ def read_envelope(root: Element) -> Envelope:
         raise Fault(code, f"the root is {root.tag[:200]}, not an Envelope of SOAP 1.1 or 1.2")
     tags = [child.tag for child in root[:3]]
     if tags not in ([version.tag("Body")], [version.tag("Header"), version.tag("Body")]):
-        raise Fault("Sender", "an Envelope has an optional Header, then one Body, and nothing else")
+        raise Fault("Sender", "an Envelope must have an optional Header, then one Body, and nothing else")
     body = root[-1]
     blocks = root[0][: MAX_HEADER_BLOCKS + 1] if len(tags) == 2 else []
     if len(blocks) > MAX_HEADER_BLOCKS:

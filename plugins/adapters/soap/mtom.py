@@ -104,7 +104,7 @@ def inline_attachments(root: Element, parts: Sequence[MimePart], limit: int) -> 
         if parent is None or len(parent) > 1 or (parent.text or "").strip() or (include.tail or "").strip():
             raise Fault("Sender", "an xop:Include must be the only content of an element")
         if (limit := limit - len(attachments[name])) < 0:
-            raise Fault("Sender", "the attachments are over the size limit; each counts as often as it is included")
+            raise Fault("Sender", "the attachments are over the size limit. Each counts as often as it is included")
         parent.remove(include)
         parent.text = b64encode(attachments[name])
         used.add(name)

@@ -83,9 +83,9 @@ _HINTS: Final = {
     "ActionNotSupported": _ADDRESSING_HINT,
     "DestinationUnreachable": _ADDRESSING_HINT,
     "MessageAddressingHeaderRequired": "write addressing = true",
-    "ActionMismatch": "the block Action differs from the action of HTTP; write addressing = true",
+    "ActionMismatch": "the block Action differs from the action of HTTP, so write addressing = true",
     "InvalidSecurity": "check login, its timestamp = true, and the clock",
-    "BadContextToken": "WS-SecureConversation is not supported; ask for a port without it",
+    "BadContextToken": "WS-SecureConversation is not supported, so ask for a port without it",
 }
 
 MEDIA_TYPE: Final = "application/xml"
@@ -221,8 +221,8 @@ class ResponseReader:
     def _status_error(self, response: Response, error: DeliveryError) -> DeliveryError:
         if response.status != 415 or not isinstance(error, Rejected):
             return error
-        hint = "choose another port or version, or change mtom"
-        reason = f"answered 415: it does not take this message of SOAP {self._operation.version.name}; {hint}"
+        hint = "Choose another port or version, or change mtom"
+        reason = f"answered 415: it does not take this message of SOAP {self._operation.version.name}. {hint}"
         return Rejected(reason, evidence=error.evidence)
 
     def _verify(self, envelope: Envelope, response: Response) -> Sequence[Element]:

@@ -90,7 +90,7 @@ class SoapRoute:
         payload = self.service.bodies.read(envelope, operation.request)
         message_id = envelope.addressing("MessageID")
         if len(message_id) > MAX_MESSAGE_ID_CHARS:
-            raise Fault("Sender", f"a MessageID has at most {MAX_MESSAGE_ID_CHARS} characters")
+            raise Fault("Sender", f"a MessageID may have at most {MAX_MESSAGE_ID_CHARS} characters")
         try:
             self.service.bodies.check(payload, operation.request)
             about = {

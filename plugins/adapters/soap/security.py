@@ -86,7 +86,7 @@ def merge_security(own: Security, blocks: Sequence[Element], *, signs: bool) -> 
     is_signed = any(item.tag == _SIGNATURE for item in given)
     has_own = bool(own.tokens) or signs
     if is_signed and not has_own:
-        raise Invalid("its header Security has a signature, which would not hold for the request; use the option sign")
+        raise Invalid("its header Security has a signature, which would not hold for the request. Use the option sign")
     replaced = {*([USERNAME_TOKEN] if own.tokens else []), *([_SIGNATURE, _CERTIFICATE] if is_signed else [])}
     tokens = "".join(detach(item).xml.decode() for item in given if item.tag not in {TIMESTAMP, *replaced})
     marks = [value for block in blocks for name, value in block.items() if local_name(name) == "mustUnderstand"]
@@ -152,7 +152,7 @@ class TokenChecker:
         user = str(tokens[0].findtext(f"{{{WSSE}}}Username", ""))
         kind = given.get("Type", _TEXT)
         if kind not in (_TEXT, _DIGEST):
-            raise security_fault("UnsupportedSecurityToken", "a password is a PasswordText or a PasswordDigest")
+            raise security_fault("UnsupportedSecurityToken", "a password must be a PasswordText or a PasswordDigest")
         password = self._password_of(user)
         text = given.text or ""
         expected = password or ""

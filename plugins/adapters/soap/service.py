@@ -39,7 +39,7 @@ class Bodies:
             found = one_line(payload.tag, 200) or "empty"
             wanted = shape.tag or "empty"
             namespace, _, name = wanted[1:].partition("}")
-            hint = f'; add namespaces = {{ default = "{namespace}" }} to the write' if found == name else ""
+            hint = f'. Add namespaces = {{ default = "{namespace}" }} to the write step' if found == name else ""
             raise Invalid(f"the body is {found}, and must be {wanted}{hint}", code="M232")
         if self._schemas is None or not shape.tag or self.obstacle(shape):
             return
@@ -137,6 +137,6 @@ def read_service(options: SoapSource | SoapTarget, context: Context) -> Service:
     bodies = Bodies(documents, shapes, checks=options.check)
     obstacles = [bodies.obstacle(item.request) for item in operations]
     if all(obstacles):
-        hint = f'operation "{operations[0].name}" uses it; correct it, or write check = false'
+        hint = f'operation "{operations[0].name}" uses it. Correct the schema, or write check = false'
         raise OptionError("soap", obstacles[0], hint)
     return Service(documents, operations, choose(every, None, options.port, options.version), bodies)

@@ -137,7 +137,9 @@ def _check_form(signature: Element, hashes: Sequence[str]) -> None:
     A transform could leave out content or run a program, and a Manifest could make xmlsec open an address.
     """
     if [child.tag for child in signature] not in (_PARTS, _PARTS[:2]):
-        raise security_fault("InvalidSecurity", "a signature has SignedInfo, SignatureValue, KeyInfo and nothing else")
+        raise security_fault(
+            "InvalidSecurity", "a signature must have SignedInfo, SignatureValue, KeyInfo and nothing else"
+        )
     canonical = {_TRANSFORMS.TransformExclC14N.href}
     allowed = {
         f"{DS}CanonicalizationMethod": canonical,
@@ -147,7 +149,7 @@ def _check_form(signature: Element, hashes: Sequence[str]) -> None:
     }
     for element in signature[0].iter(*allowed):
         if (algorithm := element.get("Algorithm", "")) not in allowed[element.tag]:
-            hint = "; SHA-1 needs the option allow_sha1" if algorithm.endswith("sha1") else ""
+            hint = ". SHA-1 needs the option allow_sha1" if algorithm.endswith("sha1") else ""
             raise security_fault("UnsupportedAlgorithm", f"the algorithm {algorithm[:100]} is not accepted{hint}")
     if len(signature[0].findall(f".//{DS}Transform")) > MAX_REFERENCES or len(signature[0]) > MAX_REFERENCES + 2:
         raise security_fault("InvalidSecurity", f"the signature has over {MAX_REFERENCES} references or transforms")

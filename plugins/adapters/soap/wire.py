@@ -108,7 +108,7 @@ def unpack(body: bytes, content_type: str, limit: int, *, is_response: bool = Fa
         raise Fault("Sender", f"the name of a namespace has over {MAX_NAMESPACE_CHARS} characters")
     others = inline_attachments(root, parts, limit)
     if others and is_mtom and not is_response:
-        raise Fault("Sender", f'no xop:Include refers to the attachment "{others[0].id[:100]}"; it would be lost')
+        raise Fault("Sender", f'no xop:Include refers to the attachment "{others[0].id[:100]}", so it would be lost')
     envelope = read_envelope(root)
     return replace(envelope, attachments=others, repair=repair) if others or repair else envelope
 

@@ -285,7 +285,7 @@ TARGET: Final = Component(
     overwrites=overwrites,
     traits=_traits,
     responds=responds,
-    response_hint="give it a statement with SELECT or RETURNING, or rows; beside id_table also response_column",
+    response_hint="give it a statement with SELECT or RETURNING, or rows. With id_table, also set response_column",
     sample=Sample(body=SAMPLE_ROW, other=OTHER_ROW, options=NO_TABLE, target_peer=target_peer, moves=TARGET_MOVES),
     example="""
 [target.out]

@@ -52,7 +52,7 @@ class Cascade(Struct, frozen=True):
                 await count_rows(database, f"(SELECT 1 AS one FROM {gone}{dialect.referred_lock}) gone", values)
             return await count_rows(database, joined, values) > 0
         except Unauthorized as error:
-            raise Rejected(f"{doubt}; grant SELECT on it, and UPDATE on the table it refers to: {error}") from error
+            raise Rejected(f"{doubt}. Grant SELECT on it, and UPDATE on the table it refers to: {error}") from error
 
     async def is_readable(self, database: Database, referred: str) -> bool:
         """Whether the database user may join the referring table with `referred`. Call it outside of a transaction."""

@@ -127,7 +127,7 @@ async def with_partial_dates(database: Database, found: Rows, query: str | None,
     required = [index for index in doubtful if found.traits[index] == "required date"]
     if any(exact.values()) or any(row[index] is None for row in rows for index in required):
         names = " or ".join(found.names[index] for index in doubtful)
-        raise Rejected(f"{names} has a date that is not in the calendar; select it with CAST(... AS CHAR)")
+        raise Rejected(f"{names} has a date that is not in the calendar. Select it with CAST(... AS CHAR)")
     return Rows(found.names, rows)
 
 

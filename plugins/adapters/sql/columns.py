@@ -221,7 +221,7 @@ def _loose(value: Any, column: Column) -> Any:
     """
     fitted = _double(value, column)
     if isinstance(value, str) and str(fitted) != value:
-        raise ValueError("SQLite would make a number of this string; declare the column as TEXT")
+        raise ValueError("SQLite would make a number of this string. Declare the column as TEXT")
     return fitted
 
 
@@ -234,7 +234,7 @@ def _float(value: Any, column: Column) -> Any:
 def _year(value: Any, column: Column) -> int:
     year = int(numbers.exact(value, 0))
     if 0 < year < 100:
-        raise ValueError("the column would add a century; write the year with four digits")
+        raise ValueError("the column would add a century. Write the year with four digits")
     return year
 
 

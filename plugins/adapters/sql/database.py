@@ -71,7 +71,7 @@ class NoResult(Rejected):
     """A statement has given no result, not even one without rows."""
 
     def __init__(self) -> None:
-        super().__init__("the statement or its driver gives no rows at all; end it with SELECT or RETURNING")
+        super().__init__("the statement or its driver gives no rows at all. End it with SELECT or RETURNING")
 
 
 class TooLarge(Exception):

@@ -71,7 +71,10 @@ class LineWriter:
             deleted = await delete_rows(self._database, table.lines_of_head, [head_id])
             # XML without lines lacks the field, but so does a message that changes only the head.
             if deleted and lines is None:
-                raise Rejected(f"the row has no field {table.field}, but its head has lines; [] deletes them")
+                raise Rejected(
+                    f"the row has no field {table.field}, but its head has lines in the database. "
+                    "To delete them, set the field to []"
+                )
 
     async def _require_no_loss(
         self, table: LineTable, head_id: Any, cascade: Cascade, renewed: Sequence[LineTable]
@@ -83,8 +86,8 @@ class LineWriter:
         same_head = [] if other is None else [(other.column, table.column)]
         if await cascade.changes_rows(self._database, table.lines_of_head, [head_id], same_head):
             changed = "lines of another head" if same_head else f"{cascade.table}, also for the lines that stay"
-            remedy = f"write {table.table} by a target of its own, with upsert and replace"
-            raise Rejected(f"ON DELETE of a foreign key would change {changed}; {remedy}")
+            remedy = f"Write {table.table} by a target of its own, with upsert and replace"
+            raise Rejected(f"ON DELETE of a foreign key would change {changed}. {remedy}")
 
 
 async def open_line_writer(options: SqlTarget, database: Database, zones: DatabaseZones) -> Writer:

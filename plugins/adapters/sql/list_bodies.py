@@ -63,7 +63,7 @@ class ListReader:
         """Takes the next chunk of the body, and yields a piece for each line that is now complete."""
         self._rest += chunk
         if len(self._rest) > MAX_BODY_BYTES:
-            raise Rejected(f"the body is larger than {MAX_BODY_BYTES // 10**6} MB; split it")
+            raise Rejected(f"the body is larger than {MAX_BODY_BYTES // 10**6} MB. Split it")
         while self._rest.startswith(LINES_BEGIN):
             end = self._rest.find(b"\n")
             if end <= 0:
@@ -96,7 +96,7 @@ class ListReader:
         try:
             return self._decode_json(text)
         except DecodeError as error:
-            raise Rejected(f'the body is not JSON; add {{ write = "json" }}: {error}') from None
+            raise Rejected(f'the body is not JSON: {error}. Add the step {{ write = "json" }}') from None
 
 
 def _flat(piece: Piece) -> Piece:

@@ -67,10 +67,10 @@ class ListGuard(Struct, frozen=True):
             return
         if not self.is_doubt:
             fault = f"the field {self.field} is a list or a map, and the statement compares it with one value"
-            raise bad_value(f"{fault}; {self.cure}")
+            raise bad_value(f"{fault}. Hint: {self.cure}")
         note_guess(
             f"the list or map in :{self.field} is compared as one string of JSON",
-            f"{self.cure}; if that string is meant, set the field with toJson()",
+            f"{self.cure}. If that string is meant, set the field with toJson()",
             is_information="unless strict",
         )
 

@@ -40,7 +40,7 @@ MAX_HELD_ROWS: Final = 500
 """Of the rows that one list cannot delete. Its note counts them all."""
 PAGE_ROWS: Final = 50_000
 _MAY_BE_CUT: Final = (
-    ". Its last row has no line end, and may be cut off; if the sender never writes one, give the source a trigger"
+    ". Its last row has no line end, and may be cut off. If the sender never writes one, give the source a trigger"
 )
 
 
@@ -80,7 +80,7 @@ class ListTarget(TableTarget):
         if "list" in delivery.values:
             return await self._deliver_list(delivery)
         if not self.options.upsert:
-            raise Rejected("this is only a part of a list, and replace needs all of it; send the whole list again")
+            raise Rejected("this is only a part of a list, and replace needs all of it. Send the whole list again")
         return await super().deliver(delivery)
 
     async def deliver_pipelined(self, deliveries: Mapping[int, Delivery], results: dict[int, Result | None]) -> None:
@@ -122,7 +122,7 @@ class ListTarget(TableTarget):
                 raise short.refusal from error
         except TimeoutError:
             text = f"the database was not done with a step of the list within {context.timeout:g}s"
-            raise Unavailable(f"{text}; raise timeout if the table is large", code="D414") from None
+            raise Unavailable(f"{text}. Raise timeout if the table is large", code="D414") from None
         except Rejected as refusal:
             if refusal.needs_consent or delivery.values["list"] == "missing":
                 raise
@@ -241,7 +241,7 @@ class ListWrite:
             same_scope = [(name, name) for name in names if cascade.is_own]
             if await cascade.changes_rows(self._database, rows, values, same_scope):
                 text = f"ON DELETE of a foreign key would change {cascade.table}, also for the rows that stay"
-                raise Rejected(f"{text} in the list; add upsert, which deletes only the missing rows")
+                raise Rejected(f"{text} in the list. Add upsert, which deletes only the missing rows")
         return await delete_rows(self._database, rows, values)
 
     async def _delete_scopes(
@@ -257,7 +257,7 @@ class ListWrite:
         known = set[BoundRow]()
         deleted = 0
         if name := finder.find_column("float32"):  # MariaDB finds no row by 0.1
-            raise Rejected(f"{name} is a FLOAT, which cannot choose the rows that are replaced; make it a DECIMAL")
+            raise Rejected(f"{name} is a FLOAT, which cannot choose the rows that are replaced. Make it a DECIMAL")
         async with aclosing(self._pieces()) as pieces:
             async for piece in pieces:
                 for scope, count in Counter(bind_piece(finder, piece)).items():
@@ -404,7 +404,7 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
     async def _delete_held(self, writer: TableWriter) -> Receipt:
         """Deletes the row in this delivery, which an earlier list lacked but could not delete."""
         if not self._options.upsert:
-            raise Rejected("this deletes one row by its key, but the target has no upsert any more")
+            raise Rejected("this delivery deletes one row by its key, but the target has no upsert any more")
         rows = [row async for piece in self._pieces() for row in piece.rows]
         deleted = await self._missing_rows(writer).delete(rows)
         return Receipt(note=f"{counted_rows(deleted)} deleted", deletion=(deleted, ()))
@@ -427,7 +427,7 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         self._count = 0
         async for piece in read_pieces(self._delivery, self._context.codec("json")):
             if piece.kind == "unknown" or (piece.kind == "held" and not self._options.upsert):
-                raise Rejected(f"{piece.place(0)} is held, and its key is not known; send the corrected list")
+                raise Rejected(f"{piece.place(0)} is held, and its key is not known. Send the corrected list")
             if piece.kind == "group":
                 self._require_same_groups(piece)
                 self._is_group = True
@@ -443,7 +443,7 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         It also refuses a group that an older node has taken for a missing row.
         """
         if list(head.scope) != list(scope_of(self._options)) or self._delivery.values["list"] == "missing":
-            raise Rejected("this group was taken out of a list under other settings; send the whole list again")
+            raise Rejected("this group was taken out of a list under other settings. Send the whole list again")
 
     async def _write(self, writer: TableWriter, piece: Piece) -> None:
         bound = bind_piece(writer, piece)

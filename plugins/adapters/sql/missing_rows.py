@@ -47,7 +47,7 @@ class MissingRows(Struct, frozen=True):
         if await count_rows(self.database, missing) > left:
             raise bad_value(
                 "the database refuses to delete a missing row, and the keys cannot be read exactly enough to delete "
-                "the others one by one; remove what refers to the missing rows"
+                "the others one by one. Remove the rows that refer to the missing rows"
             )
 
     async def delete_all(self, bodies: Sequence[bytes]) -> Sequence[bytes]:

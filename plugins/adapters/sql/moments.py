@@ -77,7 +77,9 @@ def time_of_day(value: Any, scale: int | None, zones: DatabaseZones, *, has_offs
         raise ValueError("the column keeps no offset")
     moment = moment.replace(tzinfo=zones.bus) if has_offset and moment.tzinfo is None else moment
     if has_offset and moment.utcoffset() is None:
-        raise ValueError(f"the column keeps an offset, and in {zones.bus} that depends on the day; write it")
+        raise ValueError(
+            f"the column keeps an offset, and in {zones.bus} that depends on the day. Write the offset in the value"
+        )
     return moment
 
 

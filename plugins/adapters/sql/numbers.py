@@ -73,7 +73,7 @@ def exact_float(value: int | Decimal | str) -> int | float:
     if -(2**63) <= number < 2**63 and number == int(number):
         return int(number)
     if Decimal(repr(float(Decimal(number)))) != number:
-        raise ValueError("the column keeps about 15 digits, and would round it; a TEXT column keeps all")
+        raise ValueError("the column keeps about 15 digits, and would round it. A TEXT column keeps all digits")
     return float(number)
 
 

@@ -170,7 +170,9 @@ def check_target(options: SqlTarget) -> None:
     if options.replace == ():
         raise OptionError("replace", "replace names no column", 'write replace = "all", or the columns')
     if options.replace and options.id_column is not None:
-        raise OptionError("id_column", "with replace a repeat does no harm", "leave id_column out")
+        raise OptionError(
+            "id_column", "id_column is not needed, because with replace a repeat does no harm", "leave id_column out"
+        )
     _check_lines(options)
     _need_beside(options, "arguments", "procedure")
     _need_beside(options, "return_code", "procedure")
@@ -262,11 +264,11 @@ def _check_database(options: SqlOptions) -> Kind:
     try:
         ZoneInfo(named_zone(options) or "UTC")
     except (KeyError, ValueError, OSError) as error:
-        hint = 'write a name such as "Europe/Berlin"; "server" is for MariaDB'
+        hint = 'write a name such as "Europe/Berlin". Only MariaDB takes "server"'
         raise OptionError("time_zone", f'no time zone "{options.time_zone}"', hint, code="E173") from error
     if options.tls is not None:
         if kind in ("sqlite", "odbc"):
-            raise OptionError("tls", "tls is for PostgreSQL and MariaDB", "ODBC takes it in the connection string")
+            raise OptionError("tls", "tls is for PostgreSQL and MariaDB", "for ODBC, set TLS in the connection string")
         options.tls.check(listens=False)
         if options.tls.server_name is not None:
             raise OptionError("tls", "the drivers take no server_name", "write the certificate's name in the address")

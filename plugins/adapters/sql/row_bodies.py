@@ -90,7 +90,7 @@ def _field(value: Any, name: str) -> Any:
             return {key: _field(item, name) for key, item in value.items()}
         case UUID() | IPv4Address() | IPv6Address() | IPv4Network() | IPv6Network():
             return str(value)
-    raise Unavailable(f"JSON has no form for the {type(value).__name__} of column {name}: cast it to text in a view")
+    raise Unavailable(f"JSON has no form for the {type(value).__name__} of column {name}. Cast it to text in a view")
 
 
 def _text(value: str) -> Raw:

@@ -60,7 +60,7 @@ def parameters_of(body: bytes, json: Codec, names: Sequence[str]) -> Sequence[Fi
     A single value is enough for a statement that has at most one parameter in `names`.
     """
     if not body and names:
-        return Rejected(f'the message has no body; add {{ set = {{ "body.{names[0]}" = ... }} }} for each parameter')
+        return Rejected(f'the message has no body. Add {{ set = {{ "body.{names[0]}" = ... }} }} for each parameter')
     if not body:
         return [{}]
     with suppress(DecodeError):
@@ -68,7 +68,7 @@ def parameters_of(body: bytes, json: Codec, names: Sequence[str]) -> Sequence[Fi
             value = json.decode(body).tree
             if len(names) <= 1:
                 return [dict.fromkeys(names, value)]
-            return Rejected(f"the request is one value, but there are the parameters {', '.join(names)}; send a map")
+            return Rejected(f"the request is one value, but there are the parameters {', '.join(names)}. Send a map")
     return _read(body, json)
 
 
@@ -76,7 +76,7 @@ def _read(body: bytes, json: Codec) -> Sequence[Fields] | Rejected:
     try:
         return rows_in(json.decode(body).tree)
     except DecodeError as error:
-        return Rejected(f'the body is not JSON; add {{ write = "json" }}: {error}')
+        return Rejected(f'the body is not JSON: {error}. Add the step {{ write = "json" }}')
 
 
 def rows_in(tree: Any) -> Sequence[Fields] | Rejected:
@@ -127,7 +127,7 @@ async def open_writer(options: SqlTarget, database: Database, zones: DatabaseZon
         names = options.arguments
         call = database.dialect.checked_call if options.return_code == "check" else database.dialect.call
         if not call:
-            raise Unavailable('esb reads the return codes only of SQL Server; write return_code = "ignore"')
+            raise Unavailable('esb reads the return codes only of SQL Server. Write return_code = "ignore"')
         sql = call.format(database.dialect.path(options.procedure), parameters(len(names)))
     else:
         sql, names = bind_names(str(options.statement), parse_address(options.sql).kind)
@@ -307,9 +307,11 @@ class TableWriter:
         Raises Rejected if there is not exactly one row, or if the driver may have rounded an id.
         """
         if len(found) != 1:
-            raise Rejected(f"the table {self.table} has not exactly one row for this head")
+            raise Rejected(
+                f"the table {self.table} has not exactly one row for this head, so its lines cannot refer to it"
+            )
         if any(type(value) is float and abs(value) >= FLOAT_ID_LIMIT for value in found[0]):
-            raise Rejected("the driver reads the id of the head as a float, and rounds it; give its column a precision")
+            raise Rejected("the driver reads the id of the head as a float, and rounds it. Give its column a precision")
         return found[0]
 
     async def check(self, names: Sequence[str], rows: Sequence[Values]) -> None:
@@ -383,7 +385,7 @@ class StatementWriter:
                 _refuse_unused(field, "there is no parameter for the field", self._options)
         given = {**row, DELIVERY_ID: row_id}
         if missing := [name for name in self._names if name not in given]:
-            raise Rejected(f"the row has no field {missing[0]}; set it to null if it has no value")
+            raise Rejected(f"the row has no field {missing[0]}. Set it to null if it has no value")
         for name in self._key:
             note_empty_key(given[name], remedy=_GIVE_KEY.format(name), overwrites=len(self._key) == 1)
         for guard in self._list_guards:
@@ -416,7 +418,7 @@ async def _let_database_check(database: Database, field: str, values: Values, co
 def _refuse_unused(field: str, reason: str, options: SqlTarget) -> None:
     """Raises Rejected for a field that has no column or parameter, unless `ignore` has "*"."""
     if "*" not in options.ignore:
-        raise Rejected(f"{reason} {field!r:.80}; add one, or name the field in ignore")
+        raise Rejected(f"{reason} {field!r:.80}. Add one, or name the field in ignore")
 
 
 def _fit(field: str, values: Values, column: Column, *, takes_any_form: bool = False) -> Values:

@@ -182,12 +182,14 @@ class RowSource:
 
         Raises Unavailable if there is nothing to poll.
         """
-        problem = "the pooler passes no notification on: connect to the server itself, or in session mode"
+        problem = "the pooler passes no notification on. Connect to the server itself, or in session mode"
         if self._options.table is None and self._options.query is None:
             raise Unavailable(problem)
         if not self._has_warned_of_pooler:
             self._has_warned_of_pooler = True
-            self._context.logger("sql").warning("%s: %s; rows are read by polls only", self._context.name, problem)
+            self._context.logger("sql").warning(
+                "%s: %s. Until then, rows are read by polls only", self._context.name, problem
+            )
 
     def _on_notification(self, payload: str) -> None:
         if self._options.table is None and self._options.query is None:

@@ -58,7 +58,9 @@ DEFAULT_MAX_ROWS: Final = 1000
 MAX_RESPONSE_BYTES: Final = 8_000_000
 _SLACK_BYTES: Final = 100_000
 """A database also sends the description of its columns."""
-_TOO_LARGE: Final = f"the rows of the statement have more than {MAX_RESPONSE_BYTES // 10**6} MB; select less"
+_TOO_LARGE: Final = (
+    f"the rows of the statement have more than {MAX_RESPONSE_BYTES // 10**6} MB. Select fewer rows or columns"
+)
 _NO_ROW: Final = "null"
 
 MAX_BODY_BYTES: Final = 64_000_000
@@ -97,7 +99,7 @@ class Responder:
             room -= sum(map(len, new))
             if len(bodies) > self._limit:
                 most = "one row" if self._is_single else f"{self._limit} rows"
-                raise Rejected(f"the statement returns more than {most}; narrow it, or change the option rows")
+                raise Rejected(f"the statement returns more than {most}. Narrow it, or change the option rows")
         text = _text(b"".join(bodies) if self._is_single else b"[%b]" % b",".join(bodies)) or _NO_ROW
         if (column := self._options.response_column) is not None:
             table, has_id = self._id_row(database)
@@ -127,7 +129,7 @@ def _objects(found: Rows, zones: DatabaseZones) -> list[bytes]:
     names = list(found.names)
     if found.values and len(set(names)) < len(names):
         twice = next(name for name in names if names.count(name) > 1)
-        raise Rejected(f"the statement returns two columns named {twice}; rename one with AS")
+        raise Rejected(f"the statement returns two columns named {twice}. Rename one with AS")
     return row_bodies(names, zones.read(found.values)) if found.values else []
 
 
@@ -138,7 +140,7 @@ def _text(data: bytes) -> str:
     try:
         return data.decode()
     except UnicodeDecodeError:
-        raise Rejected("the statement returns a string that is not UTF-8; cast it to BLOB") from None
+        raise Rejected("the statement returns a string that is not UTF-8. Cast it to BLOB") from None
 
 
 def _reply(text: str) -> Reply:
@@ -303,7 +305,7 @@ class RowTarget:
             if delivery.wants_response and isinstance(rows, Rejected):
                 rows = parameters_of(body, self._json, self._parameters)
             if delivery.size > MAX_BODY_BYTES:
-                rows = Rejected(f"the body is larger than {MAX_BODY_BYTES // 10**6} MB; split it")
+                rows = Rejected(f"the body is larger than {MAX_BODY_BYTES // 10**6} MB. Split it")
             items.append(Item(delivery, result=rows) if isinstance(rows, Rejected) else Item(delivery, rows))
         return items
 
@@ -535,7 +537,7 @@ def _settle_unclear(items: Sequence[Item]) -> None:
     for item, error in unclear:
         if not is_about_rows:
             raise error
-        item.result = bad_value(f"the database takes other rows, but not this one; {error}")
+        item.result = bad_value(f"the database takes other rows, but not this one: {error}")
 
 
 def _has_written(item: Item) -> bool:

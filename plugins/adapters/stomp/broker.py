@@ -185,7 +185,9 @@ def body_headers(message_type: MessageType, body: bytes, media_type: str) -> dic
     if message_type == "bytes":
         return {**headers, "content-length": str(len(body))}
     if b"\0" in body or not is_utf_8(body):
-        raise Rejected('the body is not UTF-8 without NUL, as message_type = "text" needs it', code="D942")
+        raise Rejected(
+            'the body is not UTF-8, or has a NUL, so it cannot be sent with message_type = "text"', code="D942"
+        )
     return headers
 
 

@@ -119,7 +119,7 @@ class HeldMessages:
         if self._absent:
             names = ", ".join(list(self._absent)[:MAX_NAMED]) + (", ..." if len(self._absent) > MAX_NAMED else "")
             texts.append(
-                f"D571 the broker has not sent {len(self._absent)} of the unreadable messages again ({names}); "
-                "look in its dead letter queue"
+                f"D571 the broker has not sent {len(self._absent)} of the unreadable messages again ({names}). "
+                "Look in its dead letter queue"
             )
         return texts

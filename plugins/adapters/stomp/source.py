@@ -169,7 +169,11 @@ class StompSource(BrokerOptions, frozen=True, kw_only=True):
             option = "subscription" if self.subscription else "client_id"
             raise OptionError(option, f"{option} is for a topic", "leave it out")
         if self.lag and self.queue and self.selector:
-            raise OptionError("lag", "the broker also counts the messages that selector leaves", "leave out lag")
+            raise OptionError(
+                "lag",
+                "lag would be wrong, because the broker also counts the messages that selector leaves out",
+                "leave out lag",
+            )
         if not 1 <= self.prefetch <= 10_000:
             raise OptionError("prefetch", f"prefetch is {self.prefetch}", "write 1 to 10000")
         for option in ("queue", "topic", "subscription", "client_id", "selector"):
@@ -431,7 +435,7 @@ def _refuse_changed_subscription(options: StompSource, saved: Checkpoint) -> Non
     name, topic, selector = _definition(options)
     if saved.subscription == name and (saved.topic, saved.selector) != (topic, selector):
         problem = f'"{options.subscription}" was subscribed to "{saved.topic}" with the selector "{saved.selector}"'
-        raise Unavailable(f"{problem}; give the changed subscription a new name (D943)", code="D943")
+        raise Unavailable(f"{problem}. Give the changed subscription a new name (D943)", code="D943")
 
 
 @asynccontextmanager
@@ -513,7 +517,7 @@ def _locations(options: StompSource) -> list[Location]:
 def _leftovers(options: StompSource) -> list[Leftover]:
     durable = f'the durable subscription "{options.subscription}" of the client id "{options.own_id}"'
     name = durable if options.subscription else f'the queue "{options.queue}"'
-    note = f"{name} stays and goes on filling; if nobody else reads it, delete it in the console of the broker"
+    note = f"{name} stays and goes on filling. If nobody else reads it, delete it in the console of the broker"
     return [Leftover(options.address.lower(), (name,), note)]
 
 

@@ -92,7 +92,7 @@ def read_dialect(frame: Frame | FrameName | None, ack: str, nak: str, *, answer:
     if given.keep_rest and (prefix is not None or given.size is not None):
         raise OptionError("frame", "keep_rest has no effect with length or size", "leave it out")
     if prefix is None and given.size is None and frames.start and frames.start == frames.end:
-        raise OptionError("frame", "start and end are the same", "write end alone; empty frames are skipped")
+        raise OptionError("frame", "start and end are the same", "write end alone, because empty frames are skipped")
     yes = read_bytes(ack, "ack")
     no = read_bytes(nak, "nak")
     if no and not yes:

@@ -29,7 +29,7 @@ class LineOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     def check(self) -> None:
         """Raises OptionError for an invalid device or speed, and for a frame that has no end."""
         if not self.device.strip() or "://" in self.device:
-            hint = 'write for example "/dev/ttyS0"; a device server on the network is reached with tcp'
+            hint = 'write for example "/dev/ttyS0". For a device server on the network, use the adapter tcp'
             raise OptionError("device", f'"{self.device}" is not a device', hint)
         if self.baud < 1:
             raise OptionError("baud", f"{self.baud} is not a speed", "write for example 9600")

@@ -67,9 +67,9 @@ class PageFetcher:
             )
             return None
         if progress.url and response.status in END_STATUSES:
-            advice = f"if the API answers so behind its last page, write end = [{response.status}]"
+            advice = f"If the API answers so after its last page, write end = [{response.status}]"
             raise Rejected(
-                f"answered {response.status} for the next page; {advice}", evidence=response.body[:MAX_EVIDENCE_BYTES]
+                f"answered {response.status} for the next page. {advice}", evidence=response.body[:MAX_EVIDENCE_BYTES]
             )
         outcome = classify(response.status)
         if outcome != "delivered":
@@ -118,5 +118,5 @@ class PageFetcher:
         second = await send()
         if second.is_unconfirmed and second.status == 200 and second.body != first.body:
             reason = "the answer has no length, TLS did not end properly, and a second answer differs"
-            raise Rejected(f"{reason}; if the server always answers so, write close_notify = false", code="D446")
+            raise Rejected(f"{reason}. If the server always answers so, write close_notify = false", code="D446")
         return second

@@ -104,7 +104,7 @@ class PageReader:
         if is_repeat and len(digests) == self._longest_page and not self._has_seen_repeat:
             self._has_seen_repeat = True
             self._context.logger("http").warning(
-                '%s: a full page equals the one before, and ends the poll; check that the API counts by "%s"',
+                '%s: a full page equals the one before, and ends the poll. Check that the API counts by "%s"',
                 self._context.name,
                 self._options.page,
             )
@@ -124,9 +124,9 @@ class PageReader:
         except MissingField as error:
             if response.is_result:  # the GET had no query, and an empty page would move the position past its items
                 reason = f"answered {', '.join(response.redirects)}, and a GET there gives no items: {error}"
-                advice = "if the API has moved, write its new address"
+                advice = "If the API has moved, write its new address"
                 evidence = response.body[:MAX_EVIDENCE_BYTES]
-                raise Rejected(f"{reason}; {advice}", evidence=evidence, code="D446") from error
+                raise Rejected(f"{reason}. {advice}", evidence=evidence, code="D446") from error
             self._warn_without_list(error, progress)
             return []
         except ExpressionError as error:
@@ -174,7 +174,7 @@ class PageReader:
         if not further or options.partial:
             return
         if config_format.applies("further pages") or options.is_post or options.cursor or options.period:
-            advice = "write next, cursor or page so that they find it, or partial = true"
+            advice = "write next, cursor or page so that esb finds that page, or write partial = true"
             note_guess("the response seems to have a further page, so it is not used", advice, is_information=True)
-            raise Rejected(f"the answer has a further page ({further}); {advice}", code="D541")
+            raise Rejected(f"the answer has a further page ({further}). Hint: {advice}", code="D541")
         config_format.note("further pages", options.poll)

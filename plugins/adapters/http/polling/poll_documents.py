@@ -72,9 +72,10 @@ class PollDocuments:
         form = sha256(ascii((self._config_path, self._request, content)).encode()).hexdigest()[:8]
         return UnexpectedPage(
             form,
-            f"answered {response.status}, but not with the expected document: {reason} ({len(response.body)} bytes); "
-            f"check the API's answer, and if it only means that there are no items: esb resume notice {form}; "
-            "to accept all pages, also errors such as an expired session, "
+            f"answered {response.status}, but not with the expected document: "
+            f"{reason} ({len(response.body)} bytes). "
+            f"Check the API's answer. If it only means that there are no items, run `esb resume notice {form}`. "
+            "To accept all pages, also errors such as an expired session, "
             f'write a [[waive]] with code = "W481", at = "{self._config_path}", reason and until{names}',
         )
 
@@ -85,7 +86,7 @@ class PollDocuments:
         if _NOTICE + page.form not in await problems.list_keys():
             state: Final = "down" if is_strict else "degraded"
             await problems.report(_NOTICE + page.form, state, "got an unexpected page", f"D543 {page.reason}")
-            self._context.logger("http").warning("%s: D543 an unexpected page; see esb status", self._context.name)
+            self._context.logger("http").warning("%s: D543 an unexpected page. See esb status", self._context.name)
         if is_strict:
             raise Rejected(page.reason, evidence=response.body[:MAX_EVIDENCE_BYTES], code="D543")
 
@@ -114,13 +115,16 @@ class PollDocuments:
         words = ["esb", "sources", "reset", self._context.name.removeprefix("route.")]
         for name, value in values.items():
             words += ["--set", f"{name}={value}"]
-        return f"D543 the page of notice {form} is not requested again; if it was an error: {shlex.join(words)}"
+        return (
+            f"D543 the page of notice {form} is not requested again. "
+            f"If that page was an error, repeat the poll with: {shlex.join(words)}"
+        )
 
 
 def _quote_names(fields: Iterable[tuple[str, Any]]) -> str:
     """Names the new fields for the text of a problem. Values are left out, because no erasure reaches that text."""
     names = ", ".join(sorted(name for name, _ in fields))
-    return f"; the new names are {quoted(names, MAX_SHOWN_CHARACTERS)}"
+    return f". The new names are {quoted(names, MAX_SHOWN_CHARACTERS)}"
 
 
 def _describe_fields(fields: Iterable[tuple[str, Any]]) -> Iterator[str]:

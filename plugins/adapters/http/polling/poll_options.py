@@ -96,7 +96,11 @@ def check_options(options: HttpPoll) -> None:
     if options.pages < 1:
         raise OptionError("pages", "pages must be 1 or more")
     if options.page is not None and options.first is not None and page_number(options.poll, options.page) is not None:
-        raise OptionError("first", f'the URL has a first number already: "{options.page}"', "keep one")
+        raise OptionError(
+            "first",
+            f'the URL has a first number already: "{options.page}"',
+            "remove the number from the URL, or leave first out",
+        )
     _check_body(options)
     _check_window(options)
 
@@ -121,7 +125,7 @@ def _check_window(options: HttpPoll) -> None:
             raise OptionError("poll", "the request uses period, which is not set", 'write period = { overlap = "1m" }')
         return
     if not _USES_WINDOW.search(texts):
-        raise OptionError("window", "the request does not use period", "write {period.start} and {period.end} in it")
+        raise OptionError("period", "the request does not use period", "write {period.start} and {period.end} in it")
     if window.longest is not None and window.longest < 1:
         raise OptionError("period", "longest must be 1s or more")
     try:

@@ -49,7 +49,7 @@ def read_progress(options: HttpPoll, checkpoint: bytes | None, reset: bytes | No
 def _parse_value(name: str, text: str, known: dict[str, Any]) -> Any:
     """Converts the text of a reset to a value of the kind that the state has. Raises ValueError."""
     if name not in known:
-        raise ValueError(f'the state has no "{name:.40}"; it has {", ".join(known) or "no values"}')
+        raise ValueError(f'the state has no "{name:.40}". It has {", ".join(known) or "no values"}')
     current = known[name]
     value = text
     if isinstance(current, (int, float, Decimal)):

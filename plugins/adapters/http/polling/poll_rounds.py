@@ -94,7 +94,7 @@ class PollRounds:
         if window.end is None:
             if window.start > max(now + MAX_CLOCK_DIFFERENCE_S, window.earliest):
                 reason = f"the clock is behind the end of the last window, {as_time(window.start):%FT%TZ}"
-                raise Rejected(f"{reason}; the next poll waits for that time", code="D542")
+                raise Rejected(f"{reason}. The next poll waits for that time", code="D542")
             return False
         await self._poller.poll(accept)
         if self._poller.progress.url or self._poller.begins_again:

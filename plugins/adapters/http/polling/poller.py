@@ -210,7 +210,9 @@ class HttpPoller:
             seen_urls.add(next_url)
             url = next_url
         self._context.logger("http").warning(
-            "%s: more than %d pages; the next round goes on", self._context.name, self._options.pages
+            "%s: more than %d pages (option pages). The next poll reads the rest",
+            self._context.name,
+            self._options.pages,
         )
 
     def _with_tag(self, page: Page, url: str, response: Response, *, is_only_page: bool) -> Progress:

@@ -117,5 +117,5 @@ class EventIds:
     def _warn_once(self) -> None:
         if self._owes_warning:
             self._owes_warning = False
-            text = "%s: a webhook has no ID of its event, so a retry would be delivered again; check `id` of verify"
+            text = "%s: a webhook has no ID of its event, so a retry would be delivered again. Check `id` of verify"
             self._context.logger("http").warning(text, self._context.name)

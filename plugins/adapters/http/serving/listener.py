@@ -259,7 +259,7 @@ def split_bind(bind: str) -> tuple[str | None, int]:
     down."""
     host, colon, port = bind.rpartition(":")
     if not colon or not port.isdigit():
-        raise OSError(f'"{bind}" is not an address to listen on; write "127.0.0.1:8080"')
+        raise OSError(f'"{bind}" is not an address to listen on. Write "127.0.0.1:8080"')
     return host.strip("[]") or None, int(port)
 
 

@@ -165,12 +165,12 @@ def idempotency_key(request: web.BaseRequest, headers: Mapping[str, str]) -> str
     if header is None:
         return None
     if len(request.headers.getall("Idempotency-Key")) > 1:
-        raise RequestRefused("A316", "a request has one Idempotency-Key")
+        raise RequestRefused("A316", "a request may have only one Idempotency-Key")
     key = header.strip()
     if len(key) > 1 and key[0] == key[-1] == '"':
         key = key[1:-1]
     if not key or len(key) > 255:
-        raise RequestRefused("A316", "an Idempotency-Key has 1 to 255 characters")
+        raise RequestRefused("A316", "an Idempotency-Key must have 1 to 255 characters")
     return key
 
 
@@ -185,7 +185,9 @@ def check_charset(media: ContentType, wanted: str | None) -> None:
 def check_transfer_coding(headers: Mapping[str, str]) -> None:
     """Raises RequestRefused for another coding than `chunked`, which the server would leave in the body."""
     if "transfer-encoding" in headers and headers["transfer-encoding"].strip().lower() != "chunked":
-        raise RequestRefused("A322", "only chunked is read; send a packed body with Content-Encoding")
+        raise RequestRefused(
+            "A322", "only the Transfer-Encoding chunked is read. Send a packed body with Content-Encoding"
+        )
 
 
 def is_writable(reply: Reply) -> bool:

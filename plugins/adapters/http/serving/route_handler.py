@@ -373,7 +373,7 @@ async def start_listener(listener: Listener, context: Context) -> None:
             return
         except OSError as error:
             cause = (
-                "address already in use; stop the program that has this port, or change bind in [listener.NAME]"
+                "address already in use. Stop the program that has this port, or change bind in [listener.NAME]"
                 if error.errno == errno.EADDRINUSE
                 else error.strerror or error
             )

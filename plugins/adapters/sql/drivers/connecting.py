@@ -85,7 +85,7 @@ async def warn_of_zone(database: Database, options: SqlOptions, context: Context
     if zone != UTC:
         context.logger("sql").warning(
             "%s: W840 the time zone of the server is %s, but NOW(), defaults and triggers get UTC in this "
-            'connection; write time_zone = "server", or time_zone = "UTC" if that is meant',
+            'connection. Write time_zone = "server", or time_zone = "UTC" if that is meant',
             context.name,
             zone,
         )

@@ -70,8 +70,11 @@ _CUT_AT_THEIR_LENGTH: Final = ("varchar", "tinytext", "text", "binary")
 _MEMBER: Final = re.compile(r"'((?:[^']|'')*)'")
 _ESCAPE: Final = re.compile(r"''|\\.")
 _ESCAPED: Final = {"''": "'", r"\n": "\n", r"\r": "\r", r"\0": "\0"}
-_ZERO: Final = (0, "the column would store its next number for 0; write null for that, or leave the field out")
-_NULL: Final = (None, "the column would store the present time for null; leave the field out for that")
+_ZERO: Final = (
+    0,
+    "the column would store its next number for 0. Write null to get that number, or leave the field out",
+)
+_NULL: Final = (None, "the column would store the present time for null. Leave the field out to get that time")
 
 MAX_STATEMENTS: Final = 100
 MAX_JOINED_QUERIES: Final = 32
@@ -376,7 +379,7 @@ class Mariadb:
             if await _find_session(other, str(session_id)) == self._session:
                 await other.query(f"KILL {session_id}")
             elif await _is_hidden(other, session_id):
-                raise PermissionError("it has the rights of another user; declare its procedure SQL SECURITY INVOKER")
+                raise PermissionError("it has the rights of another user. Declare its procedure SQL SECURITY INVOKER")
 
     @contextmanager
     def _errors(self) -> Iterator[None]:

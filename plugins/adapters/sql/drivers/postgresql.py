@@ -75,7 +75,7 @@ class DriverErrors:
         elif isinstance(error, (OSError, asyncpg.InterfaceError, asyncpg.InternalClientError)):
             if isinstance(error, OSError) or self._connection.is_closed():
                 raise ConnectionLost(error) from error
-            hint = "; cast the column to text in a view or a query" if "cannot decode type" in str(error) else ""
+            hint = ". Cast the column to text in a view or a query" if "cannot decode type" in str(error) else ""
             raise Unavailable(f"the driver cannot run the statement: {error}{hint}") from error
 
 

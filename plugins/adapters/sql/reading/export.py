@@ -42,7 +42,7 @@ MAX_EXPORT_BYTES: Final = 2_000_000_000
 MANY_ROWS: Final = 100_000
 """From here on the memory counts that a driver needs for a whole result."""
 MAX_RETRY_DELAY_S: Final = 300.0
-_HELD_WHOLE: Final = "%s: the ODBC driver holds the whole export in memory; an address with %s reads it in pages"
+_HELD_WHOLE: Final = "%s: the ODBC driver holds the whole export in memory. An address with %s reads it in pages"
 _INSTANT: Final = re.compile(rb"[\d.]+")
 _ROW_PLACE: Final = re.compile(r"body\.rows\[(\d+)\]\.?")
 
@@ -136,7 +136,9 @@ class Export:
                     self._context.logger("sql").warning(_HELD_WHOLE, self._context.name, scheme)
                 count, size = count + len(page.values), size + len(piece)
                 if size > MAX_EXPORT_BYTES:
-                    raise Unavailable(f"the export has more than {MAX_EXPORT_BYTES // 10**9} GB; select less")
+                    raise Unavailable(
+                        f"the export has more than {MAX_EXPORT_BYTES // 10**9} GB. Select fewer rows or columns"
+                    )
                 yield piece
                 if not count:
                     return
@@ -148,7 +150,7 @@ class Export:
         """
         names = tuple(page.names)
         if len(set(names)) < len(names):
-            raise Unavailable("two columns of the query have the same name: rename one with AS")
+            raise Unavailable("two columns of the query have the same name. Rename one with AS")
         try:
             data = self._csv.encode(self._rows(page, count) if page.values else [], names)
         except MessageError as error:

@@ -203,7 +203,7 @@ class GrowingColumn:
         if verdict == "updated" and not self._has_logged_update:
             self._has_logged_update = True
             self._context.logger("sql").warning(
-                "all rows of the small table have other values, which counts as an update; if the table was "
+                "all rows of the small table have other values, which counts as an update. If the table was "
                 "filled anew, `esb sources reset` reads it again"
             )
         if verdict == "refilled":
@@ -224,7 +224,10 @@ class GrowingColumn:
         horizon = now + self._options.overlap
         present = next((row for row in reversed(rows) if not is_in_the_future(row.place[0], horizon)), None)
         if present is not rows[-1]:
-            self._problem = f"rows have a {self._options.growing} in the future; they are read, but are no position"
+            self._problem = (
+                f"rows have a {self._options.growing} in the future. "
+                "They are read, but the saved position does not advance to them"
+            )
         position = self._position if present is None else self._position.with_latest(present.place[0], now)
         if new := self._known.new_among(rows):
             await self._hand_over(pages, new, accept, position)

@@ -55,7 +55,7 @@ class Pace:
             self._ended = clock.now()
             self._pause = TIMEOUT_PAUSE_S
             self._context.logger("sql").warning(
-                "the check for %s takes too long, and is put off: give the columns of growing and key an index",
+                "the check for %s takes too long, and is put off. Give the columns of growing and key an index",
                 self._subject,
             )
             raise

@@ -64,7 +64,10 @@ class MarkedRows:
             self._is_round_used = True
             page = await self._take(database, pages, accept, self._last, self._options.page)
             if page.rows and self._last is not None and page.rows[-1].place == self._last.place:
-                raise Unavailable(f"the database takes a value of {', '.join(pages.order)} for higher than itself")
+                raise Unavailable(
+                    f"the database takes a value of {', '.join(pages.order)} for higher than itself, "
+                    "so the same row would be read for ever. Use integer columns, or cast them in a view"
+                )
             self._last, has_more = page.rows[-1] if page.rows else self._last, page.has_more
         if self._is_round_used:
             following = self._next_round()
@@ -132,4 +135,6 @@ class MarkedRows:
         if left.rows and left.rows[0].place not in places and left.rows[0].place != page.following:
             left = await pages.read(after, len(rows))
         if not {row.place for row in left.rows}.isdisjoint(places):
-            raise Unavailable("a row is still there to be read after it was marked or deleted: check mark and where")
+            raise Unavailable(
+                "a row is still there to be read after it was marked or deleted. Check the options mark and where"
+            )

@@ -111,7 +111,7 @@ class Pages:
             else:
                 raise Unavailable(
                     f"the database sorts {', '.join(self.order)} otherwise than it compares them, and rows would be "
-                    "left out: use integer columns, or cast them in a view"
+                    "left out. Use integer columns, or cast them in a view"
                 )
         yield page
 
@@ -128,7 +128,7 @@ class Pages:
         rows = await self._fetch(ending + locking, count + 1, after, lower, upper, last)
         compared = [row.compared for row in rows]
         if any(map(eq, compared, compared[1:])):
-            raise Unavailable(f"two rows have the same {', '.join(self.order)}: set key to columns that are unique")
+            raise Unavailable(f"two rows have the same {', '.join(self.order)}. Set key to columns that are unique")
         return Page(rows[:count], rows[count].place if len(rows) > count else None, after)
 
     async def last(self, count: int, upper: Edge | None = None) -> Sequence[Row]:
@@ -222,7 +222,7 @@ class Pages:
         if not found.values:
             return []
         if len(set(names)) < len(names):
-            raise Unavailable("two columns of the query have the same name: rename one with AS")
+            raise Unavailable("two columns of the query have the same name. Rename one with AS")
         indexes = [_index(names, name) for name in self.order]
         shown = compared = found.values
         if extras := list(self._extras):
@@ -286,5 +286,5 @@ def _payload_message(row: Row, shown: Values, claim: str, table: str, payload: s
 def _index(names: Sequence[str], name: str) -> int:
     found = [index for index, known in enumerate(names) if known.lower() == name.lower()]
     if not found:
-        raise Unavailable(f"the rows have no column {name}; they have {', '.join(names)}")
+        raise Unavailable(f"the rows have no column {name}. They have {', '.join(names)}")
     return names.index(name) if name in names else found[0]

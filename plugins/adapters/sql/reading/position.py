@@ -165,7 +165,7 @@ class Position(Struct, frozen=True, kw_only=True):
         reset = f"`esb sources reset {route} --set {growing}=VALUE` reads from a value on, and ends this problem"
         if self.is_doubtful:
             return (
-                f"rows that were read have other values now, or the highest {growing} is below the position: if the "
+                f"rows that were read have other values now, or the highest {growing} is below the position. If the "
                 f"table was restored or filled anew, rows are passed over. {reset}"
             )
         if self.ledger is not None and self.ledger.missed:
@@ -235,7 +235,7 @@ def read_position(options: SqlSource, checkpoint: bytes | None, reset: bytes | N
         floor = _parse_mark(str(options.growing), wanted.values, like) if wanted.values else start
         return _first_position(column, floor, (wanted.id, wanted.at))
     if saved.column not in ("", column):
-        raise ValueError(f"the saved position belongs to {saved.column}; set a new one with `esb sources reset`")
+        raise ValueError(f"the saved position belongs to {saved.column}. Set a new one with `esb sources reset`")
     if not saved.column:
         return _first_position(column, start, saved.reset)
     # Without a ledger it is unknown when the rows below the floor were read, so they are only counted.
@@ -279,7 +279,7 @@ def _first_position(column: str, floor: Mark | None, reset: tuple[str, int]) -> 
 def _parse_mark(column: str, values: dict[str, str], like: Mark | None) -> Mark:
     """Parses the value that an operator has set in a reset, in the type of `like`. Raises ValueError."""
     if unknown := [name for name in values if name != column]:
-        raise ValueError(f'the position has no "{unknown[0]:.40}"; it has {column}')
+        raise ValueError(f'the position has no "{unknown[0]:.40}". It has {column}')
     text = values[column]
     mark = Mark(like.kind if like else "int" if text.isdecimal() else "str", text)
     try:

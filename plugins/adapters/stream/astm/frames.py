@@ -53,7 +53,7 @@ def frames_of(message: bytes, size: int) -> list[Frame]:
     if found := _RESTRICTED.search(message):
         raise EncodeError(f"byte {found.start()} is {found[0].hex()}, which a frame cannot contain")
     if message.lstrip()[:1] in (b"", b"{", b"[", b"<"):
-        raise EncodeError('the body has no records; add write = "astm"')
+        raise EncodeError('the body has no records. Add write = "astm"')
     frames: list[Frame] = []
     for record in (line + b"\r" for line in message.splitlines() if line):
         for at in range(0, len(record), size):

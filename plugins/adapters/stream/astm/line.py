@@ -65,7 +65,10 @@ class Line:
             lack = "the analyser is not connected" if self.has_source else 'no source with frame = "astm" runs'
             raise Unavailable(f"{lack} at {address}", code="D411")
         if len({link.connection.peer.rpartition(":")[0] for link in self.links}) > 1:
-            raise Unavailable(f"several hosts are connected at {address}; give each analyser its own port, with allow")
+            raise Unavailable(
+                f"several hosts are connected at {address}, so esb cannot tell which is the analyser. "
+                "Give each analyser its own port, and limit its hosts with allow"
+            )
         return self.links[-1]
 
     async def own_link(self, peer: Peer, context: Context) -> Link:

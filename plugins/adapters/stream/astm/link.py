@@ -103,7 +103,7 @@ class Link:
                 elif token == ENQ:
                     await self._receive_sessions()
                 elif token not in (EOT, ACK, NAK):
-                    self._reception.report("sends without ENQ; check its protocol and the settings of the line")
+                    self._reception.report("sends without ENQ. Check its protocol and the settings of the line")
         except OSError as error:
             cause = describe(error)
         finally:

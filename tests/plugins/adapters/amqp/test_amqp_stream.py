@@ -413,8 +413,8 @@ async def test_a_stream_is_refused_where_other_nodes_would_read_it_too(broker):
         queue = source.Queue(stream.options(), make_context(FakeServices(), runs_on_other_nodes=True))
         async with queue.connect() as session:
             await stream.publish(1)
-            with pytest.raises(Unavailable, match="write node"):
+            with pytest.raises(Unavailable, match="Write node"):
                 await session.fetch(1)
-        with pytest.raises(Unavailable, match="write node"):
+        with pytest.raises(Unavailable, match="Write node"):
             async with queue.connect():
                 pass

@@ -71,4 +71,4 @@ def test_the_type_of_a_body_is_recognised_by_its_beginning(begin: bytes, media: 
 
 
 def test_a_refused_type_is_reported_with_what_to_write() -> None:
-    assert "set headers = { Content-Type" in str(delivery_error(Response(415, {}, b""), "permanent", 0.0))
+    assert "Set headers = { Content-Type" in str(delivery_error(Response(415, {}, b""), "permanent", 0.0))

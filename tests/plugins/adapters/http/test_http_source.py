@@ -376,7 +376,7 @@ async def test_two_idempotency_keys_are_400_and_nothing_is_accepted_r3(running_b
     headers = [("Idempotency-Key", "a"), ("Idempotency-Key", second)]
     status, output, answered = await running_bus.call("POST", "/orders", data=b"1", headers=headers)
     assert (status, output["code"]) == (400, "A316")
-    assert output["detail"] == "a request has one Idempotency-Key"
+    assert output["detail"] == "a request may have only one Idempotency-Key"
     assert answered["Content-Type"] == "application/problem+json"
     assert accept.taken == []
 

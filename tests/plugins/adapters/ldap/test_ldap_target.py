@@ -92,8 +92,8 @@ async def test_all_pages_are_read(slapd):
         ("u", {"filter": "(cn={body}*)", "rows": 2000}, "only a part"),
         ("u000", {"filter": "(cn={body}*)", "rows": "one"}, "more than one entry"),
         ("nobody", {"rows": "one"}, "no result"),
-        ("bob", {"attributes": ["mail"]}, "name it in lists"),
-        ("bob", {"attributes": ["audio"]}, "name it in binary"),
+        ("bob", {"attributes": ["mail"]}, "Name it in lists"),
+        ("bob", {"attributes": ["audio"]}, "Name the attribute in the option binary"),
         ("bob", {"attributes": ["surname"]}, "calls an attribute sn"),
         (" ", {"filter": "(cn={body}*)"}, "empty"),
         ("bob", {"filter": "((cn={body})"}, "not valid"),
@@ -132,7 +132,7 @@ def test_all_ranges_of_a_large_group_are_read(monkeypatch):
     monkeypatch.setattr(directory, "_connect", lambda password: nullcontext(RangedDirectory(last=4)))
     assert directory._find("", None)[0] == [{"dn": "cn=all", "member": list("01234")}]
     monkeypatch.setattr(directory, "_connect", lambda password: nullcontext(RangedDirectory(last=2)))
-    with pytest.raises(Unavailable, match="behind the first 4"):
+    with pytest.raises(Unavailable, match="after the first 4"):
         directory._find("", None)
 
 

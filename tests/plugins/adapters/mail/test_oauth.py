@@ -104,7 +104,7 @@ async def test_oauthbearer_is_used_where_xoauth2_is_not_offered(imap_server: Dov
 
 @pytest.mark.parametrize(
     ("offered", "cause"),
-    [(b"XOAUTH2", "the token gives no right to the mailbox jo"), (b"PLAIN", "offers no login by XOAUTH2")],
+    [(b"XOAUTH2", "The token gives no right to the mailbox jo"), (b"PLAIN", "offers no login by XOAUTH2")],
 )
 async def test_a_server_that_gives_no_mailbox_for_a_token_is_explained(offered: bytes, cause: str) -> None:
     def answer(line: bytes) -> bytes:

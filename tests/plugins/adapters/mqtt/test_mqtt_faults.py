@@ -201,7 +201,7 @@ async def test_a_damaged_property_is_reported(tmp_path: Path, extra: bytes) -> N
             {"granted": b"\1\1", "welcome": b"\0\0\5\x11\0\0\x0e\x10"},
             "degraded the broker keeps the session only for 1h",
         ),
-        ({"welcome": b"\0\1"}, 'unsupported protocol version; write version = "3.1.1"'),
+        ({"welcome": b"\0\1"}, 'unsupported protocol version. Write version = "3.1.1"'),
     ],
 )
 async def test_a_broker_that_gives_less_than_was_asked_is_reported(

@@ -128,7 +128,7 @@ async def test_a_dfs_root_is_used_and_a_link_in_it_is_named(samba: Samba) -> Non
     async with opened("source", samba, folder, services, url=url) as source, running(source, accept):
         assert "away is not read: it is a DFS link" in await polled(services)
     assert tree(folder) == {"done/a": b"a"}
-    with pytest.raises(Unavailable, match="behind a DFS link; write the URL of the server"):
+    with pytest.raises(Unavailable, match=r"behind a DFS link\. Write the URL of the server"):
         await probe(source_options(samba, f"{url}/away/in"), make_context(services))
 
 
@@ -168,7 +168,7 @@ async def test_an_old_server_with_few_credits_needs_an_explicit_choice_and_a_gue
     content = random.Random(1).randbytes(1_200_000)
     with running_samba("server max protocol = SMB2_10\nsmb2 max credits = 4\nmap to guest = bad user") as old:
         folder, services, accept = old.folder(), services_for(old), FakeAccept()
-        with pytest.raises(Unavailable, match="cannot encrypt; allow SMB 3 there, or write encrypt = false"):
+        with pytest.raises(Unavailable, match=r"cannot encrypt\. Allow SMB 3 there, or write encrypt = false"):
             await probe(source_options(old, old.url(folder)), make_context(services))
         with pytest.raises(Unauthorized):
             await probe(source_options(old, old.url(folder), user="nobody-here", encrypt=False), make_context(services))

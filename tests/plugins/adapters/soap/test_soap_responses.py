@@ -169,7 +169,7 @@ async def test_a_fault_of_wcf_has_the_same_meaning_in_both_versions(tmp_path, ve
         for codes, error, text in faults:
             with pytest.raises(error, match=text):
                 await service.call(http_response(fault(version, *codes), 500))
-        with pytest.raises(Rejected, match=f"SOAP {version}; choose another port"):
+        with pytest.raises(Rejected, match=rf"SOAP {version}\. Choose another port"):
             await service.call(http_response(b"", 415))
 
 

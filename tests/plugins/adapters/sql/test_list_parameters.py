@@ -55,7 +55,7 @@ async def cured(db, statement, body):
         with pytest.raises(Rejected, match="the field x is a list or a map") as refusal:
             await target.deliver(delivery(body))
     assert numbers(db, "note IS NULL") == ["1", "2", "3"]
-    cure = str(refusal.value).partition("; write ")[2]
+    cure = str(refusal.value).partition(". Hint: write ")[2]
     return re.sub(r"(NOT )?IN \(:x\)", cure, statement)
 
 

@@ -718,7 +718,7 @@ async def test_a_range_and_an_enum_of_postgresql_may_be_the_key(db: Server) -> N
 async def test_a_type_that_the_driver_cannot_read_is_named_with_a_remedy(db: Server) -> None:
     setup = "CREATE TYPE fee AS (amount money); CREATE TABLE t AS SELECT 1 AS id, ROW(1)::fee"
     async with reading(db, setup, polls=0, growing="id") as source:
-        with pytest.raises(Unavailable, match=r"fee.*cast the column to text"):
+        with pytest.raises(Unavailable, match=r"fee.*Cast the column to text"):
             await source.poll()
 
 

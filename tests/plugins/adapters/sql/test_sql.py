@@ -269,7 +269,7 @@ async def test_a_page_is_marked_by_its_exact_keys(db: Server, kind: str) -> None
 async def test_a_mark_without_effect_on_where_sends_nothing(db: Server) -> None:
     db.run("CREATE TABLE t (id int, sent int, done int); INSERT INTO t VALUES (1, 0, 0)")
     async with reading(db, where="sent = 0", mark="done = 1") as bus:
-        assert "check mark and where" in health(bus)
+        assert "Check the options mark and where" in health(bus)
         assert (taken(bus), db.run("SELECT done FROM t")) == ([], ["0"])
 
 
@@ -465,7 +465,7 @@ async def test_mariadb_takes_many_rows_exactly_and_refuses_one_that_would_end_th
 async def test_sqlite_refuses_digits_that_it_would_lose(db: Server) -> None:
     db.run("CREATE TABLE t (price decimal(30,10))")
     async with opened(TARGET, db, table="t") as target:
-        with pytest.raises(Rejected, match="a TEXT column keeps all"):
+        with pytest.raises(Rejected, match="A TEXT column keeps all"):
             await target.deliver(delivery('{"price": 12345678901234567890.12}'))
 
 
