@@ -60,7 +60,10 @@ class WaitingRows(TypedDict):
 
 
 class TargetBacklog(WaitingRows):
-    """`next` is the time of the next attempt. The optional fields are the wait reason of the oldest delivery."""
+    """The backlog of one target in a response.
+
+    `next` is the time of the next attempt. The optional fields are the wait reason of the oldest delivery.
+    """
 
     target: Identity[str]
     waiting: int
@@ -74,6 +77,8 @@ class TargetBacklog(WaitingRows):
 
 
 class OpenGroups(TypedDict):
+    """The open groups of one stateful step, such as `gather`."""
+
     name: Identity[RouteAndMore]
     route: str
     step: str
@@ -90,8 +95,9 @@ class WaitingList(WithNext):
 
 
 class Backlog:
-    """Deliveries that are due or in the broker, and messages that have no deliveries yet. `bus` is None when the bus is
-    stopped."""
+    """Lists and explains the waiting work of one store: deliveries that are due or in the broker, and messages that
+    have no deliveries yet. `bus` is None when the bus is stopped.
+    """
 
     def __init__(self, config: Config, access: StoreAccess, bus: Bus | None) -> None:
         self._config = config
@@ -170,8 +176,9 @@ class Backlog:
         return {target: {"waiting_rows": rows} for target, rows in joined.items()}
 
     async def count_joined(self, counts: Mapping[str, int], state: str, *, with_own: bool = False) -> dict[str, int]:
-        """The further rows in so many deliveries of this state, for the targets of a split with `size`. `with_own`
-        adds the deliveries themselves."""
+        """Counts, for each target of a split with `size`, the rows beyond the first in its deliveries of this state.
+        `counts` has the number of these deliveries, and `with_own` adds it.
+        """
         routes = [route for route in self._config.routes.values() if part_size(route) > 1]
         known = {} if self._bus is None else self._bus.parts[BacklogTrend].joined_rows
         found: dict[str, int] = {}
@@ -195,7 +202,9 @@ class Backlog:
         return found
 
     def measure_pace(self, target: str, halt: Halt | None) -> PaceJson:
-        """The basis of the estimate for a backlog."""
+        """Returns the figures from which the end of a target's backlog is estimated: its trend, its rate limit and its
+        breaks.
+        """
         spec = self._config.targets.get(target)
         now = self._now
         trend = None if self._bus is None else self._bus.parts[BacklogTrend]
@@ -212,7 +221,7 @@ class Backlog:
         }
 
     def _find_obstacle(self, target: str) -> str:
-        """The reason for which an open target takes nothing; "" without one."""
+        """Returns why a target that is not halted takes no deliveries now, or ""."""
         if self._bus is None:
             return ""
         lane = self._bus.outbound.lanes[target]
@@ -274,7 +283,7 @@ class Backlog:
         return waits.to_json()
 
     async def read_halts(self) -> Mapping[str, Halt]:
-        """The halt of each target that accepts nothing now."""
+        """Returns why each halted target accepts nothing now, such as a pause or an outage."""
         pauses = {item.name: item for item in await self._query(read_pauses) if item.scope == "target"}
         names = [*self._config.absent_targets, *self._config.targets]
         found = {name: await self._target_halt(name, pauses.get(name)) for name in names}
@@ -308,7 +317,7 @@ class Backlog:
         return self._queue_halt(name) or self._broker_halt()
 
     def _queue_halt(self, target: str) -> Halt | None:
-        """The halt by a queue of this target that cannot be used at the broker."""
+        """Returns a halt if a queue of this target cannot be used at the broker."""
         if self._bus is None or not self._bus.cluster.node.is_clustered:
             return None
         healths = self._bus.services.healths
@@ -317,6 +326,6 @@ class Backlog:
         return next((Halt("queue", item.reason, item.since) for item in states if item.state != "up"), None)
 
     def _broker_halt(self) -> Halt | None:
-        """The halt by the broker, when it cannot be reached or accepts nothing."""
+        """Returns a halt if the broker cannot be reached or accepts nothing."""
         health = None if self._bus is None else self._bus.services.healths.get("broker")
         return None if health is None or health.state == "up" else Halt("broker", health.reason, health.since)

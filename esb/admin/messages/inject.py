@@ -22,7 +22,7 @@ from esb.redaction import hide_quoted
 
 
 class InvalidStandIn(EsbError):
-    """This target cannot stand in for the other one."""
+    """A live test redirects the deliveries of a target to another target that cannot take them."""
 
     code = "C440"
 

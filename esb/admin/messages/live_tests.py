@@ -40,8 +40,11 @@ MAX_POLL_S = 1.0
 
 
 class ProbeFamily(Struct, frozen=True, kw_only=True):
-    """A message with its parts and hand-overs. `rows` and `deliveries` are their deliveries, for display and as they
-    were sent. `held` are the messages that need attention; `staged`: one is still to be planned."""
+    """The message of a live test, with its parts and hand-overs.
+
+    `rows` and `deliveries` are their deliveries, for display and as they were sent. `held` has the messages that need
+    attention. `staged` means that a message is still to be planned.
+    """
 
     staged: bool
     held: tuple[int, ...]

@@ -124,7 +124,7 @@ async def _resolve_ids(control: ControlBus, request: TraceRequest) -> list[str]:
 
 
 async def _collect_origins(control: ControlBus, show: ShowMessage, message: MessageDetails) -> list[MessageDetails]:
-    """The messages that it was made from, the first one first."""
+    """Returns the messages from which this message was made, the earliest first."""
     origins: list[MessageDetails] = []
     while parent := message["parent"] or await _source_event(control, message):
         message = await show(parent)
@@ -152,7 +152,7 @@ async def _subscriber_messages(control: ControlBus, event: str) -> list[str]:
 async def _collect_descendants(
     control: ControlBus, show: ShowMessage, message: MessageDetails, room: int
 ) -> list[MessageDetails]:
-    """The messages that were made from it, directly or not, `room` at most."""
+    """Returns up to `room` messages that were made from this message, directly or not."""
     parts = await control.access.query(message_queries.parts, message["id"], MAX_PARTS) if message["parts"] else ()
     descendants: list[MessageDetails] = []
     subscribers = await _subscriber_messages(control, message["id"]) if message["made"] == "event" else ()

@@ -41,6 +41,8 @@ EDIT_ACTIONS: Final = ("edit", "replan", "replay")
 
 
 class SentJson(TypedDict):
+    """The request that a target was sent for a delivery, and its answer."""
+
     at: str
     address: str
     headers: dict[str, str]
@@ -59,8 +61,10 @@ class SentFields(TypedDict):
 async def describe_sent(
     access: StoreAccess, row: DeliveryRow, sent: StoredSent | None, redactor: Redactor, cut: int | None
 ) -> SentFields:
-    """The fields `sent` and `note` of a delivery. `redactor` knows the hidden values of the message as it came in.
-    Body and answer are cut after `cut` characters."""
+    """Builds the redacted fields `sent` and `note` of a delivery, which show the request and the answer.
+
+    `redactor` knows the hidden values of the message as it came in. Body and answer are cut after `cut` characters.
+    """
     if sent is None:
         return {"sent": None}
     record = sent.record
@@ -121,6 +125,8 @@ class DecidedCase(TypedDict):
 
 
 class MessageEdit(TypedDict):
+    """An operator's action on a message or one of its deliveries."""
+
     at: Listed[str]
     by: str
     why: str
@@ -241,7 +247,7 @@ async def describe_message(
 
 
 def _is_writing_request(config: Config, row: DeliveryRow) -> bool:
-    """Whether it is the request of a step, and may change its target."""
+    """Whether a delivery is the request of a step, and may change data at its target."""
     step = step_of_request(row.nr)
     return step >= 0 and request_may_change(config, row.route, step, row.target)
 

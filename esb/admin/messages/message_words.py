@@ -48,13 +48,13 @@ def left_out_parts(message: MessageDetails) -> list[str]:
 
 
 def format_failure(attempt: AttemptJson, target: str) -> str:
-    """`transient D410`, with the member that was tried for a target with members."""
+    """Formats a failed attempt as `transient D410`. For a group of targets it adds the member that was tried."""
     member = attempt["place"].removeprefix("target.")
     return f"{attempt['class']} {attempt['code']}{f' at {member}' if member not in ('', target) else ''}"
 
 
 def describe_failed_call(call: FailedCall) -> str:
-    """`erp, from step enrich 2 of route orders (ID)`."""
+    """Formats a failed request as `erp, from step enrich 2 of route orders (ID)`."""
     within = call["called_step"] and f" in its step {call['called_step']}"
     step = call["step"] and f"step {call['step']} of "
     return f"{call['target']}{within}, from {step}route {call['route']} ({call['id']})"
@@ -88,7 +88,7 @@ def format_rows(message: MessageDetails) -> str:
 
 
 def in_rows(figures: Figures) -> Figures:
-    """An entry of the status or of the traffic whose figures count rows, also where a split has `size`."""
+    """Converts the figures of a status or traffic entry from messages to rows. They differ where a split has `size`."""
     return cast("Figures", _add(figures, figures.get("joined", {})))
 
 
@@ -146,7 +146,9 @@ def format_name(keys: Mapping[str, str]) -> str:
 
 
 def batch_ids(ids: Iterable[str]) -> list[list[str]]:
-    """The ids of the messages of these messages and deliveries, each once, divided into requests for names."""
+    """Divides the distinct message IDs of these messages and deliveries into batches that each fit into one request for
+    names.
+    """
     uids = list(dict.fromkeys(item[:36] for item in ids))
     return [uids[start : start + MAX_NAMED_IDS] for start in range(0, len(uids), MAX_NAMED_IDS)]
 

@@ -67,7 +67,10 @@ _REPLANNED_HOLDS = ("doubted", "outdated", "rejected")
 
 
 class HeldFacts(Struct, frozen=True, kw_only=True):
-    """A message has no `target`. `rule` can be waived. `is_corrected` means that it was edited since it failed."""
+    """The facts about a held item that decide which advice it gets.
+
+    A message has no `target`. `rule` can be waived. `is_corrected` means that it was edited since it failed.
+    """
 
     id: str
     hold: str
@@ -103,7 +106,7 @@ def class_of_code(code: str) -> str:
 
 
 def with_written_names(row: DeliveryRow, names: Names) -> DeliveryRow:
-    """A delivery for sentences and commands."""
+    """Returns the delivery with the route and target names that the configuration has now, for use in texts."""
     return replace(row, route=names.shown("route", row.route), target=names.shown("target", row.target))
 
 
@@ -125,7 +128,9 @@ def delivery_next_step(row: DeliveryRow) -> str:
 
 
 def held_next_step(item: HeldFacts) -> str:
-    """The actions that can work, the advised one first. A discard is left out behind two better ones."""
+    """Returns the advice for a held item: the actions that can work with their commands, the advised one first. A
+    discard is left out behind two better actions.
+    """
     first = "try-again" if item.has_asked and item.hold == "invalid" else item.advised
     actions = sorted(list_actions(item.hold), key=lambda action: action != first)
     if item.is_corrected and "try-again" in actions and item.hold not in OVERWRITING_HOLDS:
@@ -172,7 +177,10 @@ def _needs_replay(item: HeldFacts) -> bool:
 
 
 def _try_again_command(item: HeldFacts) -> str:
-    """A corrected configuration concerns the whole group. The preview sends nothing."""
+    """Returns the subcommand of `esb held` that tries an item again.
+
+    A corrected configuration concerns the whole group. The preview sends nothing.
+    """
     if _needs_replay(item):
         selection = f"--group {shlex.quote(item.group)}" if item.group else item.id
         return f"replay {selection} --through now --diff"

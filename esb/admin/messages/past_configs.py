@@ -162,8 +162,11 @@ class PastConfigs(Struct, frozen=True):
     async def open_rerun(
         self, config: Config, route: str, registry: Registry | None = None, earlier: Sequence[str] = ()
     ) -> AsyncIterator[Replanner]:
-        """Plans messages of a route again, for the duration of the block. The planners of the running bus are used when
-        it has the same configuration. The `earlier` routes are opened too, if they run. Raises ConfigUnavailable."""
+        """Opens a replanner, which plans messages of a route again, for the duration of the block.
+
+        It uses the planners of the running bus when that has the same configuration. The `earlier` routes are opened
+        too, if they run. Raises ConfigUnavailable.
+        """
         if route in config.stopped_routes or route not in config.routes:
             why = config.stopped_routes.get(route)
             text = (

@@ -23,7 +23,10 @@ MAX_PASTED_BYTES: Final = 1_000_000
 
 
 class PastedExplanation(ExplanationJson):
-    """`protected` names the secrets with which the result was made, and a stored body."""
+    """The explanation of a pasted message.
+
+    `protected` names the secrets with which the result was made, and a stored body.
+    """
 
     route: str
     protected: list[str]
@@ -36,7 +39,9 @@ async def explain_pasted(control: ControlBus, request: PlaygroundRequest) -> Pas
 
 
 async def explain_with(control: ControlBus, config: Config, request: PlaygroundRequest) -> PastedExplanation:
-    """The same by any configuration. The running one decides which values are hidden."""
+    """Explains a pasted message as `explain_pasted` does, but by any configuration. The running configuration decides
+    which values are hidden.
+    """
     route = check_name("route", request["route"], config.routes, config.names)
     body = base64.b64decode(request["body"])
     if len(body) > MAX_PASTED_BYTES:

@@ -64,15 +64,20 @@ Excerpt = TypedDict("Excerpt", {"in": str, "text": str})
 
 
 class Scanned(Struct, frozen=True):
-    """`excerpt` is empty for a body without the words, and None for one that cannot be searched."""
+    """The result of searching the body of one message.
+
+    `excerpt` is empty for a body without the words, and None for one that cannot be searched.
+    """
 
     row: MessageRow
     excerpt: str | None
 
 
 class BodyScanner:
-    """Looks for words in the bodies of messages. Each body is masked first, so that a hidden value finds nothing. Finds
-    the bodies that have all words of a text. Words in double quotes must stand together."""
+    """Finds the message bodies that contain all words of a query. Words in double quotes must stand together.
+
+    Each body is masked first, so that a search for a hidden value finds nothing.
+    """
 
     def __init__(self, query: str, redactor: Redactor, files: BodyFiles, deadline: float) -> None:
         self.words = [fold_text(phrase or word) for phrase, word in _WORDS.findall(query)]
@@ -81,7 +86,7 @@ class BodyScanner:
         self._deadline = deadline
 
     def scan(self, messages: Sequence[tuple[MessageRow, MessageTexts | None]]) -> list[Scanned]:
-        """The first message, and the following ones until the deadline. Blocks."""
+        """Searches the bodies of these messages until the deadline, but always the first one. Blocks."""
         results = []
         for row, texts in messages:
             text = None if texts is None else self._read(row, texts)
@@ -111,7 +116,7 @@ class BodyScanner:
 
 
 def _unescape(found: re.Match[str]) -> str:
-    """JSON and XML have other spellings for letters. Half of a surrogate pair becomes "?"."""
+    """Decodes an escape of JSON or XML. Half of a surrogate pair becomes "?"."""
     text: str = html.unescape(found[0]) if found[0][0] == "&" else json.loads(f'"{found[0]}"')
     return text.encode("utf-8", "replace").decode()
 
@@ -190,8 +195,9 @@ def _is_by_once_key(hit: Match) -> bool:
 
 
 def _with_held(result: SearchResult, held: SearchPage) -> SearchResult:
-    """Adds held messages, which may have failed before they got their keys. Where time ran out among them, the other
-    hits stay on the page."""
+    """Adds the held messages whose bodies match to a search result, because they may have failed before they got their
+    keys. Where time ran out among them, the other hits stay on the page.
+    """
     known = {hit["id"] for hit in result["found"]}
     page = {
         **result,
@@ -297,7 +303,9 @@ async def _collect_bodies(
 async def _describe(
     control: ControlBus, search: Search, row: MessageRow, texts: MessageTexts, redactor: Redactor
 ) -> Match | None:
-    """A message with the place that has the searched text. None when no text that may be shown has it."""
+    """Builds the search hit for a message, with an excerpt of the matching text. Returns None when only hidden text
+    matches.
+    """
     name = received_name(texts.source)
     texts = _with_written_targets(texts, control.names)
     if control.config.hidden_fields and (name or row.reason or texts.reasons or search.text):

@@ -28,8 +28,9 @@ _SHOWN_ID_CHARS: Final = 12
 
 
 async def name_in_search(control: ControlBus, search: Search, query: str, redactor: Redactor) -> Search:
-    """The search for the whole keys or the id that a text can mean. An id may stand within the id of a delivery, an
-    address or the name of a written file."""
+    """Returns the search with the whole business keys or the message ID that the query can mean. An ID may stand within
+    the ID of a delivery, an address or the name of a written file.
+    """
     keys = await _find_whole_keys(control, query, redactor)
     if whole := UID_PATTERN.search(query.lower()):
         return replace(search, uid=whole[0], keys=keys)

@@ -49,8 +49,11 @@ class Snapshot(Struct, frozen=True):
 
 
 class StepOutput(Struct, frozen=True):
-    """One step. `after` is the first of the `count` messages that it gave; None when it was skipped or has `failed`.
-    `is_new`: the step builds another document, which is not compared with its input."""
+    """The input and output of one step in an explanation.
+
+    One step. `after` is the first of the `count` messages that it gave; None when it was skipped or has `failed`.
+    `is_new`: the step builds another document, which is not compared with its input.
+    """
 
     name: str
     before: Snapshot
@@ -176,7 +179,10 @@ async def explain_steps(
 
 
 def _with_values_of_steps(redactor: Redactor, collector: OutputCollector) -> Redactor:
-    """A step can bring a hidden value from a lookup or a reply, which a later step renames."""
+    """Returns a redactor that also knows the hidden values in the outputs of all steps.
+
+    A step can bring a hidden value from a lookup or a reply, which a later step renames.
+    """
     for data in {step.after.data for step in collector.steps if step.after is not None}:
         redactor = redactor.with_body(data)
     return redactor
@@ -207,7 +213,10 @@ async def with_request(view: OutputJson, request: BuiltRequest | None, redactor:
 
 
 async def _describe_step(step: StepOutput, redactor: Redactor) -> StepJson:
-    """`change` is failed, skipped, none, read (bytes became fields), written (the reverse) or changed."""
+    """Describes for a response how a step has changed the message.
+
+    `change` is failed, skipped, none, read (bytes became fields), written (the reverse) or changed.
+    """
     view: StepFields = {"name": step.name, "count": step.count, "body": None, "lines": [], "headers": []}
     if step.after is None:
         return {**view, "change": "failed" if step.failed else "skipped"}

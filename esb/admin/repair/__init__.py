@@ -1,5 +1,6 @@
-"""Says what a stored delivery should be now, for all repairs. Begin with `comparison.py`.
+"""Compares stored deliveries with what the running configuration would send, for all commands that repair.
 
-Its function `compare` has no effects. A command that repairs consists of a selection, a row in `commands.py`, and its
-wording.
+Begin with `comparison.py`, whose function `compare` has no effects. Then read `families.py` (the stored side),
+`pairing.py` (the planned side) and `repairs.py` (the resulting changes). A command that repairs consists of a
+selection, a row in `commands.py`, and its wording.
 """

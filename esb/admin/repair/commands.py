@@ -21,6 +21,8 @@ PairBy = Literal["nothing", "fields", "place"]
 
 
 class Command(Struct, frozen=True, kw_only=True):
+    """The rules of one command that repairs: which deliveries it acts on, and which obstacles it ignores."""
+
     verdicts: tuple[str, ...] = ()
     """It acts on the selected deliveries whose trials have these verdicts."""
     ignores: Set[Cause] = frozenset()
@@ -58,7 +60,7 @@ PROCESS_AGAIN: Final = Command(is_whole=True)
 
 
 def command_of(request: Mapping[str, Any]) -> Command:
-    """The row for a request that selects deliveries."""
+    """Returns the repair command for a request that selects deliveries."""
     if request.get("changed"):
         return CHANGED
     held = TRY_AGAIN if request.get("through") == KEEPING_EDITS else DEAD_REPLAY

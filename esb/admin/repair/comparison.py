@@ -26,7 +26,7 @@ from esb.plugin.component import ListKey
 
 
 class DeliveryDifference(Struct, frozen=True, kw_only=True):
-    """One finding, with the delivery that is stored and the one that is `wanted`."""
+    """One finding of a comparison, with the stored delivery (`sent`) and the planned one (`wanted`)."""
 
     kind: Kind
     member: Member
@@ -54,7 +54,7 @@ class DeliveryDifference(Struct, frozen=True, kw_only=True):
 
     @property
     def parks(self) -> bool:
-        """Whether it stops a waiting delivery, which would go out with its uncorrected content."""
+        """Whether a repair parks the waiting delivery, because it would go out with its uncorrected content."""
         return self.kind == "left_out" and self.cause in UNPAIRED and self.sent is not None and _can_park(self.sent)
 
     @property
@@ -71,11 +71,14 @@ class DeliveryDifference(Struct, frozen=True, kw_only=True):
         return replace(self, kind=kind or self.kind, cause=cause, names=names)
 
     def left_out(self, cause: Cause | None, *names: str) -> DeliveryDifference:
-        """The finding with this obstacle, if there is one."""
+        """Returns the finding as left out for this cause, or unchanged without a cause."""
         return self.because(cause, *names, kind="left_out") if cause else self
 
     def describe(self) -> list[str]:
-        """The changes of a pair, without hidden values. Blocks."""
+        """Returns lines that say how the planned delivery differs from the stored one, without hidden values.
+
+        Blocks.
+        """
         if not (self.sent and self.wanted and self.sides):
             return []
         mask = self.sides.find_hidden()
@@ -92,17 +95,19 @@ class DeliveryDifference(Struct, frozen=True, kw_only=True):
 
 
 class Compared(Struct, frozen=True):
+    """A family of messages with the findings of its comparison."""
+
     family: Family
     differences: Sequence[DeliveryDifference]
 
     @property
     def is_ready(self) -> bool:
-        """Whether a run changes something."""
+        """Whether a repair would send, park or withdraw a delivery of this family."""
         return any(item.is_sent or item.parks or item.kind == "withdrawn" for item in self.differences)
 
 
 class Rules(Struct, frozen=True, kw_only=True):
-    """The settings of one search. With `before` it finds only the effects of the change since that configuration."""
+    """The settings of a comparison. With `before` it finds only the effects of the change since that configuration."""
 
     inputs: Inputs
     command: Command = PROCESS_AGAIN
@@ -155,7 +160,7 @@ class _Comparison:
         return [replace(item, sides=self._sides) for item in found]
 
     def _name_waiting(self, gap: DeliveryDifference) -> list[DeliveryDifference]:
-        """The gap of a row without a partner, once for each delivery that a run must park."""
+        """Repeats the finding for a row without a partner once for each waiting delivery that a repair must park."""
         if not self._rules.command.is_whole or gap.cause not in UNPAIRED:
             return [gap]
         waiting = [sent for member in gap.member.with_children() for sent in member.sent if _can_park(sent)]
@@ -192,7 +197,7 @@ class _Comparison:
         return not is_equal or self._sides.compare_requests(sent, wanted) is not None
 
     def _list_facts(self, stored: Stored, wanted: Wanted) -> Iterator[Cause]:
-        """The facts that speak against other content for a stored delivery, the weightiest first."""
+        """Yields the reasons against replacing the content of a stored delivery, the most important first."""
         last = stored.last
         command = self._rules.command
         if any(sent.edited_at and sent.read_body() == last.read_body() for sent in stored.rounds):
@@ -233,7 +238,7 @@ class _Comparison:
         return self._check_repeat(found, wanted) if found.is_sent else found
 
     def _check_repeat(self, found: DeliveryDifference, wanted: Wanted) -> DeliveryDifference:
-        """Leaves out a missing delivery that may repeat something."""
+        """Leaves out a missing delivery if its target may have got the message in another way."""
         sides = self._sides
         reach = wanted.start.reach if wanted.start else frozenset()
         reached = {name for member, _ in sides.wrong_ways for name in self._reach_of_way(member)}
@@ -255,7 +260,10 @@ class _Comparison:
         return self._sides.reach_of(member.message.route)
 
     def _check_start(self, item: DeliveryDifference, selected: Sequence[DeliveryDifference]) -> DeliveryDifference:
-        """The bus plans a message for all its targets, so none of them may be left out."""
+        """Leaves out a missing delivery whose message must be planned anew, unless all its deliveries are selected.
+
+        The bus plans a message for all its targets, so none of them may be left out.
+        """
         start = item.wanted.start if item.wanted else None
         if item.kind != "missing" or start is None or not start.is_planned_later:
             return item
@@ -286,7 +294,9 @@ class _Comparison:
             yield DeliveryDifference(kind="wrong", member=member, routes=routes, target=way).because(Cause.MOVED, right)
 
     def _keep_effects(self, found: Sequence[DeliveryDifference], before: Pairing) -> list[DeliveryDifference]:
-        """The findings that one change explains. A message may also differ because of other changes."""
+        """Keeps only the findings that the change since `before` explains. A message may also differ because of other
+        changes.
+        """
         if not (before.is_planned or self._sides.is_planned):
             return list(found)
         if list(map(_summary_of, before.wanted)) == list(map(_summary_of, self._sides.wanted)):
@@ -337,7 +347,9 @@ def keep_parts_held(found: Sequence[DeliveryDifference]) -> list[DeliveryDiffere
 
 
 def _withdraw(item: DeliveryDifference) -> DeliveryDifference:
-    """Ends a delivery that has not reached its wrong target. Only a message that gets another one may lose it."""
+    """Marks an unsent delivery at a wrong target as withdrawn. Callers do so only for a message that gets another
+    delivery.
+    """
     if item.kind == "wrong" and item.sent and item.sent.is_unsent and not item.sent.delivery.round:
         return replace(item, kind="withdrawn")
     return item

@@ -76,7 +76,9 @@ LEFT JOIN delivery d ON d.message = m.id WHERE m.id {_LISTED.format("?")} ORDER 
 
 
 class SentRequest(Struct, frozen=True):
-    """The `recorded` request. A delivery without one has the stored configuration that ran when it ended."""
+    """The request that a target built for a delivery. If none was `recorded`, it has the stored configuration that ran
+    when the delivery ended, so that the request can be built again.
+    """
 
     recorded: BuiltRequest | None = None
     config_hash: str = ""
@@ -84,7 +86,9 @@ class SentRequest(Struct, frozen=True):
 
 
 class Sent(Struct, frozen=True):
-    """One round of a stored delivery. `edited_at` is set if a person has written its body."""
+    """One round of a stored delivery: the first sending, or a repeat. `edited_at` is set if a person has written its
+    body.
+    """
 
     delivery: StoredDelivery
     state: str
@@ -135,12 +139,16 @@ class Sent(Struct, frozen=True):
 
 
 def find_last(rounds: Sequence[Sent]) -> Sent:
-    """The round that counts. After a repeat was given up, the target still has the round before it."""
+    """Returns the last round of a delivery, but no repeat that was given up. The target then still has the round before
+    it.
+    """
     return next((sent for sent in reversed(rounds) if not (sent.delivery.round and sent.is_given_up)), rounds[-1])
 
 
 class Member(Struct, frozen=True, kw_only=True):
-    """A stored message. `asked` names the targets of its requests."""
+    """A stored message of a family, with its deliveries and the messages made of it. `asked` names the targets of its
+    requests.
+    """
 
     message: OpenMessage
     parent: int | None
@@ -167,7 +175,7 @@ class Member(Struct, frozen=True, kw_only=True):
 
 
 class Family(Struct, frozen=True, kw_only=True):
-    """A message that is compared and repaired as a whole."""
+    """A message with its deliveries, copies and hand-overs, which are compared and repaired together."""
 
     head: Member
     origins: Sequence[Member]
@@ -441,7 +449,9 @@ class FamilyReader:
 
 
 def divide_head(family: Family) -> list[Member]:
-    """The rows of a part, each as if it were stored alone; else the head. Raises BodyDamaged and OSError."""
+    """Divides a part with several rows into one member for each row, as if each were stored alone. Any other head is
+    returned as it is. Raises BodyDamaged and OSError.
+    """
     head = family.head
     joined = read_part_rows(head.message.trace)
     if joined is None or not has_body(head.message):

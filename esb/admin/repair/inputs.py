@@ -56,14 +56,14 @@ class LeftOut(Exception):
 
 
 def check_plan(plan: ReplanResult) -> None:
-    """Raises LeftOut unless the plan says where its message belongs."""
+    """Raises LeftOut if the new plan of a message fails, or needs a new request."""
     if plan.state in ("unknown", "quarantined", "dead", "refused"):
         cause = Cause.NEW_REQUEST if plan.state == "unknown" else Cause.FAILS
         raise LeftOut(cause, failure=f"{plan.state}: {plan.reason}")
 
 
 class Input(Struct, frozen=True, array_like=True):
-    """All that the steps of an origin give to a message."""
+    """The input of a derived message, as the steps of its origin produce it."""
 
     body: bytes
     media: str
@@ -76,11 +76,12 @@ class Input(Struct, frozen=True, array_like=True):
         return cls(new.body.data or b"", new.body.media, dict(new.headers), dict(new.source), trace=new.trace)
 
     def give_to(self, stored: OpenMessage) -> OpenMessage:
+        """Returns the stored message with this input in place of its own."""
         new = _with_body(stored, self.body)
         return replace(new, headers=self.headers, source=self.source, media=self.media, trace=self.trace)
 
     def put_into(self, stored: OpenMessage) -> OpenMessage:
-        """Returns the stored message itself if it has this input."""
+        """Like `give_to`, but returns the stored message itself if it has this input already."""
         new = self.give_to(stored)
         return stored if has_body(stored) and _read_input(stored) == _read_input(new) else new
 
@@ -91,7 +92,9 @@ def _read_input(message: OpenMessage) -> object:
 
 
 class Made(Struct, frozen=True):
-    """A message as its origins make it now, or None, with the `plans` that this has needed."""
+    """The result of making a message again from its origins. `message` is None if they no longer make it, and `plans`
+    has their new plans.
+    """
 
     message: OpenMessage | None
     plans: Sequence[Origin] = ()
@@ -209,14 +212,14 @@ Origins = dict[tuple[str, int], Origin]
 
 
 class _EarlierBuilders(Struct, frozen=True):
-    """`loaded` keeps the files that the builders read."""
+    """The request builders of an earlier configuration. `loaded` keeps the files that they read."""
 
     builders: RequestBuilders
     loaded: LoadedConfig | None = None
 
 
 class Inputs:
-    """Plans with one configuration, and compares its requests with the sent ones. Blocks."""
+    """Plans stored messages again with one configuration, and compares its requests with the sent ones. Blocks."""
 
     def __init__(self, replanner: Replanner, origins: Origins | None = None) -> None:
         self.replanner = replanner
@@ -232,7 +235,7 @@ class Inputs:
         listener: PlanListener | None = None,
         each: Callable[[ReplanResult], bool] | None = None,
     ) -> ReplanResult:
-        """Raises LeftOut."""
+        """Plans a stored message again, without any effect. Raises LeftOut."""
         if not has_body(message):
             raise LeftOut(Cause.DELETED)
         try:
@@ -248,7 +251,7 @@ class Inputs:
         return planner is not None and planner.route.split_index in (0, 1)
 
     def plan_origin(self, message: OpenMessage) -> Origin:
-        """Raises LeftOut."""
+        """Plans a message of which others were made, and caches that plan. Raises LeftOut."""
         if message.size > MAX_BODY_BYTES:
             raise LeftOut(Cause.TOO_LARGE)
         key = (message.uid, hash((message.body, message.body_sha256)))
@@ -291,7 +294,9 @@ class Inputs:
             return list(_list_content(self.plan(row))) != list(_list_content(self.plan(unmoved)))
 
     def find_stale_routes(self, message: OpenMessage) -> tuple[str, ...]:
-        """The called routes, if they may give the message another reply now. Only a plan `to_compare` runs them."""
+        """Returns the routes that the message's route calls, if they may give it another reply now. Only a plan
+        `to_compare` runs them.
+        """
         route = self.replanner.config.routes.get(message.route)
         if route is None or not route.called_routes:
             return ()
@@ -305,7 +310,7 @@ class Inputs:
     def compare_request(
         self, request: SentRequest, sent: StoredDelivery, new: NewDelivery, body: bytes
     ) -> RequestChange | None:
-        """The change of a delivery whose `body` is the same."""
+        """Returns how the target's request for a delivery would change although its `body` is the same, or None."""
         old = request.recorded
         if request.definition is not None:
             earlier = self._find_builders(request.config_hash, request.definition)
@@ -345,7 +350,9 @@ def _load_builders(services: BusServices, name: str, stored: bytes) -> _EarlierB
 
 
 def _is_as_read(row: OpenMessage, whole: OpenMessage) -> bool:
-    """False for a row that has values of `carry` or of a removed step, if its message can be split again."""
+    """Whether a stored row can be used without splitting its message again. False for a row that has values of `carry`
+    or of a removed step, if its message can be split again.
+    """
     decisions = decisions_of(row)
     can_split = has_body(whole) and whole.size <= MAX_BODY_BYTES and not whole.stage
     return not (can_split and (decisions.raw_json or decisions.carry))

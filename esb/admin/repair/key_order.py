@@ -44,7 +44,7 @@ class Key(NamedTuple):
 
 
 class KeyOrder:
-    """Serves one search in one store."""
+    """Finds later messages with the same key at a target, and caches them. It serves one search in one store."""
 
     def __init__(self, config: Config) -> None:
         self._config = config

@@ -9,7 +9,7 @@ Kind = Literal["same", "different", "missing", "wrong", "withdrawn", "outdated",
 
 
 class Cause(Enum):
-    """A fact about a message or a delivery. Its sentence has places for names, and never a value."""
+    """Why a repair leaves out or doubts a message or delivery. Its sentence has places for names, and never a value."""
 
     # The stored message
     DELETED = "its body is deleted"

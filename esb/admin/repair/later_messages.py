@@ -32,7 +32,9 @@ SelectRows = Callable[[sqlite3.Connection], Sequence[int]]
 
 
 class LaterMessages:
-    """Serves one search. Without a `guard` the operator insists."""
+    """Marks the findings of one search that would overwrite a newer value, or overtake a later message. `guard` is None
+    when the operator has chosen to overwrite.
+    """
 
     def __init__(self, config: Config, request: Mapping[str, Any], command: Command) -> None:
         self._config = config
@@ -164,14 +166,20 @@ def _order_key_of(item: DeliveryDifference) -> str | None:
 
 
 def _goes_last(item: DeliveryDifference) -> bool:
-    """Whether it would be sent behind all others. A waiting delivery keeps its position."""
+    """Whether a repaired delivery would be sent after all others at its target.
+
+    A waiting delivery keeps its position.
+    """
     return (item.is_sent or item.kind == "same") and not (item.sent and item.sent.state == "due")
 
 
 def _skip_dependents(
     found: Sequence[DeliveryDifference], skipped: Sequence[DeliveryDifference], family: Family
 ) -> list[DeliveryDifference]:
-    """The bus plans a message for all its targets. And only a message that gets another delivery may lose one."""
+    """Also skips the findings that depend on a skipped one.
+
+    The bus plans a message for all its targets. And only a message that gets another delivery may lose one.
+    """
 
     def row_of(item: DeliveryDifference) -> int | None:
         return family.head_of(item.member).message.part

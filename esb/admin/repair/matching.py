@@ -18,7 +18,9 @@ from esb.message.message import HOPS_HEADER
 
 
 class Matching:
-    """The `pairs` of each target, the most similar first, and the rest of both sides. Raises OSError."""
+    """Pairs the stored deliveries of a message with the planned ones of the same target, the most similar first. The
+    rest are `unwanted` or `missing`. Raises OSError.
+    """
 
     def __init__(
         self, stored: Sequence[Stored], wanted: Sequence[Wanted], replanner: Replanner, command: Command
@@ -120,7 +122,9 @@ def is_same(sent: Sent, wanted: Wanted) -> bool:
 
 
 def list_other_marks(old: StoredDelivery, new: NewDelivery) -> list[str]:
-    """The differences apart from the body. A replaced output keeps the values of older plans too."""
+    """Names the differences between two deliveries in address and headers. A replaced output keeps the values of older
+    plans too.
+    """
     found = []
     if not planned_values(new.values).items() <= old.values.items():
         found.append("another address")

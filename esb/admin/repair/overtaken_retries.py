@@ -29,6 +29,8 @@ _REASON: Final = "outdated: it may overwrite a newer value, that of {}"
 
 
 class OvertakenRetries:
+    """Finds retries of repaired deliveries that would overwrite a newer value of another worker."""
+
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
         self._readers: tuple[RecordKeys, OtherValues] | None = None

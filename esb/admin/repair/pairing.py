@@ -48,7 +48,7 @@ Routes = tuple[str, ...]
 
 
 class Stored(Struct, frozen=True):
-    """A delivery with its rounds, the first one first."""
+    """A stored delivery with all its rounds, the first one first."""
 
     member: Member
     routes: Routes
@@ -91,7 +91,9 @@ class Wanted(Struct, frozen=True, kw_only=True):
 
     @property
     def line_key(self) -> str | None:
-        """A new delivery takes no turn in its route, so it keeps that order in a line of its target."""
+        """The order key of the new delivery, or else the key of its route. A new delivery takes no turn in its route,
+        so it keeps that order in a line of its target.
+        """
         return self.delivery.order_key or self.turn_key
 
     @property
@@ -100,7 +102,9 @@ class Wanted(Struct, frozen=True, kw_only=True):
 
 
 class Pairing:
-    """Both sides of one message, or of one row of a part. Raises BodyDamaged and OSError."""
+    """Collects the `stored` deliveries of one message, or of one row of a part, and those that are `wanted` by its new
+    plan. Raises BodyDamaged and OSError.
+    """
 
     def __init__(self, inputs: Inputs, family: Family, head: Member, command: Command) -> None:
         self._command = command
@@ -222,7 +226,10 @@ class Pairing:
         return made_again.message
 
     def _is_held_by(self, doubt: Cause, head: Member) -> bool:
-        """Under `strict` the held rows of a message stand for its further rows, which nothing else would show."""
+        """Whether a doubt about its input keeps a row from being repaired.
+
+        Under `strict` the held rows of a message stand for its further rows, which nothing else would show.
+        """
         if doubt is not Cause.MORE_ROWS:
             return self._command.holds_unsure(is_strict=self.is_strict)
         has_unsent = any(sent.is_open for member in head.with_children() for sent in member.sent)
@@ -274,7 +281,9 @@ class Pairing:
         self._pair_children(member, plan, routes, start)
 
     def _pair_children(self, member: Member, plan: ReplanResult, routes: Routes, release: Start | None) -> None:
-        """Pairs by route and order, since an id may come from a key or from the number of a step."""
+        """Pairs the stored and the planned child messages by route and order, since an ID may come from a key or from
+        the number of a step.
+        """
         stored = group_by(member.children, _kind_of_stored)
         planned = group_by(_list_children(plan), _kind_of_planned)
         for kind in {**stored, **planned}:
@@ -344,7 +353,7 @@ class Pairing:
 
 
 def _is_replaced(member: Member) -> bool:
-    """Whether another message stands for this one."""
+    """Whether a message was a duplicate, or was corrected or superseded by another one."""
     return member.cause in ("duplicate", "corrected") or (member.state == "superseded" and not member.sent)
 
 
@@ -392,12 +401,17 @@ def _is_event(plan: ReplanResult) -> bool:
 
 
 def _without_turns(record: NewMessage) -> NewMessage:
-    """A message that waits for its turn would be planned anew, also for the targets that have it."""
+    """Returns a new message without its turn, and the same for all made of it.
+
+    A message that waits for its turn would be planned anew, also for the targets that have it.
+    """
     return replace(record, turn=None, made_messages=list(map(_without_turns, record.made_messages)))
 
 
 def _list_children(plan: ReplanResult) -> Iterator[ReplanResult]:
-    """Adds the copies before a staged step, and leaves out those that only serve a comparison of targets."""
+    """Yields the planned child messages. They include the copies before a staged step, but not those that only serve a
+    comparison of targets.
+    """
     known = {item.uid for item in plan.inner}
     early = [new for new in _record_of(plan).made_messages if new.made == "tap" and new.uid not in known]
     for item in (*map(_plan_of_copy, early), *plan.inner):

@@ -26,7 +26,7 @@ Repair = Add | PlanAgain | Replay | Update | Withdraw
 
 
 def list_repairs(family: Family, found: Sequence[DeliveryDifference], config: Config) -> list[Repair]:
-    """Raises BodyDamaged and OSError."""
+    """Returns the changes to the store that repair the findings of one family. Raises BodyDamaged and OSError."""
     found = [item for item in found if item.is_sent or item.kind == "withdrawn"]
     repairs: list[Repair] = []
     if read_part_rows(family.head.message.trace) is not None:
@@ -49,7 +49,10 @@ def _new_delivery(wanted: Wanted, config: Config) -> NewDelivery:
 
 
 def output_of(new: NewDelivery, shared: bytes = b"") -> Output:
-    """A delivery without a body of its own has the `shared` one of its message."""
+    """Converts a planned delivery to an output for `reenter`.
+
+    A delivery without a body of its own has the `shared` one of its message.
+    """
     data = shared if new.body is None else new.body.data or b""
     body = NewBody(data=data, size=len(data), media=new.media)
     params = DeliveryParams(new.values, headers=new.headers, head=new.head)
@@ -57,7 +60,10 @@ def output_of(new: NewDelivery, shared: bytes = b"") -> Output:
 
 
 def _in_place_of(sent: Sent, new: NewDelivery) -> NewDelivery:
-    """The running target may need values that only the older plan has."""
+    """Returns a planned delivery as the replacement of a stored one, with the values of both.
+
+    The running target may need values that only the older plan has.
+    """
     older = {key: value for key, value in sent.delivery.values.items() if key not in RESPONSE_KEYS}
     if sent.edited_at:
         older[UNEDITED_KEY] = ""
@@ -111,7 +117,10 @@ def _add_missing(wanted: Sequence[Wanted], start: Start | None, config: Config) 
 
 
 def _with_free_numbers(member: Member, deliveries: Sequence[NewDelivery]) -> Iterator[NewDelivery]:
-    """A further delivery to a target may have the number of one that is stored."""
+    """Renumbers new deliveries so that each has an unused number.
+
+    A further delivery to a target may have the number of one that is stored.
+    """
     taken = {(sent.delivery.target, sent.delivery.nr) for sent in member.sent if not sent.is_withdrawn}
     for delivery in deliveries:
         number = delivery.nr

@@ -35,7 +35,9 @@ class Pairs(Struct, frozen=True):
 
 
 class _Field(Struct, frozen=True):
-    """A field that has `kept` some of its values. A running number says no more than the place of its row."""
+    """The hashed values of one field in the old and the new rows. `kept` has the values that occur on both sides. A
+    running number (`is_number`) says no more than the place of its row.
+    """
 
     name: str
     old: Column
@@ -90,7 +92,9 @@ def list_columns(tree: Any, count: int) -> Iterator[Column]:
 
 
 class RowMatch:
-    """The old and the new rows of one message. A column that the sender has `given` is no running number."""
+    """Pairs the old rows of one message with its new rows. A column that the sender has `given` does not count as a
+    running number.
+    """
 
     def __init__(self, old: Columns, new: Columns, given: Iterable[Column] = ()) -> None:
         self._old = old
@@ -173,7 +177,9 @@ class RowMatch:
         return [at for at in self._old_rows if at not in partners], [at for at in self._new_rows if at not in taken]
 
     def _link_changed(self, old_rows: Sequence[int], new_rows: Sequence[int]) -> Pairs:
-        """Follows the field that links the most rows. A link is doubtful if another good field contradicts it."""
+        """Pairs changed rows by the field that links the most of them. A pair is doubtful if another good field
+        contradicts it.
+        """
         fields = [field for field in self._fields if field.name != WHOLE]
         named = [field for field in fields if not field.is_number]
         lasting = (field for field in named if field.kept in (set(field.old) - {0}, set(field.new)))

@@ -29,7 +29,7 @@ class Partner(Struct, frozen=True):
 
 
 class RowPartners:
-    """The partners of the rows of one split message. Its methods block."""
+    """Finds the corrected row for each stored row of one split message. Its methods block."""
 
     def __init__(self, whole: Member, match: RowMatch, count: int, *, is_strict: bool) -> None:
         self._whole = whole

@@ -45,7 +45,7 @@ async def back_up_open(store: Store, place: Path) -> None:
 
 
 def back_up(folder: Path, place: Path, at: float) -> None:
-    """Copies the rows as they are at one moment, then the bodies that they name.
+    """Backs up a store into `place`: its rows as of one moment, then the bodies that they name.
 
     Nothing may delete bodies meanwhile. `place` must not exist; it gets its name only when the copy is whole. Blocks:
     call it in a thread. Raises StoreError.
@@ -76,10 +76,10 @@ def new_backup_folder(place: Path) -> Iterator[Path]:
 
 
 def restore(place: Path, folder: Path, at: float) -> Restored:
-    """Puts a backup, or the whole `data` folder of a stopped bus, where no store is.
+    """Restores a backup, or the whole `data` folder of a stopped bus, into a folder that has no store.
 
-    Its first start pauses everything: deliveries may repeat. The store gets its name only when it is whole. Raises
-    StoreError, StoreLocked, StoreCorrupt; nothing is replaced.
+    Its first start pauses everything, because deliveries may repeat. The store gets its name only when it is whole.
+    Raises StoreError, StoreLocked and StoreCorrupt. Nothing is replaced.
     """
     if not (place / DATABASE_NAME).exists():
         raise StoreError(f"there is no backup in {place}: {DATABASE_NAME} is missing", code="S560")

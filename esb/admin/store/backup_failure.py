@@ -20,7 +20,7 @@ FILE_NAME: Final = "backup-failure"
 
 @contextmanager
 def recording_failure(data: Path) -> Iterator[None]:
-    """The block makes a backup. Its error, or the death of the process, is remembered."""
+    """Wraps the making of a backup. If the block fails or the process dies, the failure file stays."""
     with open_descriptor(data, os.O_RDONLY) as descriptor:
         fcntl.flock(descriptor, fcntl.LOCK_SH)
         with suppress(OSError):  # the store on a read-only disk can still be copied

@@ -66,7 +66,10 @@ def _list_spare(folder: Path) -> list[Path]:
 
 
 def require_sound(place: Path) -> None:
-    """Deletes the copy of a damaged store, which would displace the good backups, and raises StoreCorrupt."""
+    """Checks a new backup.
+
+    If it is damaged, deletes it so that it displaces no good backup, and raises StoreCorrupt.
+    """
     if damage := _find_damage(place):
         delete_backup(place)
         raise StoreCorrupt(f"the copy of the store is damaged ({damage}), so the earlier backups stay")
@@ -89,5 +92,5 @@ def _measure_store(folder: Path) -> int:
 
 
 def measure_backup(place: Path) -> int:
-    """The bytes of its files."""
+    """Returns the total size of a backup's files in bytes."""
     return sum(item.stat().st_size for item in place.rglob("*") if item.is_file())

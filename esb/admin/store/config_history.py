@@ -26,7 +26,9 @@ def requested_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {
 
 
 def actual_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) -> Plan:
-    """The plan as it is carried out. `moved` has written names."""
+    """Returns the plan as the bus carries it out, with exact hashes and stored names. The argument `moved` has written
+    names.
+    """
     name = requested_plan(running, wanted, moved).hash
     return Plan(running.hash, wanted.hash, stored_moves(running, wanted, moved), name)
 
@@ -126,7 +128,7 @@ class ChangeRecords(Struct, frozen=True):
 
     @property
     def newest(self) -> float:
-        """The time of the last one."""
+        """The time of the last change, or 0."""
         return self.actions[-1].at if self.actions else 0.0
 
 

@@ -247,7 +247,7 @@ def _read_counted_groups(db: sqlite3.Connection, box: HeldQueue, which: Selectio
 
 
 def _join_groups(one: DeadLetterGroup, other: DeadLetterGroup) -> DeadLetterGroup:
-    """The outdated items of a group have a count of their own in the store."""
+    """Joins the outdated and the other items of one group, which the store counts apart."""
     return replace(
         other if one.outdated else one,
         count=one.count + other.count,

@@ -37,8 +37,11 @@ class DiskSample(Struct, frozen=True, array_like=True):
 
 
 class DiskForecast(Struct, frozen=True):
-    """`samples` end with the present. The store's `growth` and the free space's `shrinkage` are in bytes a day; both
-    are None while the history is too short."""
+    """The trend of a store's size and of the free space on its disk.
+
+    `samples` end with the present. The store's `growth` and the free space's `shrinkage` are in bytes a day; both are
+    None while the history is too short.
+    """
 
     samples: Sequence[DiskSample]
     growth: float | None = None
@@ -55,7 +58,9 @@ class DiskForecast(Struct, frozen=True):
 
 
 def forecast(samples: Sequence[DiskSample]) -> DiskForecast:
-    """The trends by least squares. Other programs that fill the disk count too."""
+    """Computes the growth of the store and the loss of free space by least squares. Other programs that fill the disk
+    count too.
+    """
     if samples[-1].at - samples[0].at < MIN_HISTORY_S:
         return DiskForecast(samples)
     days = [(item.at - samples[0].at) / DAY_S for item in samples]

@@ -19,8 +19,9 @@ AND (d.{IS_REQUEST} OR m.made = 'call') ORDER BY d.id"""
 
 
 class FailedCall(TypedDict):
-    """A `step` of a `route` has sent the delivery `id` to the `target`. It has failed in the step `called_step`, if the
-    target is a route."""
+    """A failed request of a step: the `step` of a `route` has sent the delivery `id` to the `target`. If the target is
+    a route, the request has failed there in `called_step`.
+    """
 
     id: str
     route: str

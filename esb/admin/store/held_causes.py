@@ -29,7 +29,9 @@ ORDER BY m.id = own.id DESC"""
 
 
 class CauseNames(TypedDict):
-    """Each is "" where an item has none. `rule` is the name under which the error is waived."""
+    """The file, field, error code and rule that name the cause of a held item. Each is "" where the item has none.
+    `rule` is the name under which the error is waived.
+    """
 
     file: str
     field: str
@@ -38,7 +40,7 @@ class CauseNames(TypedDict):
 
 
 def name_cause(db: sqlite3.Connection, item: str, mask: Mask) -> CauseNames:
-    """The names for the held message or delivery with this id."""
+    """Returns the masked file, field, code and rule for the held message or delivery with this ID."""
     messages = [*map(_MESSAGE.read, marking_damage(db.execute(_WITH_ROOT, (item[:UID_LENGTH],))).fetchall())]
     if not messages:
         return {"file": "", "field": "", "code": "", "rule": ""}

@@ -62,6 +62,8 @@ def verify_step(db: sqlite3.Connection, progress: Progress, saved: Link | None, 
 
 
 class _Step:
+    """Verifies the next records of the chain, and raises `_Broken` at the first fault."""
+
     def __init__(self, db: sqlite3.Connection, progress: Progress, saved: Link | None, now: float) -> None:
         self._db = db
         self._progress = progress
@@ -91,7 +93,7 @@ class _Step:
             progress.is_done = True
 
     def _read_after(self, row: int, limit: int) -> list[Record] | None:
-        """None when one of the records cannot be decrypted, or is no UTF-8."""
+        """Reads the next records. None when one of the records cannot be decrypted, or is no UTF-8."""
         try:
             return list(chain.read_records(self._db, "rowid > ?", row, limit=limit))
         except StoreError:

@@ -32,7 +32,9 @@ EARLIER_RELEASE: Final = "the store is of an earlier release"
 
 
 def log_offline(folder: Path, action: OperatorAction, object: str, now: float) -> None:
-    """Commits the record. Raises StoreError, also for a store of an earlier release, which stays as it is."""
+    """Writes an operator's action to the journal of a stopped bus. Raises StoreError, also for a store of an earlier
+    release, which stays as it is.
+    """
     commit_offline(folder, lambda transaction: log_action(transaction, action, object), now)
 
 

@@ -29,8 +29,9 @@ def find_spellings(db: sqlite3.Connection, text: str) -> list[str]:
 
 
 def _plain_spellings(db: sqlite3.Connection, text: str) -> list[str]:
-    """Walks the index of the keys letter by letter. An index of its own would cost time whenever a message is
-    accepted."""
+    """Finds the spellings of a text with which unencrypted keys begin, by walking their index letter by letter. An
+    index of its own would cost time whenever a message is accepted.
+    """
     found: dict[str, None] = {}
     for form in dict.fromkeys((text, unicodedata.normalize("NFC", text), unicodedata.normalize("NFD", text))):
         starts = [""]
@@ -79,5 +80,5 @@ def has_name(db: sqlite3.Connection, name: str) -> bool:
 
 
 def begins_uid(db: sqlite3.Connection, start: str) -> bool:
-    """Whether the id of a stored message begins so."""
+    """Whether the ID of any stored message begins with this text."""
     return db.execute(rows_beginning_with("?1"), (start,)).fetchone() is not None

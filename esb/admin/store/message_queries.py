@@ -239,7 +239,7 @@ def routes(db: sqlite3.Connection) -> list[RouteFigures]:
 
 
 def joined_rows(db: sqlite3.Connection, book: str) -> dict[str, dict[str, int]]:
-    """The entries of each route or target in a book of joined rows."""
+    """Returns the accounting entries of each route or target in a book that counts the further rows of parts."""
     return nest_counts(db.execute("SELECT name, entry, n FROM account_total WHERE book = ?", (book,)))
 
 
@@ -313,12 +313,12 @@ def oldest_accepted(db: sqlite3.Connection, target: str) -> float | None:
 
 
 class StoredSent(Struct, frozen=True):
-    """A record, and the row of the body that was sent."""
+    """The record of what was sent for a delivery, and the row of the sent body."""
 
     record: SentRecord
     body_id: int
 
 
 def read_sent_records(db: sqlite3.Connection, message: int) -> dict[int, StoredSent]:
-    """The records of a message's deliveries, by their rows."""
+    """Returns the records of what was sent for a message's deliveries, by the rows of the deliveries."""
     return {row: StoredSent(_decode_sent(record), body) for row, record, body in db.execute(_SENT, (message,))}

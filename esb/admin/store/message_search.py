@@ -238,7 +238,10 @@ def _as_term(db: sqlite3.Connection, group: Sequence[Criterion], values: dict[st
 
 
 def _parameters(search: Search) -> dict[str, Any]:
-    """SQLite ignores the case of ASCII letters only, so that other letters match any here."""
+    """Returns the SQL parameters of a search.
+
+    SQLite ignores the case of ASCII letters only, so that other letters match any here.
+    """
     folded = fold_text(search.text)
     at, row = search.before or (None, None)
     values = {
@@ -288,7 +291,10 @@ def _is_state_of_message(search: Search) -> bool:
 
 
 def _held_criteria(search: Search) -> list[Criterion]:
-    """A message is held, dead or parked also when one of its deliveries is."""
+    """Returns the criteria for a search by a held state.
+
+    A message is held, dead or parked also when one of its deliveries is.
+    """
     if search.state == "held" and not search.target:
         return _ANY_HELD
     own = "unmatched" if search.state == "parked" else search.state

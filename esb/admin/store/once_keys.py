@@ -20,7 +20,9 @@ _KEYS: Final = f"SELECT scope, key FROM ledger WHERE message = :uid AND {IS_KEY}
 
 
 def find_holders(db: sqlite3.Connection, keys: Iterable[str], scope: str = "") -> dict[str, str]:
-    """The key of each message that has one of these, by its uid. Without a `scope` all routes and callers count."""
+    """Finds the messages that hold one of these idempotency keys, and returns each key by the message's ID. Without a
+    `scope` all routes and callers count.
+    """
     scopes = scope_forms(db, scope) if scope else list(list_key_scopes(db))
     holders = {}
     for key in keys:

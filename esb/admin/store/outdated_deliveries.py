@@ -72,7 +72,7 @@ class UnplannedGroup(Struct, frozen=True):
 
 
 class Candidate(Struct, frozen=True):
-    """A waiting delivery. `size` includes the body of its message."""
+    """A waiting delivery that may be outdated. `size` includes the body of its message."""
 
     id: str
     row: int

@@ -40,7 +40,7 @@ _LAST_ROWS: Final = "SELECT (SELECT coalesce(max(id), 0) FROM message), (SELECT 
 
 
 class Watched(Struct, frozen=True):
-    """The rows of the released items, and the last rows of the store before the release."""
+    """The released items whose outcome is awaited: their rows, and the last rows of the store before the release."""
 
     last_message: int
     last_delivery: int
@@ -90,7 +90,9 @@ def read_dropped(db: sqlite3.Connection, watched: Watched) -> tuple[list[Dropped
 
 
 def _read_ends(db: sqlite3.Connection, watched: Watched) -> Iterator[tuple[int, DroppedItem | None]]:
-    """All that has become of the released items, each with its item. None: it was not dropped."""
+    """Yields each outcome of the released items: the released row, and the dropped item or None for any other
+    outcome.
+    """
     for message in map(_MESSAGE_END.read, db.execute(_MESSAGE_ENDS, watched.as_parameters())):
         item = DroppedItem(id=message.uid, state="dropped", reason=message.reason)
         if message.state == "split":

@@ -65,8 +65,11 @@ def read_volumes(db: sqlite3.Connection, routes: Collection[str], hours: Collect
 
 
 class OldestOpen(Struct, frozen=True):
-    """The time at which a message was accepted. Without `is_exact` it is the beginning of its hour or day in the
-    accounting."""
+    """The oldest open message of a route.
+
+    The time at which a message was accepted. Without `is_exact` it is the beginning of its hour or day in the
+    accounting.
+    """
 
     at: float
     is_exact: bool
@@ -99,7 +102,7 @@ class AcceptedCounter:
 
 
 def count_joined(db: sqlite3.Connection, hour: int) -> list[tuple[str, int]]:
-    """The rows of each route in this hour and later, less the messages that hold them."""
+    """Counts the rows beyond the first in the parts of each route, in this hour and later."""
     query = f"SELECT name, sum(n) FROM account WHERE book = '{ROWS_BOOK}' AND hour >= ? GROUP BY name"
     return db.execute(query, (hour,)).fetchall()
 

@@ -1,4 +1,4 @@
-"""Reads the record of owners from a data folder, and derives it for stores that have none."""
+"""Reads the record of which worker's store owns each route, and derives it for data folders that have none."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def read_saved_owners(data: Path) -> Owners | None:
 
 
 def read_owners(config: Config, load_last: LoadLast = lambda: None) -> Owners:
-    """The places that the routes had in the last run. Raises StoreError."""
+    """Returns which stores the routes had in the last run. Raises StoreError."""
     data = bus_data_folder(config.data_folder)
     stores = find_stores(data)
     if not stores:
