@@ -14,6 +14,8 @@ from esb.errors import NoTemporaryFolder, StoreKeyMissing
 
 
 class CommandEntry(NamedTuple):
+    """Says where a command is defined, and how the help describes it."""
+
     function: str
     """A module of `esb.cli`, or one that begins with `features.`; then `:FUNCTION`, unless named as the command."""
     about: str
@@ -140,7 +142,10 @@ class LazyGroup(click.Group):
             )
 
     def invoke(self, context: click.Context) -> object:
-        """Many commands read a store, and all say the same when its key or a temporary folder is missing."""
+        """Runs a command. Ends with 3 if the key of the store or a temporary folder is missing.
+
+        Many commands read a store, so these errors are handled here for all of them.
+        """
         try:
             return super().invoke(context)
         except (StoreKeyMissing, NoTemporaryFolder) as error:

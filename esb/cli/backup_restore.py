@@ -1,4 +1,4 @@
-"""`backup restore`: copies the store and puts a copy back."""
+"""`esb backup` and `esb restore`: copy the store, and put a copy back."""
 
 from __future__ import annotations
 
@@ -58,6 +58,7 @@ def _look_for_backup(config: BusConfig, place: Path) -> None:
 
 
 def _refuse_private_backup(data: Path, place: Path) -> None:
+    """Ends with 1 if the backup is in a folder that only the bus sees, such as its private /tmp."""
     from esb.admin.operation.backup import private_folder_error
     from esb.admin.store.backup_failure import record_failure
     from esb.engine.mounts.private_mounts import read_bus_view

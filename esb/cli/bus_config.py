@@ -30,11 +30,13 @@ if TYPE_CHECKING:
 
 
 class WithEnvironment(TypedDict):
+    """A response that names the environment of the bus."""
+
     environment: str
 
 
 class DiskErrors(TypedDict, total=False):
-    """The response of `DiskCheck`."""
+    """The errors that a running bus has found in the configuration on disk, as `DiskCheck` responds."""
 
     is_checking: bool
     errors: list[str] | None
@@ -42,8 +44,12 @@ class DiskErrors(TypedDict, total=False):
 
 
 def find_bus(file: Path | None, *, wait_s: float = float("inf")) -> tuple[BusConfig, list[str]]:
-    """Like `load_reachable_config`, but reads only the head where a running bus can say whether the rest is valid.
-    After `wait_s` for its check of changed files, the command goes on with the last valid head."""
+    """Returns enough of the configuration to reach the bus, and the lines that were printed about its errors.
+
+    If a running bus can say whether the files are valid, only their head is read, which is quick. Otherwise
+    `load_reachable_config` loads them. After waiting `wait_s` for the bus to check changed files, the command goes on
+    with the last valid head.
+    """
     with suppress(ConfigError, OSError, SecretMissing, ValueError):
         if found := _ask_running(find_config(file, os.environ), wait_s):
             return found
@@ -51,6 +57,10 @@ def find_bus(file: Path | None, *, wait_s: float = float("inf")) -> tuple[BusCon
 
 
 def _ask_running(file: Path, wait_s: float) -> tuple[ConfigHead, list[str]] | None:
+    """Asks the running bus whether the files on disk are valid, and returns the head to use with the printed errors.
+
+    Returns None if the whole configuration must be loaded.
+    """
     snapshot = data_folder(file) / LAST_GOOD_FOLDER
     on_disk = read_config_head(file)
     if (head := on_disk or read_config_head(file, snapshot)) is None:
@@ -86,7 +96,7 @@ def _names_other_address(head: ConfigHead) -> bool:
 
 
 def _has_only_known_keys(file: Path) -> bool:
-    """With a mistyped `admin_tls` the command would send its key in plain text."""
+    """Whether `[bus]` has no unknown key. With a mistyped `admin_tls`, the command would send its key in plain text."""
     from esb.config.specs.bus import BusSettings
 
     environment = current_environment()
@@ -95,7 +105,10 @@ def _has_only_known_keys(file: Path) -> bool:
 
 
 def _request_errors(head: ConfigHead, wait_s: float) -> DiskErrors:
-    """The response is empty for a bus of an earlier release, which lacks this path."""
+    """Asks the bus for the errors in the files on disk, and waits up to `wait_s` for its check.
+
+    The response is empty for a bus of an earlier release, which lacks this path.
+    """
     deadline = time.monotonic() + wait_s
     request = {"file": os.fsencode(head.file.absolute()).decode(errors="replace"), "environment": current_environment()}
     while True:
@@ -132,7 +145,11 @@ def describe_other_environment(response: WithEnvironment) -> str:
 
 
 def describe_wrong_environment(response: WithEnvironment) -> str:
-    """The same for a command that reads no files, and so needs no `--env`."""
+    """Says that the bus runs with another environment than the one that was typed. Returns "" if both agree or none was
+    typed.
+
+    This is for commands that read no files, and so need no `--env`.
+    """
     return current_environment() and describe_other_environment(response)
 
 

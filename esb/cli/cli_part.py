@@ -1,4 +1,6 @@
-"""The share of a feature in the commands of the core. Its own commands are listed in `COMMANDS`."""
+"""The hook `esb_cli`, by which a feature extends the commands of the core. A feature's own commands are listed in
+`COMMANDS`.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +53,10 @@ async def _announce_nothing(config: Config) -> None:
 
 
 class CliPart(Struct, frozen=True, kw_only=True):
-    """The result of the hook `esb_cli`. Many commands call the hook, so each function imports its modules itself."""
+    """The additions of one feature to the commands of the core, as its hook `esb_cli` returns them.
+
+    Many commands call the hook, so each function imports its modules itself.
+    """
 
     verbs: Callable[[str], Sequence[click.Command]] = lambda group: ()
     """Further commands for the group with this name, such as `messages`."""
@@ -77,7 +82,11 @@ def list_doctor_checks() -> list[DoctorChecks]:
 
 
 def require_workers() -> WorkerCommands:
-    """Raises CommandError without that feature: one store alone would leave the messages of the others behind."""
+    """Returns the commands of the feature `workers`.
+
+    Raises CommandError if the feature is not installed, because using one store alone would leave the messages of the
+    others behind.
+    """
     for part in call_hook(esb_cli):
         if part.workers is not None:
             return part.workers()

@@ -106,7 +106,7 @@ def record_view(config: Config, command: str, ids: Sequence[str] = ()) -> None:
 
 
 def record_command(config: Config, what: str, command: str, why: str = "") -> None:
-    """Writes a view or a refusal of a command to the journal, of a running bus or a stopped one."""
+    """Writes to the audit log that a command has shown payloads or was refused. The bus may be running or stopped."""
     from esb.cli.offline_store import record_offline
 
     try:
@@ -140,6 +140,9 @@ def _describe_member(item: AbsentJson) -> str:
 
 
 def _call(config: Config, method: str, path: str, request: Mapping[str, Any], local: bool, start_timeout: float) -> Any:
+    """Sends a request to the running bus, and waits up to `start_timeout` for its start. With `local`, falls back on
+    its stores.
+    """
     start = time.monotonic()
     notified = False
     while time.monotonic() < start + start_timeout:
@@ -167,7 +170,9 @@ def _call(config: Config, method: str, path: str, request: Mapping[str, Any], lo
 
 
 async def call_http(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
-    """`_call_running` for a coroutine, whose event loop may serve the request itself."""
+    """Sends a request to the running bus from a thread, because the caller's event loop may have to serve the request
+    itself.
+    """
     import asyncio
 
     return await asyncio.to_thread(_call_running, config, method, path, request)

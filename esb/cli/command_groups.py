@@ -55,7 +55,10 @@ _OPTIONS_WITH_VALUE: Final = ("-f", "--file", "--env")
 
 
 def with_command_first(words: Sequence[str], commands: Collection[str]) -> str | None:
-    """The words of a command line with its leading options at the end; None when they are no options of a command."""
+    """Corrects a command line whose options come before the command, by moving them to the end.
+
+    Returns None if the words do not look like the options of a command.
+    """
     for at, word in enumerate(words):
         if at and word in commands and words[at - 1] not in _OPTIONS_WITH_VALUE:
             return shlex.join([*words[at:], *words[:at]])

@@ -19,7 +19,7 @@ from esb.plugin.registry import Registry
 
 
 class PluginUnavailable(CommandError):
-    """The configuration is invalid while a plugin is left out that may load at another attempt."""
+    """The configuration is invalid, and a plugin failed to load that may load at a later attempt."""
 
 
 def load_config(file: Path | None, *, tested: bool = False) -> tuple[Config, Registry]:

@@ -43,8 +43,11 @@ class ApiError(EsbError):
 
 
 def request_any_address(config: BusConfig, method: str, path: str, request: Mapping[str, Any]) -> Any:
-    """Calls the socket in the data folder first: unlike `[bus] admin` it needs no key, and editing the configuration
-    cannot move it."""
+    """Sends a request to the first admin address of the bus that accepts a connection, and returns the response.
+
+    The socket in the data folder is tried first. Unlike `[bus] admin` it needs no key, and editing the configuration
+    cannot move it.
+    """
     *sockets, configured = admin_addresses(config)
     for address in sockets:
         with suppress(NotConnected):
@@ -83,7 +86,9 @@ def request_address(config: BusConfig, address: Address, method: str, path: str,
 
 
 def _read_login(config: BusConfig) -> str | None:
-    """The header `Authorization`. Raises SecretMissing."""
+    """Returns the value of the header `Authorization`, from environment variables or `[bus] admin_key`, or None. Raises
+    SecretMissing.
+    """
     name = config.bus.admin_key
     key = os.environ.get("ESB_USER_KEY") or None
     user = os.environ.get("ESB_USER")
@@ -95,7 +100,7 @@ def _read_login(config: BusConfig) -> str | None:
 
 
 def _connect(config: BusConfig, address: Address, timeout_s: float | None) -> HTTPConnection:
-    """Raises NotConnected."""
+    """Opens a connection to an admin address, over a Unix socket, HTTP or HTTPS. Raises NotConnected."""
     if isinstance(address, Path):
         connection = HTTPConnection("esb")
     elif config.bus.admin_tls is None:
@@ -118,8 +123,11 @@ def _connect(config: BusConfig, address: Address, timeout_s: float | None) -> HT
 
 
 def _client_tls(certificate: Path) -> ssl.SSLContext:
-    """Trusts the certificate of `[bus] admin_tls` itself, under any name: the address may stand for every interface.
-    Where the file is missing, the authorities of the system check the server."""
+    """Returns the TLS context for calling the admin API.
+
+    Trusts the certificate of `[bus] admin_tls` itself, under any name: the address may stand for every interface. Where
+    the file is missing, the authorities of the system check the server.
+    """
     from esb.network.tls import client_context
 
     try:

@@ -113,7 +113,10 @@ async def _ask_user(request: Consent, address: str, *, opens_browser: bool) -> d
 
 
 def _read_pasted(request: Consent, loop: asyncio.AbstractEventLoop, is_listening: bool) -> None:
-    """Blocks. It reads without a buffer, because Python cannot end while a thread holds that of standard input."""
+    """Reads the redirect addresses that the user pastes, and passes them to the consent request. Blocks.
+
+    It reads without a buffer, because Python cannot end while a thread holds the buffer of standard input.
+    """
 
     def take(line: str) -> None:
         if line.strip() and not request.take(line):

@@ -118,8 +118,10 @@ def list_components() -> dict[str, Path]:
 
 
 def list_sections() -> dict[str, str]:
-    """The text on each command, step, login and `[section]` of the configuration. A command without a section of its
-    own has the one of its group."""
+    """Returns the text of the reference for each command, step, login and `[section]` of the configuration, by name.
+
+    A command without its own section gets the section of its group.
+    """
     texts = re.split(r"^(?=##+ )", format_page((_REFERENCE / "commands.md").read_text("utf-8"), _REFERENCE), flags=re.M)
     for page in list_topics().values():
         if "<!-- keys:" in (text := page.read_text("utf-8")):
@@ -143,7 +145,9 @@ def format_topics() -> str:
 
 
 def format_hits(typed: str, name: str) -> str:
-    """The best pages, each with the command that shows its section. Raises `CommandError` if there is none."""
+    """Searches the manual, and lists the best pages, each with the command that shows its section. Raises
+    `CommandError` if there is none.
+    """
     if len(typed.split()) > RANKING.max_words:
         raise CommandError(f"a search in the manual has at most {RANKING.max_words} words", 2)
     if hits := search_manual(build_index(MANUAL), typed, MAX_HITS):

@@ -79,7 +79,7 @@ def _check_config(file: Path | None) -> tuple[list[Finding], tuple[Config, Regis
 
 
 def _check_rules(config: Config) -> list[Finding]:
-    """Errors and breaches of the rules."""
+    """Returns a finding for each error in a file of rules, and for each rule that the configuration breaks."""
     return [
         make_finding(rules.file_name, False, str(error))
         for rules in find_rules(config)
@@ -94,6 +94,7 @@ def _print_findings(response: Mapping[str, list[dict[str, str]]]) -> None:
 
 
 def make_finding(subject: str, good: bool, text: str, *, warn: bool = False) -> Finding:
+    """Returns a row of `esb doctor`. A check that is not `good` is "bad", or with `warn` only a "warning"."""
     return {"what": subject, "state": "good" if good else "warning" if warn else "bad", "said": text}
 
 
@@ -112,7 +113,9 @@ def _check_safety(config: Config, registry: Registry) -> list[Finding]:
 
 
 def _check_machine(data_folder: Path) -> list[Finding]:
-    """Findings about the machine. A lack that would refuse the start replaces the description of that subject."""
+    """Returns the findings about the machine. If a subject would prevent the start, its error replaces its usual
+    description.
+    """
     lacks = {name: make_finding(name, False, text) for name, text in list_lacks(data_folder).items()}
     described = {item["what"]: item for item in _describe_machine(nearest_existing(data_folder))}
     return list((described | lacks).values())
@@ -212,7 +215,7 @@ def merge_findings(findings: list[Finding]) -> list[Finding]:
 
 
 def _check_ports(config: Config) -> list[Finding]:
-    """Whether the listeners of a stopped bus find their ports free."""
+    """Checks whether the port of each listener in use is free. This is for a stopped bus."""
     used = {
         source.option("listener") for route in config.routes.values() for source in route.sources if route.off is None
     }

@@ -1,4 +1,4 @@
-"""The answer of a running bus to SIGHUP."""
+"""Stops a running bus in an orderly way when it gets SIGHUP."""
 
 from __future__ import annotations
 

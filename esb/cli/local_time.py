@@ -35,8 +35,10 @@ def read_typed_times(request: Mapping[str, Any], config: BusConfig) -> dict[str,
 
 
 def read_typed_time(text: str, config: BusConfig) -> str:
-    """Adds the offset that `[bus] typed_times` gives a time without one, and says so once. Any other text stays. Ends
-    with 2 for a local time that the clocks skip or repeat."""
+    """Adds an offset to a typed time that has none, by `[bus] typed_times`, and prints a note about it once.
+
+    Any other text is returned unchanged. Ends with 2 for a local time that the clocks skip or repeat.
+    """
     from esb.admin.request_values import BadRequest
     from esb.admin.typed_times import parse_wall_time, place_in_zone
 

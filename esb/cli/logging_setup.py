@@ -74,7 +74,7 @@ def _read_format(logger: str, text: str) -> tuple[str, tuple[tuple[int, str], ..
 
 @lru_cache(maxsize=4)
 def _format_second(since_epoch: int) -> str:
-    """Cached, because many lines have the same second."""
+    """Formats a second as a time in UTC. It is cached, because many lines have the same second."""
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(since_epoch))
 
 
@@ -105,7 +105,10 @@ class SlimRecord(logging.LogRecord):
 
 
 class TextFormatter(logging.Formatter):
-    """`2026-03-01T02:10:00.123+00:00 WARNING esb.delivery target erp: ...`"""
+    """Formats a log record as one line of text, with its traceback indented below.
+
+    `2026-03-01T02:10:00.123+00:00 WARNING esb.delivery target erp: ...`
+    """
 
     def format(self, record: logging.LogRecord) -> str:
         line = f"{_format_time(record)} {record.levelname} {record.name} {printable(record.getMessage())}"
@@ -117,7 +120,7 @@ class TextFormatter(logging.Formatter):
 
 
 class JsonFormatter(logging.Formatter):
-    """JSON by the Elastic Common Schema. `service` is the name of the bus."""
+    """Formats a log record as JSON by the Elastic Common Schema. `service` is the name of the bus."""
 
     def __init__(self, service: str = "esb") -> None:
         super().__init__()
@@ -148,9 +151,11 @@ def _encode(fields: Mapping[str, Any]) -> str:
 
 
 class WrittenNames(logging.Filter):
-    """Gives a renamed route or target its written name, in the fields of a record and in the arguments that name it.
+    """A log filter that replaces the stored name of a renamed route or target with its name in the configuration.
 
-    No text is searched, because users and partners word many of them."""
+    It changes the fields of a record, and the arguments that name a route or target. No text is searched, because users
+    and partners word many of them.
+    """
 
     def __init__(self, read_names: Callable[[], Names]) -> None:
         super().__init__()
@@ -165,7 +170,9 @@ class WrittenNames(logging.Filter):
 
 
 def _show_arguments(record: logging.LogRecord, names: Names) -> None:
-    """The arguments of `route %s` and `target %s`, and the component with which a line begins."""
+    """Replaces stored names with configured names in a record's arguments: those of `route %s` and `target %s`, and the
+    component with which a line begins.
+    """
     if not (isinstance(record.msg, str) and isinstance(record.args, tuple) and record.args):
         return
     arguments = list(record.args)
@@ -214,8 +221,11 @@ class SystemdHandler(LossyHandler):
 
 
 def prioritise_plain_output() -> None:
-    """Gives a priority in the systemd journal to what bypasses the log's format: the traceback of an error that ends
-    the process, and warnings that are logged before the configuration is read."""
+    """Sets the priority in the systemd journal for output that bypasses the log's handler.
+
+    That output is the traceback of an error that ends the process, and warnings that are logged before the
+    configuration is read.
+    """
     if writes_to_systemd():
         logging.lastResort = SystemdHandler(sys.stderr)
         logging.lastResort.setLevel(logging.WARNING)

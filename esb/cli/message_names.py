@@ -34,13 +34,16 @@ class Names(Struct, frozen=True):
     known: Mapping[str, str] = {}
 
     def label(self, id: str) -> str:
-        """ "order 4711 (ID)" for a message or a delivery; its id alone without a name."""
+        """Returns "order 4711 (ID)" for a message or a delivery, or the ID alone if it has no name."""
         return f"{name} ({id})" if (name := self.known.get(id[:36])) else id
 
 
 def read_names(file: Path | BusConfig | None, ids: Iterable[str], *, always: bool = False) -> Names:
-    """Asks the bus; for a pipe only with `always`. A failure leaves the ids without names: the command has
-    its result already."""
+    """Asks the bus for the names of messages, which are made of their business keys.
+
+    For output to a pipe it asks only with `always`. A failure leaves the IDs without names, because the command has its
+    result already.
+    """
     known: dict[str, str] = {}
     with suppress(CommandError):
         if always or is_interactive():
@@ -50,7 +53,7 @@ def read_names(file: Path | BusConfig | None, ids: Iterable[str], *, always: boo
 
 
 def typed_file() -> Path | None:
-    """The `-f` of the running command, for a function that only prints."""
+    """Returns the file that was typed after `-f` for the current command, or None."""
     context = click.get_current_context(silent=True)
     return Path(context.meta["esb.file"][1]) if context is not None and "esb.file" in context.meta else None
 
@@ -86,8 +89,11 @@ def read_message(file: Path | None, path: str, request: Mapping[str, Any]) -> An
 
 
 def print_impact(impact: ImpactJson, *, with_names: bool = True) -> None:
-    """Prints the summary, then each group with examples. An example has its business key, or else its id. Without
-    `with_names` neither the bus nor its store is asked for the keys."""
+    """Prints the effect of a change on recent messages: the summary, then each group of differences with examples.
+
+    An example shows its business key, or else its ID. Without `with_names`, neither the bus nor its store is asked for
+    the keys.
+    """
     print_lines(describe_impact(impact))
     groups = sorted(impact["groups"], key=lambda group: -group["count"])
     uids = [uid for group in groups[:MAX_SHOWN] for uid in group["examples"]]

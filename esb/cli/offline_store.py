@@ -79,8 +79,10 @@ async def call_stores(config: Config, method: str, path: str, request: Mapping[s
 
 
 def record_offline(config: Config, what: str, object: str, why: str = "") -> None:
-    """Writes a view, a refusal or a backup to the first store. When that fails it only says so: this account can read
-    the files anyway, and must be able to inspect a full disk."""
+    """Writes a view, a refusal or a backup to the audit log of a stopped bus, in its first store.
+
+    A failure only prints a warning: this account can read the files anyway, and must be able to inspect a full disk.
+    """
     action = OperatorAction(what=what, actor=current_user(), why=why)
     try:
         for folder in list(find_stores(config.data_folder).values())[:1]:
@@ -94,7 +96,7 @@ def _warn_unrecorded(reason: str) -> None:
 
 
 async def _seek_source(config: Config, stores: Sequence[Config], request: Mapping[str, Any]) -> Any:
-    """Sets a source at its broker once, and deletes its positions in every store."""
+    """Sets the position of a source at its broker once, and deletes its saved positions in every store."""
     if others := read_other_nodes(config.data_folder):
         raise SourceNotClosed(f"nothing is changed: a stopped node cannot ask {', '.join(others)}; start all nodes")
     response = await _call_store(stores[0], "POST", SEEK_PATH, request)
@@ -110,6 +112,7 @@ def read_other_nodes(data: Path) -> list[str]:
 
 
 async def _call_store(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
+    """Runs an admin request on one store of a stopped bus."""
     endpoint = find_endpoint(method, path)
     request = _parse_request(endpoint, request)
     if method == "GET" and not request.get("unmask"):  # each view of hidden values is recorded
@@ -136,7 +139,10 @@ def _only_reads(endpoint: Endpoint, request: Mapping[str, Any]) -> bool:
 
 
 async def _keep_clock_unconfirmed(config: Config, store: Store) -> None:
-    """Opening the store has saved the time, so the next start would not see a jump of the clock."""
+    """Stores a pause for a clock that has jumped, if `[bus] clock_jump` is "hold".
+
+    Opening the store has saved the time, so the next start would not see the jump otherwise.
+    """
     if config.bus.clock_jump == "hold":
         if jump := store.start.clock_jump:
             await store.pauses.set_pause("clock", "", reason=f"jumped by {jump:.0f} s", by="bus")
@@ -151,11 +157,15 @@ def _parse_request(endpoint: Endpoint, request: Mapping[str, Any]) -> Mapping[st
 
 
 def _is_older(data: Path) -> bool:
+    """Whether the store has an older format, and so needs a migration."""
     return query_store(data, migrations.needs_migration)
 
 
 async def _back_up_unchanged(data: Path, request: Mapping[str, Any]) -> BackedUp:
-    """Opening the store would migrate it, and the esb that wrote it could then restore neither it nor the copy."""
+    """Backs up a store of an older format without migrating it.
+
+    Opening the store would migrate it, and the esb that wrote it could then restore neither it nor the copy.
+    """
     with lock_folder(data):
         copy = partial(back_up, data, at=SystemClock().now())
         return await make_backup(bus_data_folder(data), request, lambda place: asyncio.to_thread(copy, place))

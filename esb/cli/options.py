@@ -50,7 +50,9 @@ def combine_options(*options: Callable[[Any], Any]) -> Callable[[F], F]:
 
 
 def _remember_file(context: click.Context, _: click.Parameter, file: Path | None) -> Path | None:
-    """Keeps the option for the line with the next command. A command without it gets the file of its group."""
+    """Saves the value of `-f`, so that the hint at the next command can repeat it. A command without `-f` gets the file
+    of its group.
+    """
     if file is None:
         return None if context.parent is None else context.parent.params.get("file")
     context.meta["esb.file"] = ("-f", str(file))

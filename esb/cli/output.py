@@ -143,8 +143,9 @@ def print_next(response: Mapping[str, object]) -> None:
 
 
 def print_outdated(waiting: Sequence[TargetWaiting], when: str = "") -> None:
-    """Prints which deliveries keep an earlier plan after a change of the configuration, and the command that plans them
-    again."""
+    """Prints how many waiting deliveries of each target still have the results of an earlier configuration, and the
+    command that processes them again.
+    """
     for item in waiting:
         count = counted(item["waiting"], "waiting or parked delivery", "waiting or parked deliveries")
         text = f"{count} for {item['target']} {'keeps its' if item['waiting'] == 1 else 'keep their'} earlier plan"

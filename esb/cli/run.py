@@ -247,13 +247,18 @@ def _restore_and_select(file: Path | None, use_last_good: bool) -> tuple[Config,
 
 
 def _restore_files(file: Path | None) -> bool:
+    """Lets features write the configuration files that only the store has. Returns whether any file was written."""
     written = [part.before_load(data_folder(file)) for part in call_hook(esb_cli)] if file is not None else []
     return any(written)
 
 
 def _select_config(file: Path | None, use_last_good: bool) -> tuple[Config, Registry, str]:
-    """The configuration on disk, or the last good one: after a rollback, or when the one on disk is invalid and
-    `--last-good` is set. The third value says why the one on disk is not used."""
+    """Selects the configuration to start with, and returns it with its plugins.
+
+    That is the configuration on disk, or else the last good one: after a rollback, if signatures are missing or rules
+    are broken, or if the files are invalid and `--last-good` is set. The third value says why the configuration on disk
+    is not used.
+    """
     if file is not None:
         reason = rejection_reason(file)
         last_good = load_last_good(file) if reason else None
@@ -283,8 +288,11 @@ def _fall_back(last_good: tuple[Config, Registry], reason: str) -> tuple[Config,
 
 
 def _select_by_rules(config: Config, registry: Registry) -> tuple[Config, Registry, str]:
-    """A start is no way around the rules, and a bus that has run always starts again. So changed files with a new
-    breach give way to the last good configuration, and only a first start ends with 2."""
+    """Selects the configuration on disk if it passes the files of rules, or else the last good configuration.
+
+    A start must not be a way around the rules, and a bus that has run must always start again. So only a first start
+    ends with 2.
+    """
     for rules in find_rules(config):
         last_good = load_last_good(config.file)
         if last_good is None:
@@ -439,6 +447,7 @@ def _watch_supervisor(loop: asyncio.AbstractEventLoop, stopping: asyncio.Event) 
 
 
 def _request_stop(stopping: asyncio.Event) -> None:
+    """Begins an orderly stop at the first signal, and ends the process at once at the second."""
     if stopping.is_set():
         os._exit(1)
     stopping.set()

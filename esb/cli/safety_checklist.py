@@ -68,7 +68,9 @@ class _OpenPort(NamedTuple):
 
 
 def find_gaps(config: Config, registry: Registry) -> dict[str, list[str] | None]:
-    """The places that break each item of `RULES`. None for an item about ports, when other machines reach none."""
+    """Returns the places that break each item of the security checklist, `RULES`. An item about ports has None if other
+    machines can reach no port.
+    """
     bus = config.bus
     ports = list(_open_ports(config))
     has_admin_port = bus.admin not in ("", LOCAL_ADMIN) and not bus.admin.startswith("unix:")
@@ -95,7 +97,9 @@ def find_gaps(config: Config, registry: Registry) -> dict[str, list[str] | None]
 
 
 def _readable_stores(data: Path) -> Iterator[str]:
-    """Stores that still have plain values. One that cannot be opened is a finding of its own."""
+    """Yields a text for each store that still has unencrypted values. A store that cannot be opened is skipped, because
+    another check reports it.
+    """
     for folder in find_stores(data).values():
         with suppress(EsbError), open_reader(folder) as reader:
             keys = reader.query(read_keys)
@@ -124,6 +128,7 @@ def _open_ports(config: Config) -> Iterator[_OpenPort]:
 
 
 def _plain_remotes(config: Config, services: BusServices) -> Iterator[str]:
+    """Yields the places of the configuration that call another machine without TLS."""
     for spec in _adapters(config):
         if any(not (item.is_encrypted or is_loopback(item.host)) for item in remotes_of(spec, services.context)):
             yield ".".join(map(str, spec.place[:2]))
@@ -145,6 +150,7 @@ def _configuration_files(config: Config) -> Iterator[Path]:
 
 
 def _exposed_secrets(config: Config) -> Iterator[str]:
+    """Yields the names of secret files that are in the data folder, or that every user may read."""
     for name, path in _secret_files(config):
         file = (config.folder / path).resolve()
         is_reachable = all(_mode(folder) & stat.S_IXOTH for folder in file.parents)
@@ -172,7 +178,7 @@ def _with_mode(paths: Iterable[Path], bits: int) -> Iterator[str]:
 
 
 def _mode(path: Path) -> int:
-    """No rights for a file that is missing, or that this account cannot reach."""
+    """Returns the mode bits of a file, or 0 if it is missing or this account cannot reach it."""
     try:
         return path.stat().st_mode
     except OSError:

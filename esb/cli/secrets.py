@@ -1,4 +1,4 @@
-"""`key secrets`: creates API keys, and lists secrets without their values."""
+"""`esb key` and `esb secrets`: create API keys, and list secrets without their values."""
 
 from __future__ import annotations
 

@@ -32,6 +32,8 @@ NO_RESPONSES = "a dry run calls no other system, so the steps got no response; a
 
 
 class DryDelivery(TypedDict):
+    """A delivery that a target would get, in the output of `esb send --dry`."""
+
     target: str
     values: dict[str, str]
     headers: dict[str, str]
@@ -39,12 +41,16 @@ class DryDelivery(TypedDict):
 
 
 class DryHeld(TypedDict):
+    """A message or part that would be held, in the output of `esb send --dry`."""
+
     part: int | None
     state: str
     reason: str
 
 
 class DryRun(TypedDict):
+    """The output of `esb send --dry`. `status` and `said` are the response that the sender would get."""
+
     status: int
     said: str
     state: str

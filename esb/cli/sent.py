@@ -44,7 +44,9 @@ def print_steps(explanation: ExplanationJson) -> None:
 
 
 def _header_lines(headers: Mapping[str, str]) -> list[str]:
-    """The text of a mail with an attachment is among them, and may have several lines."""
+    """Formats headers as lines that begin with `>`. A value may have several lines, such as the text of a mail with an
+    attachment.
+    """
     return [f"> {line}" for name, value in headers.items() for line in f"{name}: {value}".split("\n")]
 
 

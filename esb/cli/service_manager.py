@@ -21,8 +21,11 @@ MIN_WORK_S: Final = 0.01
 
 
 class ServiceManager:
-    """The manager that has started this process: systemd, or the supervisor of a worker. Without an address there is
-    none, and nothing is sent. No method waits or raises, because the bus must not depend on its manager."""
+    """Reports the state of the bus to whatever has started this process: systemd, or the supervisor of a worker.
+
+    Without an address there is no manager, and nothing is sent. No method waits or raises, because the bus must not
+    depend on its manager.
+    """
 
     def __init__(self, address: str = "") -> None:
         self._address = address
@@ -53,7 +56,9 @@ class ServiceManager:
 
     @contextmanager
     def extending_start(self, check_s: float = WORK_CHECK_S) -> Iterator[None]:
-        """Extends the start while this process works, as in a migration. A start that hangs still runs out of time."""
+        """Keeps extending the time limit of the start while this process uses processor time, as in a migration. A
+        start that hangs still runs out of time.
+        """
         if self.is_listening:
             self.report_status("starting")
             self.extend_start()

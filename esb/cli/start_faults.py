@@ -30,7 +30,10 @@ _PATH_TOO_LONG: Final = "S585"
 
 @contextmanager
 def reporting_faults(manager: ServiceManager, file: Path | None) -> Iterator[None]:
-    """Gives the CommandError of a start the exit code for the manager, and shows its first line in the status."""
+    """Adjusts the exit code of a failed start, so that the service manager knows whether to try again.
+
+    It also reports the first line of the CommandError as the status of the service.
+    """
     if not manager.is_listening:
         yield
         return
@@ -47,7 +50,9 @@ def reporting_faults(manager: ServiceManager, file: Path | None) -> Iterator[Non
 
 
 def _can_pass(error: BaseException | None) -> bool:
-    """Whether something could not be read, as opposed to something that was read and is wrong."""
+    """Whether a failure of the start may be temporary: something could not be read, as opposed to being read and found
+    wrong.
+    """
     if error is None or isinstance(error, ssl.SSLError):
         return False
     if isinstance(error, (SecretMissing, OSError, PluginUnavailable)):

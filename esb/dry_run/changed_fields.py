@@ -18,8 +18,11 @@ _POSITION: Final = re.compile(r"\[\d+\]")
 
 
 class FieldNames:
-    """The keys of a body can be values, as in a map by customer. So a name is shown only when a configuration has it;
-    any other is `*`."""
+    """Lists the changed fields of two bodies, without revealing values.
+
+    The keys of a body can be values, as in a map by customer. So a name is shown only when a configuration contains it.
+    Any other name is shown as `*`.
+    """
 
     def __init__(self, replanner: Replanner, *others: Config) -> None:
         self._replanner = replanner
@@ -27,6 +30,7 @@ class FieldNames:
 
     @cached_property
     def _known(self) -> frozenset[str]:
+        """All words in the files, lookup columns and decision tables of the configurations."""
         texts = [text for config in self._configs for text in config.file_texts.values()]
         for config in self._configs:
             texts += [name for lookup in config.lookups.values() for name in lookup.columns]
@@ -34,7 +38,9 @@ class FieldNames:
         return frozenset(word for text in texts for word in _NAME.findall(text))
 
     def list_changed(self, before: bytes, after: bytes, media: tuple[str, str]) -> list[str]:
-        """Paths such as `lines[].plant`; none for a format without named fields."""
+        """Returns the paths of the fields that differ, such as `lines[].plant`. The list is empty for a format without
+        named fields.
+        """
         old = self._replanner.fields(before, media[0])
         new = self._replanner.fields(after, media[1])
         if old is None or new is None:

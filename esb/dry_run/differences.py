@@ -33,7 +33,7 @@ _STATE_WORDS: Final = {"unmatched": "parked", "dead": "kept as a dead letter"}
 
 
 class Destination(Struct, frozen=True):
-    """The targets of a plan, or else its final state with code and reason."""
+    """Where a planned message ends: its targets, or else its final state with code and reason."""
 
     targets: str = ""
     state: str = ""
@@ -43,15 +43,18 @@ class Destination(Struct, frozen=True):
         return f"to {self.targets}" if self.targets else f"{self.state} {self.why}".strip()
 
     def describe(self, go: str = "go", be: str = "be") -> str:
-        """Says "go to erp", or "be dropped (has not paid)"."""
+        """Returns the destination as a verb phrase, such as "go to erp" or "be dropped (has not paid)"."""
         if self.targets:
             return f"{go} {self}"
         return f"{be} {_STATE_WORDS.get(self.state, self.state)}" + f" ({self.why})" * bool(self.why)
 
 
 class PlanDifference(Struct, frozen=True):
-    """One difference of a message. `what` is the same text for all messages that differ in the same way. `effect` ends
-    a sentence that begins with "3 messages would". `fields` have other content."""
+    """One difference between the old and the new plan of a message.
+
+    `what` is the same text for all messages that differ in the same way. `effect` ends a sentence that begins with "3
+    messages would". `fields` names the fields whose content differs.
+    """
 
     kind: DifferenceKind
     what: str
@@ -70,7 +73,11 @@ class Sent(Struct, frozen=True):
 
 
 class TargetChange(Struct, frozen=True):
-    """The deliveries of one message to one target: those of both plans, and the numbers of the others."""
+    """Compares the old and the new deliveries of one message to one target.
+
+    `pairs` has the deliveries that both plans make. `added` and `removed` count the deliveries that only one plan
+    makes.
+    """
 
     pairs: Sequence[tuple[Sent, Sent]]
     added: int
@@ -84,15 +91,20 @@ class TargetChange(Struct, frozen=True):
 
 
 class _Ends(NamedTuple):
-    """Whether each plan has come to its end. A missing delivery may come behind a reply that is not known."""
+    """Says whether the old and the new plan are complete, or have stopped at a reply that is not known.
+
+    An incomplete plan may make further deliveries after that reply, so a delivery that it lacks is no difference.
+    """
 
     before: bool
     after: bool
 
     def limit(self, change: TargetChange) -> TargetChange:
+        """Returns the change without the added or removed deliveries that an incomplete plan may explain."""
         return replace(change, added=change.added * self.before, removed=change.removed * self.after)
 
     def shows(self, kind: DifferenceKind) -> bool:
+        """Whether the plans are complete enough to prove a new failure ("fails"), or the end of a failure."""
         return self.before if kind == "fails" else self.after
 
 
@@ -111,7 +123,10 @@ class PlanComparison:
     def compare(
         self, before: ReplanResult, after: ReplanResult
     ) -> tuple[list[PlanDifference], dict[str, TargetChange]]:
-        """All differences, the gravest first, and the deliveries of each target."""
+        """Compares two plans of a message.
+
+        Returns all differences, the gravest first, and the change for each target.
+        """
         if before.unread or after.unread:  # both plans are of the same bytes
             before, after = (replace(side, body=before.body or after.body) for side in (before, after))
         old = _sent_by_target(before)
@@ -147,9 +162,11 @@ class PlanComparison:
         return found, targets
 
     def _separate_dropped_rows(self, before: ReplanResult) -> tuple[list[ReplanResult], list[PlanDifference]]:
-        """The old plans without the held rows that a release would now drop, and the difference for these rows.
+        """Takes the held rows that a release would now drop out of the old plan.
 
-        The new plan of their file does not show their end, because its read leaves them out."""
+        Returns the remaining old plans, and the differences for the dropped rows. The new plan of their file does not
+        show the end of these rows, because its read step leaves them out.
+        """
         remaining = []
         drops = {}
         for plan in before.with_inner():
@@ -165,7 +182,10 @@ class PlanComparison:
     def _compare_outputs(
         self, before: ReplanResult, after: ReplanResult, ends: _Ends, failures: set[DifferenceKind]
     ) -> Iterator[PlanDifference]:
-        """Requests and replies. One more or fewer is not named where a failure, or its end, explains that."""
+        """Yields the differences in the requests, undo requests and replies of two plans.
+
+        An added or removed output is not reported if a new failure, or the end of a failure, explains it.
+        """
         old = _outputs(before)
         new = _outputs(after)
         for kind, name in sorted({*old, *new}):
@@ -189,7 +209,10 @@ class PlanComparison:
             yield from ({item.what: item for item in found} | built).values()
 
     def _compare_requests(self, target: str, where: str, change: TargetChange) -> dict[str, PlanDifference]:
-        """The first request that the target itself builds differently, by the `what` of its difference."""
+        """Finds the first request that the target's adapter would build differently from an equal body.
+
+        Returns the difference under its `what`, or an empty dict.
+        """
         option = self._changed_templates.get(target)
         if self._new_requests.find(target) is None:
             return {}
@@ -217,6 +240,9 @@ class PlanComparison:
         yield PlanDifference("body", what, f"{verb} with different content", details, tuple(fields))
 
     def _compare_metadata(self, target: str, change: TargetChange) -> Iterator[str]:
+        """Yields the name of each difference of a target's deliveries apart from the body, such as their order or
+        headers.
+        """
         shown = self._names.shown("target", target)
         option = self._changed_templates.get(target)
         if change.pairs and option:
@@ -249,7 +275,9 @@ _OUTPUT_WORDS: Final[Mapping[OutputKind, tuple[str, str]]] = {
 
 
 def _differ_in(what: str, addressed: TargetChange | None) -> PlanDifference:
-    """A difference apart from the content. It shows the first changed address of the `addressed` deliveries."""
+    """Returns a difference that is not in the body. Its details show the first changed address of the `addressed`
+    deliveries.
+    """
     if addressed:
         for pair in addressed.pairs:
             old, new = (planned_values(side.delivery.values) for side in pair)
@@ -259,7 +287,9 @@ def _differ_in(what: str, addressed: TargetChange | None) -> PlanDifference:
 
 
 def _changed_metadata(old: Sent, new: Sent) -> list[str]:
-    """Another media type is part of another content."""
+    """Names the fields of a delivery that differ, apart from its body. The media type counts only if the bodies are
+    equal.
+    """
     changed = [name for name in _METADATA if getattr(old.delivery, name) != getattr(new.delivery, name)]
     return [name for name in changed if name != "media" or old.body == new.body]
 
@@ -280,8 +310,11 @@ def _groups(result: ReplanResult) -> list[str]:
 
 
 def _find_changed_templates(before: Config, after: Config) -> dict[str, str]:
-    """A changed template of each target apart from its address, such as the name of its files. Deliveries have only
-    the values of the placeholders, not the text around them."""
+    """Returns the name of a changed template option for each target, such as the name of its files.
+
+    The address is left out. Comparing deliveries cannot find such a change: they have only the values of the
+    placeholders, not the text around them.
+    """
     changed = {}
     for name, new in after.targets.items():
         old = before.targets.get(name)
@@ -296,7 +329,10 @@ def _find_changed_templates(before: Config, after: Config) -> dict[str, str]:
 
 
 def _match(old: Sequence[Sent], new: Sequence[Sent]) -> TargetChange:
-    """Pairs equal deliveries first, so that one more or fewer does not make all later ones differ."""
+    """Pairs the old deliveries to a target with the new ones, and counts those without a partner.
+
+    Equal deliveries are paired first, so that one added or removed delivery does not make all later ones differ.
+    """
     places: dict[int, int] = {}
     ways = (_with_metadata, _by_body, _by_message, _by_nothing) if len(old) + len(new) > 2 else (_by_nothing,)
     for identify in ways:
@@ -334,7 +370,11 @@ def _by_nothing(sent: Sent) -> object:
 
 
 def _compare_failures(before: Sequence[ReplanResult], after: ReplanResult, names: Names) -> Iterator[PlanDifference]:
-    """Plans of equally many messages are compared place by place: one part may fail where another no longer does."""
+    """Yields a difference for each new failure of a message, and one if a failure has ended.
+
+    Plans with equally many messages are compared position by position, because one part may fail where another no
+    longer does.
+    """
     plans = before, list(after.with_inner())
     by_place = len(plans[0]) == len(plans[1])
     old, new = (
@@ -366,7 +406,9 @@ def _compare_targets(
     ends: _Ends,
     names: Names,
 ) -> Iterator[PlanDifference]:
-    """The targets that get more or fewer deliveries, apart from those that a `known` failure or its end explains."""
+    """Yields the differences for targets that get more or fewer deliveries, unless a `known` failure or its end
+    explains them.
+    """
     more = [name for name, item in targets.items() if item.added and "passes" not in known]
     fewer = [name for name, item in targets.items() if item.removed and "fails" not in known]
     gained, lost = (", ".join(name for name in some if not targets[name].pairs) for some in (more, fewer))
@@ -384,7 +426,9 @@ def _compare_targets(
 
 
 def _sent_by_target(result: ReplanResult) -> defaultdict[str, list[Sent]]:
-    """An event counts as a delivery to its topic, regardless of the subscribers."""
+    """Groups all deliveries of a plan by target. An event counts as a delivery to its topic, regardless of the
+    subscribers.
+    """
     found = defaultdict[str, list[Sent]](list)
     for made in result.with_inner():
         deliveries = [event.delivery for event in made.outputs] if _is_event(made) else made.deliveries
@@ -405,6 +449,7 @@ def _end_states(result: ReplanResult) -> list[tuple[str, str]]:
 
 
 def _moved(kind: DifferenceKind, after: Destination, before: Destination) -> PlanDifference:
+    """Returns the difference for a message that has another destination than before."""
     effect = f"{after.describe()} instead of {before.describe('going', 'being')}"
     if kind == "elsewhere" and after.targets and before.targets:
         effect = f"go {after}, not {before}"
@@ -419,5 +464,7 @@ def _destination(result: ReplanResult, names: Names) -> Destination:
 
 
 def _end_of(result: ReplanResult) -> Destination:
-    """State, code and the reason without its values, so that equal failures have equal texts."""
+    """Returns the final state of a plan with its code and reason. The reason has no values, so that equal failures have
+    equal texts.
+    """
     return Destination(state=result.state, why=f"{result.code} {fingerprint(result.reason)}".strip())

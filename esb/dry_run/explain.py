@@ -58,7 +58,9 @@ class Explanation(Struct, frozen=True):
 
 
 def example_message(route: str, body: bytes, headers: dict[str, str], now: float, name: str = "") -> OpenMessage:
-    """A message that was never received, as if a source had accepted it. `name` is the name of its file."""
+    """Builds a message from a sample, as if a source had accepted it. Nothing is stored. `name` is the name of its
+    file.
+    """
     return OpenMessage(
         row=0,
         uid=new_uid(now),
@@ -165,7 +167,10 @@ def _build_mask(replanner: Replanner, row: OpenMessage, hide: Iterable[str] = ()
 
 
 async def find_failed_items(replanner: Replanner, row: OpenMessage) -> dict[int | None, list[ExplainLine]]:
-    """The items of lists at which a map fails, by the number of their part; None is the whole message."""
+    """Plans a message again to find the list items at which a map fails.
+
+    Returns the lines about these items by the number of their part. The key None stands for the whole message.
+    """
     listener = FailedItemListener(replanner.config, _build_mask(replanner, row))
 
     def plan() -> None:
@@ -231,7 +236,7 @@ def _targets(result: ReplanResult) -> set[str]:
 
 
 def outcome_text(result: ReplanResult, names: Names = NO_NAMES) -> str:
-    """A message's cases and destinations, or its final state with the reason."""
+    """Describes the result of a plan in one line: its cases and destinations, or its final state with the reason."""
     cases = result.decision.cases
     case = f"case {', '.join(cases)}: " if cases else ""
     targets = {names.shown("target", name) for name in _targets(result)}
@@ -247,8 +252,10 @@ def _destination(route: str) -> str:
 
 
 class FirstPartListener(PlanListener):
-    """Passes on the events of the whole message and of its first part only. The findings about fields are made of all
-    parts, since an optional field may be in any of them."""
+    """Passes planning events on to the explanation, but of a split message only those of its first part.
+
+    The findings about fields are collected from all parts, since an optional field may be in any of them.
+    """
 
     def __init__(self, writer: ExplainWriter, outputs: PlanListener, findings: FieldFindings) -> None:
         self._findings = findings
@@ -258,7 +265,9 @@ class FirstPartListener(PlanListener):
         self._index = 0
 
     def add_findings(self) -> None:
-        """Puts the findings of each point behind its first lines."""
+        """Inserts the findings about fields into the explanation, each after the first lines of its step, case or
+        delivery.
+        """
         found = [(count, list(self._findings.take(key))) for key, count in self._line_counts.items()]
         for count, findings in reversed(found):
             self._writer.insert(count, findings)
@@ -332,6 +341,7 @@ def retry_policy_text(config: Config, route: str, target: str) -> str:
 
 
 def _question_text(target: TargetSpec) -> str:
+    """Describes the `ask_first` setting of a target, as an ending for the text of its retry policy."""
     if (question := target.ask_first) is None:
         return ""
     return (

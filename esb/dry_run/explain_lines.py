@@ -52,7 +52,9 @@ class ExplainLine(Struct, frozen=True):
 
 
 class ExplainWriter(PlanListener):
-    """A listener that writes one or more lines for each event."""
+    """Collects the lines of an explanation in `lines`: one or more for each planning event, with hidden values
+    masked.
+    """
 
     def __init__(self, config: Config, mask: Mask, names: Names = NO_NAMES) -> None:
         self._names = names
@@ -62,7 +64,10 @@ class ExplainWriter(PlanListener):
         self._after_map = False
 
     def _learn(self, *messages: Message) -> None:
-        """Takes over hidden values that only a read or a lookup brings to light."""
+        """Adds the hidden values of these messages to the mask.
+
+        Some values appear only after a read step or a lookup.
+        """
         if self._mask.has_fields:
             self._mask = with_message(self._mask, *messages)
 
@@ -146,6 +151,7 @@ class ExplainWriter(PlanListener):
         return self._add_hidden_row if self._hides_rows(route) else self._add_case
 
     def _hides_rows(self, route: CompiledRoute) -> bool:
+        """Whether the route's routing table compares a hidden field, so that the keys of its rows must not be shown."""
         compared = find_hidden_comparison(self._config, route.spec.name)
         return compared is not None and bool(self._mask.hidden_field_in(compared))
 
@@ -224,7 +230,7 @@ class ExplainWriter(PlanListener):
         self.lines.append(ExplainLine("delivery", target, f"{size}{order}{values}{among}{delay}", True))
 
     def value(self, written: object, text: str) -> str:
-        """A text that was computed by the expression `written`, masked when that names a hidden field."""
+        """Returns a computed text for display. It is masked if its expression, `written`, names a hidden field."""
         hidden = self._mask.hidden_field_in(str(written))
         return self._mask.text(text) if hidden is None else self._mask.alias(hidden, text)
 

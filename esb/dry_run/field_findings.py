@@ -19,7 +19,10 @@ _MAX_FIELDS: Final = 12
 
 
 class FieldFindings:
-    """Collects the bodies that reach each point of a route: one, or one for each part of a split."""
+    """Finds missing and unused fields in the bodies that reach each point of a route, such as a step or a condition.
+
+    A point gets one body, or one for each part of a split message.
+    """
 
     def __init__(self, route: CompiledRoute) -> None:
         self._points = RouteReads(route).points
@@ -29,14 +32,19 @@ class FieldFindings:
         self._named: set[tuple[int, Keys]] = set()
 
     def add(self, key: PointKey, tree: Any, format: str, *, builds: bool = False) -> None:
-        """Adds a body at a point. `builds`: a step has made something new of it, and may have left fields out."""
+        """Records a body that has reached a point. With `builds`, the step there has built a new body from it, and may
+        have left fields out.
+        """
         if key in self._points and isinstance(tree, (Mapping, list)):
             self._trees[key].append(tree)
             self._formats[key] = format
             self._builders.update([key] if builds else ())
 
     def take(self, key: PointKey) -> Iterator[tuple[str, str]]:
-        """The name and the text of each finding at a point. An absent name is given only at its first point."""
+        """Yields the name and the text of each finding at a point.
+
+        A missing field is reported only at its first point.
+        """
         if key not in self._trees:
             return
         point = self._points[key]
@@ -61,7 +69,7 @@ def builds_body(step: CompiledStep) -> bool:
 
 
 def join_paths(paths: Sequence[Keys]) -> str:
-    """The first paths as expressions write them, and the number of the others."""
+    """Lists the first field paths in the syntax of expressions, and counts the others."""
     return join_first([field_path(path) for path in paths], _MAX_FIELDS)
 
 

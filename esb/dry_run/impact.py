@@ -59,8 +59,11 @@ class ComparedMessage(Struct, frozen=True):
 
 
 class DifferenceGroup(Struct):
-    """Messages of a route that differ in the same way; a message is in one group for each of its differences.
-    `details` describe the first one. `fields` are those with different content in any of them."""
+    """Counts the messages of a route that differ in the same way.
+
+    A message is in one group for each of its differences. `details` describe the first message. `fields` names the
+    fields whose content differs in any of the messages.
+    """
 
     route: str
     owner: str
@@ -112,8 +115,10 @@ class Impact(Struct):
 
 
 class RepliesMissing(Exception):
-    """The message still waits for replies to its own requests. It can be compared when it has them. `is_inner`: it is
-    not this message that waits, but one that was made of it."""
+    """Raised when a message cannot be compared yet, because it still waits for replies to its requests.
+
+    With `is_inner`, the waiting message is one that was made from this message.
+    """
 
     def __init__(self, *, is_inner: bool) -> None:
         super().__init__()
@@ -152,7 +157,9 @@ class ImpactComparison:
                 impact.changed += group.count
 
     def add(self, rows: Iterable[OpenMessage], duplicates: Collection[int] = ()) -> None:
-        """Compares some more messages. `duplicates` are the rows of those that were dropped for their key."""
+        """Compares further messages, and adds them to `impact`. `duplicates` are the row IDs of the messages that were
+        dropped as duplicates.
+        """
         for row in rows:
             self.compare(row, is_duplicate=row.row in duplicates)
 
@@ -217,11 +224,15 @@ class ImpactComparison:
         return describe_failures(count_failures(self._after, after) - count_failures(self._before, before))
 
     def left_out(self, reached: Collection[str]) -> list[str]:
-        """The subscribers of changed events and the changed parts that were not reached, each with the reason."""
+        """Lists what the comparison did not cover, each with the reason: subscribers of changed events, and changed
+        parts of the configuration that no message has `reached`.
+        """
         return [*describe_subscribers(self._after.config, reached), *self.touched.left_out(reached)]
 
     def _count_changed_parts(self, before: ReplanResult, after: ReplanResult) -> int:
-        """0 when the parts cannot be paired by their places."""
+        """Counts the parts of a split message whose plans differ. Returns 0 if the two plans have different numbers of
+        parts.
+        """
         old, new = (
             [part for part in side.inner if side.state == "split" and part.route == side.route and not part.tapped]
             for side in (before, after)
@@ -241,6 +252,7 @@ class ImpactComparison:
         total.removed += change.removed
 
     def _count(self, row: OpenMessage, uid: str, shift: PlanDifference, seen: SeenMessages) -> None:
+        """Adds a message to the group of one of its differences."""
         key = (row.route, shift.kind, shift.what)
         group = self._groups.get(key)
         if group is None:
@@ -304,7 +316,7 @@ def compare_newest(comparison: ImpactComparison, stores: Sequence[Path], last: i
 
 
 def newest_messages(stores: Sequence[Path], last: int) -> Mapping[Path, Sequence[tuple[int, str]]]:
-    """Row and route of the newest messages of all stores together."""
+    """Selects the `last` newest messages of all stores together. Returns the row ID and route of each, by store."""
     found: list[tuple[float, Path, int, str]] = []
     for store in stores:
         with open_reader(store, seconds=READ_TIMEOUT_S) as reader:
@@ -330,7 +342,9 @@ def _compare(
 
 
 def plan_to_compare(replanner: Replanner, row: OpenMessage, seen: SeenMessages) -> tuple[ReplanResult, set[Place]]:
-    """The plan of a message, and the places of the steps that it has passed."""
+    """Plans a message for a comparison. Returns the plan, and the places in the configuration of the steps that it has
+    passed.
+    """
     inputs: list[tuple[Place, Message]] = []
     with planning_with(passed_steps=inputs):
         result = replanner.plan(row, seen, to_compare=True)

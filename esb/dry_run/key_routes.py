@@ -1,5 +1,7 @@
-"""Reduces routes to the steps and fields on which the keys at their targets depend. A message with a wrong price passes
-such a route, and its plan shows which article it would have overwritten. Pure functions."""
+"""Reduces routes to the steps and fields that compute the keys which their targets overwrite. Pure functions.
+
+A message with a wrong price passes such a reduced route, and its plan shows which article it would have overwritten.
+"""
 
 from __future__ import annotations
 
@@ -23,8 +25,12 @@ _OPTIONAL: Final = re.compile(r"[.\[]\?|\boptional\.")
 
 
 def reduce_to_keys(config: Config, routes: Sequence[RouteSpec], *, to_all: bool) -> Config:
-    """The configuration of only these routes. With `to_all` it has no cases and filters, which may read the wrong
-    value: each message goes to all recipients."""
+    """Returns a configuration with only these routes, reduced to the steps and fields that the keys at their targets
+    need.
+
+    With `to_all` it has no cases and filters, because they may read the wrong value. Each message then goes to all
+    recipients.
+    """
     reduction = _Reduction(config, to_all)
     while True:
         known = len(reduction.words)
@@ -34,7 +40,11 @@ def reduce_to_keys(config: Config, routes: Sequence[RouteSpec], *, to_all: bool)
 
 
 class _Reduction:
-    """A field stays if its name is among the `words` of all that has stayed. That may be more than the keys need."""
+    """Removes the steps and map fields that no key depends on.
+
+    A field stays if its name is among the `words` of the expressions that have stayed. That may be more than the keys
+    need.
+    """
 
     def __init__(self, config: Config, to_all: bool) -> None:
         self._config = config
@@ -44,6 +54,7 @@ class _Reduction:
         self.words = {"rows", "body"}
 
     def reduce(self, routes: Sequence[RouteSpec]) -> Config:
+        """Reduces the routes once. A round may add `words`, so the caller repeats it until they stay the same."""
         config = self._config
         names = {to.name for route in routes for to in route.recipients} & config.targets.keys()
         targets = {name: self._reduce_target(config.targets[name]) for name in names}
@@ -95,8 +106,11 @@ class _Reduction:
         return reduced
 
     def _reduce_entries(self, entries: Sequence[MapEntry]) -> Iterator[MapEntry]:
-        """A row must still show its columns, so they get a constant. Only its own value shows whether an optional
-        field is there; with `to_all` it counts as present."""
+        """Yields the entries of a map that the keys need.
+
+        If a key depends on the columns of a row, the other fields stay with a constant value. Only its own value shows
+        whether an optional field is present. With `to_all` it counts as present.
+        """
         for entry in entries:
             if entry.role == "copy" or self._is_named(entry.path[-1]):
                 yield entry
@@ -108,10 +122,12 @@ class _Reduction:
         self.words.update(_split_words(" ".join(filter(None, texts))))
 
     def _is_named(self, path: str) -> bool:
+        """Whether the last name of a field path is among the `words` that the keys may need."""
         return self.words.issuperset(_split_words(path.rpartition(".")[2]))
 
 
 def _list_code(spec: StepSpec | TargetSpec) -> list[str]:
+    """Lists the expressions and templates in the options of a step or target."""
     return [value for _, value in leaves(spec.options) if isinstance(value, (Expression, Template))]
 
 

@@ -130,7 +130,7 @@ class Replanner:
         self.watchdog = watchdog
 
     def tree(self, body: bytes, media: str) -> Any:
-        """The tree of a delivered body, for comparison field by field; None for a format without fields."""
+        """Parses a delivered body as XML or JSON, for a comparison field by field. Returns None if that fails."""
         try:
             codec = self._codecs("xml", {}) if "xml" in media else self.json
             return codec.decode(body).tree
@@ -138,7 +138,7 @@ class Replanner:
             return None
 
     def fields(self, body: bytes, media: str) -> Any:
-        """Like `tree`, and the rows of CSV."""
+        """Parses a delivered body as CSV, XML or JSON, by its media type. Returns None if that fails."""
         if "csv" not in media:
             return self.tree(body, media)
         try:
@@ -226,6 +226,9 @@ class _Continuation(Struct, frozen=True):
     to_compare: bool
 
     def result(self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None = None) -> ReplanResult:
+        """Continues the plan of a message to its end. For a comparison, the result also has its outputs, keys and
+        group.
+        """
         result = self._continue(new, key, data, row)
         if not self.to_compare:
             return replace(result, record=new)
@@ -245,7 +248,10 @@ class _Continuation(Struct, frozen=True):
         )
 
     def _group_of(self, new: NewMessage, row: OpenMessage | None) -> str | None:
-        """A message is aggregated alone here, so only its key shows that it would join other messages."""
+        """Returns the key of the group that the message would join in an aggregating step, or None.
+
+        A dry run aggregates each message alone, so only this key shows that it would join other messages.
+        """
         if Stage.parse(new.stage).kind not in ("fold", "fold-here"):
             return None
         planner = self.planners[new.route]
@@ -287,7 +293,7 @@ class _Continuation(Struct, frozen=True):
         )
 
     def _made_results(self, made: Iterable[NewMessage]) -> list[ReplanResult]:
-        """The plans of messages that were made of this one, without a listener."""
+        """Plans the messages that were made from this one. The listener gets no events of them."""
         quiet = replace(self, listener=None, each=None)
         return [quiet.result(item, item.once, item.body.data or b"") for item in made]
 
@@ -335,7 +341,9 @@ class _Continuation(Struct, frozen=True):
         )
 
     def _aggregate_parts(self, parts: Sequence[NewMessage]) -> list[ReplanResult]:
-        """The plans of messages that are aggregated from these parts. A held part holds them all."""
+        """Aggregates the parts of a split message, and plans the resulting messages. There are none if any part is
+        held.
+        """
         if any(part.state in HELD_STATES for part in parts):
             return []
         rows = [row for row in map(self._after_requests, parts) if row is not None and row.stage]
@@ -344,7 +352,7 @@ class _Continuation(Struct, frozen=True):
         )
 
     def _after_requests(self, part: NewMessage) -> OpenMessage | None:
-        """A part behind its steps with requests; None when a reply is not known."""
+        """Plans a part through its steps with requests, and returns it. Returns None when a reply is not known."""
         row = as_stored(part, None)
         while Stage.parse(row.stage).kind == "remote":
             found = replay_requests(self.planners[row.route], row, self._replies([]), self.json, None)
@@ -354,7 +362,11 @@ class _Continuation(Struct, frozen=True):
         return row
 
     def _split(self, new: NewMessage, row: OpenMessage | None) -> tuple[list[ReplanResult], MessageError | None, bool]:
-        """The plans of the first chunk of parts, the error that ends the input, and whether there are more parts."""
+        """Splits a message and plans its parts.
+
+        Returns the plans, the error that ended the input, and whether there are more parts. Without `each`, only the
+        first chunk of parts is planned. With it, `each` gets the parts, and only aggregated messages are returned.
+        """
         cut = PartReader(self.planners[new.route], as_stored(new, row), self.json, self.watchdog, self.listener)
         error = cut.start(0)
         finished = False
@@ -408,7 +420,7 @@ async def open_replanner(
 async def open_watched_replanner(
     config: Config, registry: Registry, clock: Clock, only: Collection[str] | None = None
 ) -> AsyncIterator[Replanner]:
-    """Like `open_replanner`, with a watchdog of its own."""
+    """Opens a `Replanner` for the duration of the block, with its own watchdog for the time limit of steps."""
     watchdog = Watchdog(float(config.bus.step_timeout))
     with watchdog.watching():
         async with open_replanner(config, registry, clock, watchdog, only) as replanner:

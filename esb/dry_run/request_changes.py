@@ -20,7 +20,7 @@ class RequestChange(Struct, frozen=True):
     values: Sequence[Mapping[str, str]]
 
     def describe(self, read: TreeReader, mask: Mask) -> tuple[str, ...]:
-        """The changed lines of each field, and the changes of the body."""
+        """Describes the change as lines of text: the changed lines of each field, then the changes of the body."""
         for values in self.values:
             mask = mask.with_placeholders(values)
         lines: list[str] = []
@@ -39,7 +39,10 @@ class RequestChange(Struct, frozen=True):
         return tuple(lines) or ("another request",)
 
     def _hide(self, text: bytes, mask: Mask) -> bytes:
-        """A mask alone does not find a value that is short, or within a word."""
+        """Replaces the values of hidden placeholders in a text with their aliases.
+
+        The mask alone does not find a value that is short, or within a word.
+        """
         pairs = {pair for values in self.values for pair in values.items()}
         for expression, value in sorted(pairs, key=lambda pair: -len(pair[1])):
             field = mask.hidden_field_in(expression)
@@ -51,7 +54,7 @@ class RequestChange(Struct, frozen=True):
 def find_request_change(
     old: BuiltRequest | None, new: BuiltRequest | None, *values: Mapping[str, str]
 ) -> RequestChange | None:
-    """None when the requests are equal, or one is not known."""
+    """Returns the change between two built requests. Returns None if they are equal, or if one is not known."""
     if old is None or new is None or old.compared == new.compared:
         return None
     return RequestChange(old, new, values)

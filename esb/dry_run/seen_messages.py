@@ -1,4 +1,7 @@
-"""Finds the hidden values of a message by its planning: only the steps can open every body and lookup."""
+"""Collects the versions of a message during its planning, to find its hidden values.
+
+Only the steps can open every body and lookup.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from esb.message.message import Message
 
 
 class SeenMessages(PlanListener):
-    """Keeps a message as each step has left it."""
+    """Collects a message before and after each step, so that its hidden values can be masked."""
 
     def __init__(self) -> None:
         self._messages: list[Message] = []

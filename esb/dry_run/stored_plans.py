@@ -66,7 +66,10 @@ class StoredPlans:
         self.left_out: list[str] = []
 
     def pair(self, row: OpenMessage) -> Pair:
-        """Two times None when the message cannot be compared. Raises as `Replanner.plan` does."""
+        """Returns the stored result of a message and its new plan, or `(None, None)` if they cannot be compared.
+
+        Raises the errors of `Replanner.plan`.
+        """
         # A stored failure shows that the source could not refuse the message.
         end = self._read_end(row) if row.made == "source" else None
         cannot_refuse = end is not None and end.is_held
@@ -77,7 +80,10 @@ class StoredPlans:
         return _END.read(self._db.execute(f"SELECT {_END} FROM message m WHERE id = ?", (row.row,)).fetchone())
 
     def _pair(self, row: OpenMessage, plans: Sequence[ReplanResult | None]) -> Iterator[Pair]:
-        """A part of many rows has a plan for each row. Any other message has one."""
+        """Pairs the stored result of a message with each of its new plans, or adds to `left_out` why it cannot.
+
+        A part of many rows has a plan for each row. Any other message has one plan.
+        """
         end = self._read_end(row)
         sent = [_DELIVERY.read(cells) for cells in self._db.execute(_DELIVERIES, (row.row,)).fetchall()]
         if why := _why_not_stored(row, end, sent):
@@ -116,6 +122,7 @@ class StoredPlans:
         return item.data or b"" if item.file is None else self._file(item.file).read()
 
     def _why_incomparable(self, old: ReplanResult, new: ReplanResult) -> str:
+        """Returns the reason why a stored result cannot be compared with a new plan, or "" if it can."""
         is_aggregated = new.group is not None or (new.state == "gathered" and old.deliveries)
         if is_aggregated and not (new.deliveries and old.deliveries):
             return "the result of a gather or resequence depends on other messages"
@@ -132,7 +139,9 @@ class StoredPlans:
         return self._planners[plan.route].route.rejoin_index() is not None
 
     def _complete(self, row: OpenMessage, sent: Sequence[Any], old: ReplanResult, new: ReplanResult | None) -> Pair:
-        """Adds the requests, the reply and the messages that were made of this one."""
+        """Completes both sides of a pair with their requests, their reply, and the messages that were made from
+        them.
+        """
         inner = list(self._pair_inner(row, new))
         old_outputs, new_outputs = self._pair_outputs(row, sent, new)
         old = replace(old, inner=tuple(item for item, _ in inner if item), outputs=old_outputs)
@@ -162,7 +171,10 @@ class StoredPlans:
                 yield item
 
     def _pair_inner(self, row: OpenMessage, new: ReplanResult | None) -> Iterator[Pair]:
-        """Pairs parts by their number, and other messages by their route and their order."""
+        """Pairs the stored and the newly planned messages that were made from a message.
+
+        Parts are paired by their number, and other messages by their route and their order.
+        """
         planned, is_cut = (new.inner, new.cut) if new is not None else ((), False)
         parts = {item.decision.part[0]: item for item in planned if item.made == "part" and item.decision.part}
         last = len(parts) + (0 if is_cut else MAX_CHUNK_PARTS)
@@ -204,8 +216,12 @@ class StoredPlans:
         return _comparable(self._plan(messages_with_answers(self._db, [row.row], self._file)[0]))
 
     def _pair_outputs(self, row: OpenMessage, sent: Sequence[Any], new: ReplanResult | None) -> tuple[Outputs, Outputs]:
-        """The event, the requests and the reply of each side. A request without a delivery was answered from a cache,
-        and an undo request of a saga that has succeeded was never made."""
+        """Returns the stored and the new outputs of a message that can be compared: its event, its requests and its
+        reply.
+
+        Two kinds of new requests are left out, because the store has no delivery for them: a request that was answered
+        from a cache, and an undo request of a saga that has succeeded.
+        """
         outputs = () if new is None else new.outputs
         if row.made == "event":
             event = NewDelivery(target=row.route, order_key=row.source.get("key"), headers=row.headers)
@@ -230,7 +246,9 @@ class StoredPlans:
         return Output("undo" if UNDOES_HEADER in (own or ()) else "request", request, self._read_content(item))
 
     def _pair_replies(self, row: OpenMessage, new: ReplanResult | None) -> tuple[Outputs, Outputs]:
-        """The reply to the sender. The reply of a called route shows in the results of its caller."""
+        """Returns the stored and the new reply to the sender. The reply of a called route is left out, because it shows
+        in the results of its caller.
+        """
         plans = with_successors(new) if new is not None and row.made == "source" else ()
         given = [item for plan in plans for item in plan.outputs if item.reply and item.reply.to is None]
         stored = read_sender_answer(self._db, row.row) if given else None
@@ -260,8 +278,10 @@ def _why_not_stored(row: OpenMessage, end: Any, sent: Sequence[Any]) -> str:
 
 
 def _planned_state(row: OpenMessage, end: Any, deliveries: Sequence[NewDelivery]) -> str:
-    """The state that the steps gave a message. Its deliveries change that later, and so does the caller that takes over
-    its failure."""
+    """Returns the state that a message had right after its planning.
+
+    The stored state may differ: deliveries change it later, and so does a caller that takes over the failure.
+    """
     if row.made == "call" and end.state == "superseded" and end.reason:
         return "quarantined"
     return str(end.state) if end.is_held or not deliveries else "open"
@@ -284,8 +304,10 @@ def _delivery_of(item: Any) -> NewDelivery:
 
 
 def _distinct(requests: Iterable[Output], with_headers: Collection[str]) -> Iterable[Output]:
-    """Each request once, since a repeat is stored as a further request. It keeps its address and its body, and its
-    headers if the store has them for its target."""
+    """Removes repeated requests, since the store has each repeat as a further request.
+
+    A request keeps only its address and its body. It also keeps its headers if its target is in `with_headers`.
+    """
     found = {}
     for item in requests:
         target = item.delivery.target

@@ -59,14 +59,19 @@ def count_failures(replanner: Replanner, published: ReplanResult) -> Failures:
 
 
 def describe_failures(failures: Failures) -> Iterator[PlanDifference]:
-    """One difference for each failure. It shows no values: the reader may have no right to see that route."""
+    """Yields a difference for each failure of a subscriber. It shows no values, because the reader may have no right to
+    see that route.
+    """
     for route, end in failures:
         where = f"in route {route} behind a topic"
         yield PlanDifference("fails", f"{end} {where}", f"fail {where} and {end.describe()}")
 
 
 def _plan_subscribers(replanner: Replanner, published: ReplanResult, passed: Collection[str]) -> Iterator[ReplanResult]:
-    """Yields the plans behind the events of a plan. The routes that were `passed` end a circle."""
+    """Yields the plans of the routes that subscribe to the events of a plan, also through further topics.
+
+    Routes that were `passed` already are skipped, so that a circle ends.
+    """
     for message in _list_messages(replanner.config, published):
         if message.route in passed:
             continue

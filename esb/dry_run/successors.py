@@ -31,7 +31,9 @@ def routes_with_successors(replanner: Replanner) -> set[str]:
 
 
 def read_successors(db: sqlite3.Connection, routes: Collection[str], after: int, limit: int) -> list[int]:
-    """The newest rows behind the row `after` that may be successors in these routes."""
+    """Returns the newest row IDs above `after` of messages in these routes that may be responses, copies of dead
+    letters or results of aggregations.
+    """
     return [row for (row,) in db.execute(_NEWEST, (after, json.dumps(sorted(routes)), limit))] if routes else []
 
 

@@ -76,8 +76,11 @@ _SETTING_SECTIONS: Final = {
 
 
 class Part(Struct, frozen=True):
-    """A touched part. A plan of the new configuration reaches it with the mark `new`, one of the old with `old`.
-    `within` is the route or case around it."""
+    """A part of the configuration that a change touches, such as a step or a target.
+
+    A plan of the new configuration reaches it with the mark `new`, and a plan of the old one with `old`. `within` names
+    the route or case around it. `why` is shown if no compared message has reached it.
+    """
 
     name: str
     why: str = _UNREACHED
@@ -87,7 +90,10 @@ class Part(Struct, frozen=True):
 
 
 class TouchedParts:
-    """The parts that a change touches. `files` are the changed files beside the configuration."""
+    """Finds the parts of a configuration that a change touches, and which of them a comparison has not covered.
+
+    `files` are the changed files beside the configuration.
+    """
 
     def __init__(self, before: Config, after: Config, files: Collection[str] = ()) -> None:
         self._before = before
@@ -100,12 +106,17 @@ class TouchedParts:
         self._by_new = [(part.new, part.name) for part in self._parts.values() if part.new]
 
     def reached_by(self, old: Collection[Place], new: Collection[Place]) -> set[str]:
-        """The names of the parts that a message with these marks has reached."""
+        """Returns the names of the touched parts that a message has reached, from the marks of its old and its new
+        plan.
+        """
         found = {self._by_old[mark] for mark in old if mark in self._by_old}
         return found | {name for mark, name in self._by_new if mark in new}
 
     def left_out(self, reached: Collection[str] = ()) -> list[str]:
-        """The other parts with their reasons. One that no message has reached stands for those within it."""
+        """Lists the touched parts that are not among the `reached` ones, each with the reason.
+
+        A part within a listed part is not listed itself.
+        """
         left = {name: part for name, part in reversed(self._parts.items()) if name not in reached}
         return [f"{name}: {part.why}" for name, part in left.items() if part.within not in left]
 
@@ -173,7 +184,10 @@ class TouchedParts:
             yield Part(f"{owner}, the times of its requests", _SETTING)
 
     def _touched(self, old: Sequence[T], new: Sequence[T]) -> tuple[list[T], list[T]]:
-        """The items of the new list that are new, have moved or use a changed name; and those that it lacks."""
+        """Compares two lists of steps, cases or recipients.
+
+        Returns the items that are new, have moved or use a changed name, and the items that were removed.
+        """
         if old == new:
             return [item for item in new if self._uses_changed(item)], []
         was = _numbered(old)
@@ -191,7 +205,11 @@ class TouchedParts:
 
 
 def marks_of(result: ReplanResult, steps: Iterable[Place]) -> set[Place]:
-    """The marks that a plan leaves. `steps` are the places of the steps that it has passed."""
+    """Returns the places of the configuration that a plan has used: routes, steps, cases, recipients, targets and
+    outcomes.
+
+    `steps` are the places of the steps that it has passed.
+    """
     marks = set(steps)
     for plan in result.with_inner():
         route = ("route", plan.route)
@@ -220,14 +238,14 @@ def _steps_of(route: RouteSpec) -> list[StepSpec]:
 
 
 def _name_of_step(owner: str, step: StepSpec) -> str:
-    """Says "route orders, step set (cases 2, do 1)"."""
+    """Names a step for the output, such as "route orders, step set (cases 2, do 1)"."""
     place = step.place[2:] if " ".join(map(str, step.place[:2])) == owner else step.place
     words = (f" {item + 1}," if isinstance(item, int) else f" {item}" for item in place)
     return f"{owner}, step {step.component.name} ({''.join(words).strip(' ,')})"
 
 
 def _times(steps: Iterable[StepSpec]) -> list[float]:
-    """The times of steps with requests, such as that of a cache."""
+    """Lists the durations in the options of steps with requests, such as the lifetime of a cache."""
     values = (value for step in steps if step.callees for _, value in leaves(step.options, all_fields=True))
     return [value for value in values if isinstance(value, Duration)]
 
@@ -238,7 +256,9 @@ def _expression_options(target: TargetSpec) -> list[str]:
 
 
 def _target_keys(old: TargetSpec, new: TargetSpec) -> set[str]:
-    """The keys that differ. "template" stands for those that `PlanComparison` reports for each delivery."""
+    """Returns the keys in which two versions of a target differ. "template" stands for the options that
+    `PlanComparison` reports for each delivery.
+    """
     keys = set(_differing(old, new)) - {"options", "component", "has_default_concurrency"}
     if type(old.options) is not type(new.options):
         return keys | {new.component.name}
@@ -283,7 +303,10 @@ def _name_of_file(file: str) -> str:
 
 
 def _changed_names(before: Config, after: Config, files: Iterable[str]) -> re.Pattern[str] | None:
-    """Matches the names whose meaning has changed, also those of maps, decisions and files that use such a name."""
+    """Returns a pattern for the names of changed variables, maps, tables and files, or None if none has changed.
+
+    It also matches the names of maps, decision tables and files that use such a name.
+    """
     names = {re.escape(name) for name in files if name}
     for section in ("var", "maps", "lookups", "decisions", "namespaces", "secrets", "holiday_files"):
         old = getattr(before, section)
@@ -313,12 +336,12 @@ def _pattern(names: Iterable[str]) -> re.Pattern[str]:
 
 
 def _names(value: object, pattern: re.Pattern[str]) -> bool:
-    """Whether a text within the value has a match."""
+    """Whether the pattern is found in any text within the value."""
     return any(isinstance(item, str) and pattern.search(item) for _, item in _values(value))
 
 
 def _numbered(items: Sequence[T]) -> dict[Hashable, T]:
-    """The items by their content, and their number among equal ones."""
+    """Indexes items by the digest of their content and by their number among equal items."""
     found: dict[Hashable, T] = {}
     seen = Counter[bytes]()
     for item in items:
@@ -328,6 +351,7 @@ def _numbered(items: Sequence[T]) -> dict[Hashable, T]:
 
 
 def _differing(old: Struct, new: Struct) -> Iterator[str]:
+    """Yields the names of the fields in which two sections differ, apart from places and remarks."""
     for name in new.__struct_fields__:
         was = getattr(old, name)
         now = getattr(new, name)
@@ -349,7 +373,9 @@ def _is_section(value: Struct) -> bool:
 
 
 def _values(value: Any, path: Place = ()) -> Iterator[tuple[Place, object]]:
-    """Like `leaves`, without the places and remarks of the configuration's own sections."""
+    """Yields each value within a part of the configuration with its path, apart from the places and remarks of
+    sections.
+    """
     if isinstance(value, ComponentSpec):
         yield (*path, value.component.name), None
     if isinstance(value, Struct) and _is_section(value):

@@ -39,7 +39,7 @@ _GLOSSARY_ROW: Final = re.compile(r"^\| (?!our word|---)([^|]+)\|([^|]*)\|", re.
 
 
 class Entry(Struct, frozen=True, dict=True):
-    """A section."""
+    """A section of the manual in the search index, with the word stems of its title, heading, keywords and text."""
 
     path: str
     anchor: str
@@ -64,6 +64,8 @@ class Entry(Struct, frozen=True, dict=True):
 
 
 class Index(Struct, frozen=True):
+    """The search index of the manual: all its sections, and the synonyms from the glossary."""
+
     entries: list[Entry]
     synonyms: Mapping[str, list[str]]
     """The stems of a usual word or phrase, and those of the manual's words for it."""
@@ -71,7 +73,9 @@ class Index(Struct, frozen=True):
 
 @cache
 def build_index(manual: Path) -> Index:
-    """Reads all pages. This is quick enough for a command, so no stored index can become stale."""
+    """Builds the search index from all pages of the manual. This is quick enough for a command, so no index is stored
+    that could become stale.
+    """
     pages = {path.relative_to(manual).as_posix(): path.read_text("utf-8") for path in sorted(manual.rglob("*.md"))}
     summaries = {
         posixpath.join(posixpath.dirname(path), target): label + strip_markup(rest)
@@ -87,7 +91,7 @@ def build_index(manual: Path) -> Index:
 
 
 def read_synonyms(glossary: str) -> dict[str, list[str]]:
-    """Each word of a row of the glossary leads to the words of its first column."""
+    """Reads the synonyms from the glossary. Each word of a row maps to the words of the row's first column."""
     synonyms: dict[str, list[str]] = {}
     for first, second in _GLOSSARY_ROW.findall(glossary):
         ours = _list_phrases(_REMARK.sub("", first))
@@ -125,6 +129,7 @@ def _list_entries(path: str, markdown: str, summary: str, keywords: Mapping[str,
 
 
 def _find_names(path: str, section: Section) -> dict[str, int]:
+    """Returns the keys, functions, commands and codes that a section of the reference defines, each with its rank."""
     cells = " ".join(_FIRST_CELL.findall(section.markdown))
     functions = _FUNCTION.findall(section.markdown.partition("\n|")[2] if path == FUNCTIONS else cells)
     in_heading = [*_NAME.findall(section.heading), *map("".join, _COMMAND_CODE_OR_CLASS.findall(section.title))]

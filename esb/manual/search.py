@@ -20,7 +20,7 @@ from esb.manual.stems import join_stems
 
 
 class Ranking(Struct, frozen=True):
-    """The numbers of the ranking. The site gets them with the index."""
+    """The weights and limits of the search's ranking. The site gets them with the index."""
 
     heading: float = 3.0
     """A word in the heading counts as so many in the text. Likewise `keyword`, `title` and `summary`."""
@@ -56,14 +56,14 @@ SENTENCE_END: Final = r"\n|(?<=[a-z)]\.) (?=[A-Z]|esb)"
 
 
 class Hit(Struct, frozen=True):
-    """The best section of a page, and its best line."""
+    """A result of a search: the best section of a page, and the line of it to show."""
 
     entry: Entry
     line: str
 
 
 def search_manual(index: Index, text: str, max_hits: int = RANKING.max_hits) -> list[Hit]:
-    """The best pages for any of the words."""
+    """Searches the manual for any of the words in `text`. Returns the best pages, each with its best section."""
     words = join_stems(text.lower()).split()[: RANKING.max_words]
     choices = _list_choices(index, words)
     scores = [round(score * 1e6) for score in _score_entries(index.entries, words, choices)]  # equal in both languages
@@ -74,7 +74,10 @@ def search_manual(index: Index, text: str, max_hits: int = RANKING.max_hits) -> 
 
 
 def _find_name(entries: Sequence[Entry], text: str) -> str:
-    """The whole text if the reference defines it, or else the first name in it. Empty if there is none."""
+    """Returns the key, function, command or code that a query names, or "" if there is none.
+
+    That is the whole query if the reference defines it, or else the first defined name in it.
+    """
     whole = re.sub(AROUND_NAME, "", " ".join(text.lower().split()))
     names = [whole, *re.findall(NAME_AMONG_WORDS, whole, re.ASCII)]
     return next((name for name in names if any(name in entry.names for entry in entries)), "")
@@ -111,8 +114,11 @@ def _weigh(entry: Entry, typed: str) -> float:
 
 
 def _score_word(entries: Sequence[Entry], sizes: Counter[str], choice: Sequence[str]) -> dict[int, float]:
-    """A word scores by its best choice. A synonym is never worth more than the typed word, and it is worth less if the
-    manual itself uses that word often."""
+    """Scores the sections for one typed word and its synonyms. Returns the best score by the index of the section.
+
+    A synonym is never worth more than the typed word, and it is worth less if the manual itself uses the typed word
+    often.
+    """
     typed, *synonyms = choice
     limit, strengths = _measure(entries, sizes, typed)
     best = {n: limit * strength for n, strength in strengths.items()}
@@ -139,6 +145,7 @@ def _measure(entries: Sequence[Entry], sizes: Counter[str], phrase: str) -> tupl
 
 
 def _strength(entry: Entry, phrase: str) -> float:
+    """Rates from 0 to 1 how strongly a section is about a phrase."""
     count = (
         entry.text_stems.count(phrase) / (RANKING.shortest + len(entry.text_stems) / RANKING.usual_length)
         + RANKING.heading * (phrase in entry.heading_stems)
@@ -154,8 +161,10 @@ def _rarity(sections: int, found: int) -> float:
 
 
 def _place_definition(entries: Sequence[Entry], ranked: Sequence[Entry], name: str) -> list[Entry]:
-    """The first section of each page. The definition of an exact name comes first, unless the best hit is a task with
-    this name in its heading."""
+    """Keeps the best section of each page, and moves the section that defines `name` to the front.
+
+    If the best hit is a task with this name in its heading, that hit stays first.
+    """
     defining = [entry for entry in (*ranked, *entries) if name in entry.names]
     best = max(defining, key=lambda entry: entry.names[name], default=None)
     task = [entry for entry in ranked[:1] if entry.weight == 1 and join_stems(name) in entry.heading_stems]
@@ -163,7 +172,11 @@ def _place_definition(entries: Sequence[Entry], ranked: Sequence[Entry], name: s
 
 
 def _find_line(entry: Entry, name: str, choices: Sequence[Sequence[str]]) -> str:
-    """The row that defines the name, the first sentence below its heading, or the sentence with the most words."""
+    """Selects the line of a section that its hit shows.
+
+    That is the row that defines the name, the first sentence below the name's heading, or the sentence with the most
+    typed words.
+    """
     text = plain_text(entry.markdown)
     rank = entry.names.get(name, 0)
     rows = [row for row in text.split("\n") if name in row.lower()] if 0 < rank < IN_HEADING else []

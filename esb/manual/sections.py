@@ -52,7 +52,10 @@ def next_anchor(heading: str, seen: Counter[str]) -> str:
 
 
 def resolve_anchor(sections: Sequence[Section], anchor: str) -> str:
-    """The anchor of the heading below `<a id="ANCHOR">`, or else `anchor`. A renamed heading keeps its links so."""
+    """Returns the present anchor of a heading that an old anchor refers to, or else `anchor` itself.
+
+    A renamed heading keeps its links through a line `<a id="ANCHOR">` above it.
+    """
     for previous, section in pairwise(sections):
         if previous.markdown.rstrip().endswith(f'<a id="{anchor}"></a>'):
             return section.anchor

@@ -46,7 +46,9 @@ def _parse_version(text: str) -> Version:
 
 
 def list_upgrade_notes(page: str, config: Config, since: Version) -> Iterator[UpgradeNote]:
-    """The rows for this configuration, in the sections from this version on."""
+    """Yields the rows of the upgrade page that apply to a configuration, from the sections of version `since` and
+    later.
+    """
     settings = list(leaves({name: value for name, value in config.raw_values.items() if name != "test"}))
     for section in split_sections(page):
         if section.level == 1 or _parse_version(section.title) < since:
@@ -71,7 +73,9 @@ SEARCHES: Final[Mapping[str, Callable[[Config], list[str]]]] = {"@otherwise": _f
 
 
 def _find_setting(word: str, settings: Sequence[Setting]) -> list[str]:
-    """The path of the first setting that fits an alternative of the word. The list is empty if none fits."""
+    """Returns the path of the first setting that meets one word of a row's condition, as a list. The list is empty if
+    none does.
+    """
     for alternative in word.split(","):
         keys, _, text = alternative.partition("=")
         for path, value in settings:

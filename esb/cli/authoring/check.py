@@ -28,6 +28,8 @@ from esb.plugin.registry import Registry, load_plugins
 
 
 class CheckedProblem(TypedDict):
+    """An error or a warning in the output of `esb check --json`."""
+
     file: str | None
     line: int | None
     column: int | None
@@ -87,7 +89,9 @@ def check(named: Path | None, file: Path | None, as_json: bool, code: str | None
 
 
 def check_config(file: Path, registry: Registry) -> tuple[Config | None, list[Problem], list[Problem]]:
-    """The configuration, its problems, and the problems that it waives."""
+    """Runs all checks of `esb check`. Returns the configuration (None if it cannot be loaded), its problems, and its
+    waived problems.
+    """
     config, problems = load_with_problems(file, registry, {})
     if config is None:
         return None, problems, []

@@ -25,6 +25,8 @@ _NAMED_SCHEMA: Final = re.compile(r"""["'](?:contracts/)?([^"']+\.wsdl#[^"']+|[^
 
 
 class ContractRow(TypedDict):
+    """A contract with its versions, as `esb contracts list` prints it."""
+
     name: str
     versions: list[str]
 
@@ -41,8 +43,11 @@ def _open_contracts(file: Path | None) -> ContractFolder:
 
 
 def _schemas_in_use(file: Path | None) -> list[str]:
-    """The named elements of a WSDL, which may have thousands, and the named schema files without a version.
-    The texts are searched, since the configuration may be invalid."""
+    """Lists the WSDL elements and the schema files without a version that the configuration names.
+
+    A WSDL may have thousands of other elements. The texts of the files are searched, since the configuration may be
+    invalid.
+    """
     main = find_config(file, os.environ)
     lines = (line for path in (main, *included_files(main)) for line in path.read_text("utf-8", "replace").splitlines())
     names = {name for line in lines if not line.lstrip().startswith("#") for name in _NAMED_SCHEMA.findall(line)}

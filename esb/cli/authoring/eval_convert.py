@@ -1,4 +1,4 @@
-"""`eval convert`: evaluates expressions and converts files, without a bus."""
+"""`esb eval` and `esb convert`: evaluate expressions and convert files, without a bus."""
 
 from __future__ import annotations
 
@@ -45,8 +45,11 @@ from esb.plugin.registry import load_plugins
 
 
 def _create_services(file: Path | None) -> BusServices:
-    """The services for components, from the named configuration. Without one: the defaults, with the plugins, the
-    format and the time zone of the configuration that other commands would find."""
+    """Creates the services that codecs and expressions need, from the named configuration.
+
+    Without a file it uses the defaults, with the plugins, the format and the time zone of the configuration that other
+    commands would find.
+    """
     if file is not None:
         config, registry = load_config(file)
         return BusServices(config, registry, SystemClock())

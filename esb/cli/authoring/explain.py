@@ -129,7 +129,7 @@ def _list_routes(file: Path | None) -> Collection[str]:
 
 
 def _print_explanation(response: ExplanationJson, as_json: bool) -> int:
-    """Returns the exit code."""
+    """Prints an explanation, and returns the exit code: 1 if the message is refused, else 0."""
     print_response(response, as_json, _print_with_steps)
     return 1 if response["state"] == "refused" else 0
 

@@ -28,8 +28,10 @@ def library() -> None:
 
 
 def _read_items(file: Path | None, names: Sequence[str]) -> tuple[SharedLibrary, list[SharedFile]]:
-    """The items with these names or patterns. It also works for a configuration that is invalid because they are
-    missing."""
+    """Opens the shared library, and returns it with the files that match these names or patterns.
+
+    This also works for a configuration that is invalid because these files are missing.
+    """
     with as_command_errors():
         path = find_config(file, os.environ)
         folders = library_folders(path)

@@ -103,7 +103,7 @@ def _show(what: str, body: bytes) -> None:
 
 
 def _local_port(spec: TargetSpec) -> int:
-    """The port of this machine in the target's address."""
+    """Returns the port in a target's address. Ends with 2 unless the address is on this machine."""
     match = LOCAL_ADDRESS.search(str(spec.main_value))
     if match is None:
         raise CommandError(

@@ -33,7 +33,9 @@ _TEMPLATE_PACKAGE = "esb_templates"
 
 
 class NewCommand(click.Command):
-    """`esb new TEMPLATE`, whose first word can also be the verb of a feature, such as `map`."""
+    """The command `esb new TEMPLATE`. If its first word is a subcommand of a feature, such as `map`, that subcommand
+    runs instead.
+    """
 
     @property
     def verbs(self) -> dict[str, click.Command]:

@@ -47,7 +47,9 @@ def list_plugins(file: Path | None, as_json: bool) -> None:
 
 
 def _load_without_config(file: Path | None) -> Registry:
-    """The plugins of an invalid configuration. Where none is named or found, the shipped and the installed ones."""
+    """Loads the plugins of a configuration that may be invalid. If no configuration is named or found, loads the
+    shipped and the installed plugins.
+    """
     try:
         return load_config_plugins(find_config(file, os.environ))
     except ConfigError as error:

@@ -91,6 +91,7 @@ def _resolve(config: Config, name: str) -> tuple[Literal["route", "target"], str
 
 
 def _wait_for(config: Config, kind: str, name: str, count: int) -> list[Recorded]:
+    """Waits until a route or target has `count` new messages, or until Ctrl-C, and returns the messages."""
     since = time.time()
     print_line(f"waiting for {counted(count, 'message')}; Ctrl-C records the ones so far", err=True)
     with suppress(KeyboardInterrupt):
@@ -119,7 +120,9 @@ async def _anonymize(
     anonymizer: Anonymizer,
     as_text: bool,
 ) -> list[Recorded]:
-    """The messages whose personal data could be replaced. The others are counted with their reasons."""
+    """Replaces the personal data in recorded messages, and returns them. Messages for which that fails are left out,
+    and their number is printed with the reason.
+    """
     messages: list[Recorded] = []
     left_out: Counter[str] = Counter()
     async with BusServices(config, registry, SystemClock()) as services:

@@ -1,4 +1,4 @@
-"""`render graph`: prints the effective configuration, or its systems and routes as a graph."""
+"""`esb render` and `esb graph`: print the effective configuration, or its systems and routes as a graph."""
 
 from __future__ import annotations
 

@@ -22,6 +22,8 @@ from esb.plugin.context import Auth
 
 
 class Row(TypedDict):
+    """A schema in the output of `esb schemas`."""
+
     id: int | None
     subject: str
     version: int | None
@@ -29,7 +31,7 @@ class Row(TypedDict):
 
 
 def _open_login(file: Path | None, name: str) -> Auth:
-    """An `[auth.NAME]` of the configuration."""
+    """Opens the login `[auth.NAME]` of the configuration for a schema registry."""
     config, plugins = load_config(file)
     try:
         return BusServices(config, plugins, SystemClock()).open_registry_login(name)

@@ -43,8 +43,11 @@ class BodyWithFields(BodyJson):
 def print_target_output(
     config: Config, registry: Registry, spec: TestSpec, body: bytes, target: str, *, as_json: bool
 ) -> int:
-    """Prints the bodies to the standard output, and all else to the standard error. Returns the exit code: 1 when the
-    message or a part of it fails, or the target gets nothing."""
+    """Runs a message in memory, and prints the bodies that one target would get.
+
+    The bodies go to standard output, and all else to standard error. Returns the exit code: 1 if the message or a part
+    of it fails, or if the target gets nothing.
+    """
     require_known("target", target, config.targets)
     outcome = run_in_memory(dry_run_message(config, registry, spec, body))
     received = outcome.received.get(target, ())
@@ -84,7 +87,9 @@ async def _print_requests(
 
 
 def _print_body(body: bytes, format: DocumentFormat) -> None:
-    """A terminal gets a text. A pipe or a file gets indented JSON or XML, and the bytes of any other format."""
+    """Prints a body. A terminal gets readable text. A pipe or a file gets indented JSON or XML, and the bytes of any
+    other format.
+    """
     if sys.stdout.isatty():
         print_text(readable_document(body, format))
     else:
@@ -122,6 +127,7 @@ async def _print_failures(
 
 
 def _describe_other_way(outcome: MessageOutcome) -> str:
+    """Says where a message went instead of the target: to other targets, or into a final state."""
     assert outcome.journey is not None
     message = outcome.journey.message
     if targets := count_delivered(outcome):

@@ -37,11 +37,15 @@ T = TypeVar("T")
 
 
 class CoverageJson(TypedDict):
+    """The coverage in the output of `esb test --coverage --json`."""
+
     percent: float
     missing: list[CoverageItem]
 
 
 class LiveResult(TypedDict):
+    """The result of one test in the running bus. `skipped` is the reason why it did not run, or ""."""
+
     name: str
     route: str
     failures: list[str]

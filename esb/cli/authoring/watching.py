@@ -57,7 +57,10 @@ def _wait_for_save(shown: FileStates, config_file: Path, sample: Path) -> FileSt
 
 
 def _read_states(config_file: Path, sample: Path) -> FileStates:
-    """The files are listed each time, since a save can add one. A file that an editor is replacing may be missing."""
+    """Returns the time, size and inode of the sample and of each configuration file.
+
+    The files are listed each time, since a save can add one. A file that an editor is replacing may be missing.
+    """
     states: FileStates = {}
     with suppress(EsbError, OSError):
         for path in (sample, *list_config_files(config_file)):

@@ -32,7 +32,10 @@ if TYPE_CHECKING:
 
 
 class GroupChange:
-    """The steps of one command. A step that fails prints the state of each node, and ends the command with 1."""
+    """Carries out `esb plan`, `esb apply` or `esb rollback` on all nodes of a group, step by step.
+
+    A step that fails prints the state of each node, and ends the command with 1.
+    """
 
     def __init__(
         self, command: Literal["apply", "rollback"], file: Path | None, without: Sequence[str], as_json: bool
@@ -54,7 +57,7 @@ class GroupChange:
         return "esb status" if self.hash is None else shlex.join(["esb", "apply", self.hash[:12], *self._options])
 
     def plan(self, moves: Sequence[str], last: int | None = None) -> None:
-        """Lets each node plan its files, with so many of its newest messages."""
+        """Lets each node make a plan for its files on disk, and test it with its `last` newest messages."""
         running: ConfigJson = call_api(self._config, "GET", "/config", local=False)
         if Path(running["file"]).name != self._config.file.name:
             raise CommandError(f"--all-nodes plans the file that each node runs, here {running['file']}", 2)
@@ -119,7 +122,7 @@ class GroupChange:
         raise CommandError(f"{problem}\n{format_next(advice)}" if advice else problem, 1)
 
     def print_plans(self) -> None:
-        """Prints the plan of each node that changes; beside JSON, to standard error."""
+        """Prints the plan of each node that changes. With `--json` the plans go to standard error."""
         with redirect_stdout(sys.stderr if self._as_json else sys.stdout):
             for node in self._nodes:
                 if "plan" in node:

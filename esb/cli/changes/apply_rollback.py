@@ -84,7 +84,10 @@ def apply(
 
 
 def _request_apply(file: Path | None, fields: dict[str, Any]) -> Applied:
-    """A matching hash names the environment too, so that `--env` matters only after a refusal."""
+    """Asks the bus to apply a plan. If the bus refuses the hash, checks whether another environment is the cause.
+
+    A matching hash covers the environment too, so `--env` matters only after a refusal.
+    """
     try:
         response: Applied = call_api(file, "POST", "/apply", fields, local=False)
     except CommandError as error:
@@ -109,7 +112,7 @@ def _open_group(
 
 
 def _agree_on_plan(group: GroupChange, plan: str, moves: tuple[str, ...], yes: bool) -> None:
-    """Returns when the nodes have the plan with this hash, or else a plan that the person accepts."""
+    """Confirms the plan of all nodes, by the typed hash or else by asking the user. Ends the command otherwise."""
     if plan:
         group.find_plan(plan, moves)
         return
@@ -132,7 +135,9 @@ def _show_plan(file: Path | None, moves: tuple[str, ...], as_json: bool) -> Show
 
 
 def _confirm(next_command: str, yes: bool) -> None:
-    """Returns when the plan can be applied and the person agrees."""
+    """Asks the user to confirm the plan, unless `yes` is set. Ends the command if the plan cannot be applied or the
+    user declines.
+    """
     if not next_command.startswith("esb apply"):
         raise CommandError(f"nothing was applied\n{format_next(next_command)}", 1)
     if yes:

@@ -48,11 +48,16 @@ from esb.manual.upgrade_notes import UpgradeNote
 
 
 class ShownPlan(PlanJson):
+    """The output of `esb plan`. `others` names the nodes whose messages were not compared."""
+
     others: list[str]
 
 
 class UpgradePlan(TypedDict):
-    """`running` and `wanted` are the hashes of the configuration that ran last, and of the one on disk."""
+    """The output of `esb plan --upgrade`.
+
+    `running` and `wanted` are the hashes of the configuration that ran last, and of the one on disk.
+    """
 
     running: str
     wanted: str
@@ -114,7 +119,7 @@ def plan(
 
 
 def make_plan(file: Path | None, moves: tuple[str, ...], last: int = DEFAULT_LAST) -> ShownPlan:
-    """The plan of the configuration on disk."""
+    """Compares the configuration on disk with the running one, and tests the change with the `last` newest messages."""
     config, registry = load_config(file)
     try:
         with open_running_config(file, config, registry) as running, silence_logging():
@@ -130,7 +135,10 @@ def make_plan(file: Path | None, moves: tuple[str, ...], last: int = DEFAULT_LAS
 
 
 def make_upgrade_plan(file: Path | None, last: int) -> UpgradePlan:
-    """The plan for a start of this version. It leaves the data folder as it is, so the journal does not record it."""
+    """Compares the results of this version of esb with the stored results of the `last` newest messages.
+
+    It changes nothing in the data folder, so the audit log does not record it.
+    """
     token = LEAVES_NO_FILES.set(True)
     try:
         config, registry = load_config(file)

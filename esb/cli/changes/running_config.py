@@ -30,8 +30,11 @@ if TYPE_CHECKING:
 
 @contextmanager
 def open_running_config(file: Path | None, wanted: Config, registry: Registry) -> Iterator[PlanBasis]:
-    """Gives the running configuration for the duration of the block. Ends with 1 when no configuration ever ran
-    here. Raises StoreKeyMissing when the wanted one could not start: the running one would lend it the key."""
+    """Opens the running configuration, or the last one that ran, for the duration of the block.
+
+    Ends with 1 if no configuration ever ran here. Raises StoreKeyMissing if the `wanted` configuration lacks the key of
+    the store. That is checked first, because the running configuration would supply the key.
+    """
     check_bus_keys(wanted.data_folder, wanted.data_folder)
     try:
         with open_plan_basis(file, wanted, registry, *_query_running(wanted)) as basis:

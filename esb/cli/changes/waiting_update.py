@@ -34,8 +34,11 @@ def offer_update(
     *,
     resumes: bool = False,
 ) -> list[UpdateReport]:
-    """Updates the waiting deliveries of each target, or says how many are outdated. With None a person at a terminal
-    is asked; a mere warning does not wait for the comparison of a whole backlog. Prints to standard error only."""
+    """Updates the outdated waiting deliveries of each target, or prints how many there are.
+
+    If `update` is None, a user at a terminal is asked. A mere warning does not wait for the comparison of a whole
+    backlog. Prints to standard error only.
+    """
     reports = []
     asks = update is None and can_ask()
     for target in targets:

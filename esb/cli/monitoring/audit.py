@@ -56,8 +56,11 @@ if TYPE_CHECKING:
 
 
 def format_syslog(record: StoreRecord) -> str:
-    """One line of printable ASCII. The message is the record as JSON, with its long fields last, because receivers cut
-    long lines. Own structured data would need an enterprise number."""
+    """Formats an audit record as a syslog line (RFC 5424) of printable ASCII.
+
+    The message is the record as JSON, with its long fields last, because receivers cut long lines. Structured data of
+    esb's own would need an enterprise number.
+    """
     priority = 8 * _LOG_AUDIT + (_WARNING if record["what"].startswith("refused ") else _INFORMATIONAL)
     number = record["number"]
     data = f'[meta sequenceId="{(number - 1) % _MAX_SEQUENCE + 1}"]' if number > 0 else "-"
@@ -67,11 +70,15 @@ def format_syslog(record: StoreRecord) -> str:
 
 
 def _name(text: str, most: int) -> str:
+    """Turns a text into a field of a syslog header: printable ASCII without spaces, of at most `most` characters."""
     return re.sub(r"[^!-~]", "-", text)[:most] or "-"
 
 
 class SignedHead(Struct, frozen=True, forbid_unknown_fields=True):
-    """`stores` has `NUMBER:HASH` by the id of each store. `key` is the id of the key."""
+    """The newest link of each store's audit chain, signed so that a later rewrite of the chain can be detected.
+
+    `stores` has `NUMBER:HASH` by the id of each store. `key` is the id of the key.
+    """
 
     at: str
     stores: dict[str, str]
@@ -93,7 +100,7 @@ def signing_keys(config: Config) -> Keys:
 
 
 def save_heads(file: Path, stores: Mapping[str, str], keys: Keys) -> None:
-    """Writes the file. Ends with 2 when it cannot."""
+    """Signs the heads of the audit chains, and writes them to a file. Ends with 2 if the file cannot be written."""
     head = SignedHead(format_time(time.time()), dict(stores), keys.current.id)
     content = msgspec.json.encode(replace(head, signature=head.sign(keys.current)))
     if file.exists() and not file.is_file():
@@ -105,7 +112,9 @@ def save_heads(file: Path, stores: Mapping[str, str], keys: Keys) -> None:
 
 
 def read_heads(file: Path, keys: Keys) -> Mapping[str, str]:
-    """The heads in a file. Ends with 2 when it is no head, and with 1 when its signature is wrong."""
+    """Reads the signed heads of the audit chains from a file. Ends with 2 if it is no such file, and with 1 if its
+    signature is wrong.
+    """
     try:
         with file.open("rb") as opened:
             head = msgspec.json.decode(opened.read(MAX_HEAD_BYTES).decode("utf-8-sig"), type=SignedHead)
@@ -163,7 +172,10 @@ def export(form: str, file: Path | None, **filters: str | None) -> None:
 
 
 def _read_records(config: BusConfig, request: Mapping[str, object], most: int | None = None) -> Iterator[StoreRecord]:
-    """The records of all stores; at least `most` of each. Without `most` it ends with 1 when a store is missing."""
+    """Yields the audit records of all stores, page by page. It stops reading a store after `most` records or more.
+
+    Without `most`, it ends with 1 if a store is missing.
+    """
     positions: dict[str, str] = {}
     counts: dict[str, int] = {}
     is_complete = has_more = True

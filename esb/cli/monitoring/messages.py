@@ -1,4 +1,4 @@
-"""`messages tail trace`: shows messages, and the path of one message over all workers and nodes."""
+"""`esb messages`, `esb tail` and `esb trace`: show messages, and the path of one message over all workers and nodes."""
 
 from __future__ import annotations
 

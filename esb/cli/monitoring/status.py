@@ -1,4 +1,4 @@
-"""`status account`: shows the state of the bus, and checks the accounting."""
+"""`esb status` and `esb account`: show the state of the bus, and check the accounting."""
 
 from __future__ import annotations
 
@@ -117,7 +117,10 @@ def _fits_screen(lines: Sequence[str]) -> bool:
 
 
 def _cut_to_screen(head: str, details: Sequence[str], end: Sequence[str]) -> list[str]:
-    """Only details are left out."""
+    """Returns the lines of the status that fit on the screen.
+
+    Only `details` are cut, and `head` and `end` always stay.
+    """
     for count in range(len(details)):
         if not _fits_screen([head, *details[: count + 1], "...", *end]):
             return [head, *details[:count], "...", *end]
@@ -134,7 +137,9 @@ def _list_paused_connections(response: BusStatus) -> list[str]:
 
 
 def _without_idle_parts(response: BusStatus) -> BusStatus:
-    """The parts that are paused or fail, or at which something waits."""
+    """Returns the status with only the routes, targets and sources that are paused, fail, or have waiting or held
+    items.
+    """
     signs = ("paused", "stopped", "open", "waiting", "in_turn", "parked", "dead", "review_overdue")
     held = {item["name"] for item in response.get("held", ())}
     return {
@@ -183,7 +188,10 @@ def _format_states(states: Mapping[str, int]) -> str:
 
 
 def _print_figures(response: BusStatus) -> None:
-    """A terminal gets one figure for held items. A pipe gets one for each kind, because scripts read them."""
+    """Prints the tables of routes and targets, then backlogs, lags, probes and recent activity.
+
+    A terminal gets one figure for held items. A pipe gets a figure for each kind, because scripts read them.
+    """
     restored = restore_reasons(response)
     routes = [
         [

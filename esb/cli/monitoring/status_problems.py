@@ -24,13 +24,20 @@ def list_problems(response: BusStatus) -> list[str]:
 
 
 def list_other_problems(response: BusStatus) -> list[str]:
-    """The lines below an empty list of held items. Some problems, such as a stopped bus, have only a title."""
+    """Returns the problems of the bus as lines to print below an empty list of held items.
+
+    Some problems, such as a stopped bus, have only a title.
+    """
     lines = list_problems(response) or [f"! {item.title}" for item in find_problems(response)]
     return lines and [f"but esb status shows {counted(len(lines), 'problem')}:", *lines]
 
 
 def list_information(response: BusStatus, is_unfolded: bool) -> list[str]:
-    """One line that counts the information, or a line for each entry. A cut list of problems is always named."""
+    """Returns the lines for the status notes that need no action: one for each note if `is_unfolded`, else one that
+    counts them.
+
+    The note that the list of problems is cut always has its own line.
+    """
     entries = response.get("information", [])  # an older bus has no such field
     shown = [item for item in entries if is_unfolded or item["component"] == UNSHOWN_PROBLEMS]
     lines = [f"note: {item['title']}: {item['reason']} ({item['command']})" for item in shown]
@@ -61,7 +68,9 @@ def format_contacts(routes: Iterable[Mapping[str, object]]) -> Iterator[str]:
 
 
 def next_command(response: BusStatus) -> str:
-    """The first command to run. Problems that block deliveries now come before past failures."""
+    """Returns the command that the operator should run next. Problems that block deliveries now come before past
+    failures.
+    """
     targets = response["targets"]
     halted = [
         _halt_command(item)
@@ -80,7 +89,9 @@ def next_command(response: BusStatus) -> str:
 
 
 def _halt_command(target: TargetStatus) -> str:
-    """The first command for a halted target. An operator may have handled all its rejected deliveries already."""
+    """Returns the command to run next for a halted target. That is `esb resume` if all its rejected deliveries were
+    handled already.
+    """
     command = target["halt"]["type"] if target["halt"] else ""
     name = target["name"]
     is_handled = command.startswith("esb held list") and not (target["dead"] or target["parked"])
