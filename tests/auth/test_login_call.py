@@ -283,7 +283,7 @@ CALL, OAUTH = 'login = "POST https://a.example/"\n', 'oauth2 = "https://a.exampl
         (CALL + 'send = { "A b" = "x" }', "E520 .*not a header"),
         (CALL + 'send = "x"', "E112"),
         (CALL + 'refused = "status =="', "E220"),
-        (CALL + 'auth = "erp"', "E520 .*cannot go with"),
+        (CALL + 'auth = "erp"', "E520 .*cannot be used for a login call"),
         (CALL + 'auth = "nobody"', "E209"),
         (OAUTH + 'private_key = "abc"', "E172"),
         (OAUTH + 'private_key = "secret:pw"\nsecret = "secret:pw"', "E520 .*both secret"),

@@ -71,7 +71,7 @@ WRONG = {
     "esb new csv-to-htp --target erp": 'unknown template "csv-to-htp"; did you mean "csv-to-http"?',
     "esb new csv-to-http": "target is missing (the target that gets the rows): --target NAME",
     "esb new csv-to-http --target epr": 'no target named "epr"',
-    "esb new csv-to-http --target erp --with foldr=x": 'unknown key "foldr"; did you mean "folder"?',
+    "esb new csv-to-http --target erp --with foldr=x": 'unknown key "foldr". Hint: did you mean "folder"?',
     "esb new csv-to-http --target erp --with folder": "--with folder: write NAME=VALUE",
     "esb new csv-to-http --target erp --name Orders": '"Orders" cannot be a name',
 }

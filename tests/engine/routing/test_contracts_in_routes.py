@@ -158,6 +158,6 @@ async def test_older_versions_are_taken_and_become_the_newest(caplog: pytest.Log
 
 async def test_a_version_is_refused_after_its_last_day() -> None:
     async with open_harness(VERSIONS, files=KEPT) as bus:
-        with pytest.raises(Invalid, match=r"order@1 ended on 1970-01-02; send order@3"):
+        with pytest.raises(Invalid, match=r"order@1 ended on 1970-01-02\. Send order@3"):
             await bus.send("r", '{"nr": 1}')
         assert (await fate(bus, {"id": 2}))[0] == "done"

@@ -143,7 +143,7 @@ def test_a_port_in_use_is_not_tried(tmp_path: Path) -> None:
 
 
 def test_a_wrong_word_in_a_declaration_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match=r"E135 .* has idempotent='maybe'; write \"yes\" or"):
+    with pytest.raises(ConfigError, match=r"E135 .* has idempotent='maybe'\. Hint: write \"yes\" or"):
         check_plugin(write(tmp_path, "target", ('kind="target",', 'kind="target", idempotent="maybe",')))
 
 

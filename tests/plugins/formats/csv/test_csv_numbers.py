@@ -55,7 +55,7 @@ def test_without_a_declared_mark_a_number_that_is_clear_is_read(text: str, value
 
 @pytest.mark.parametrize("text", ["1.234", "-25.000", "1.234-"])
 def test_a_number_that_can_be_thousands_is_refused(text: str) -> None:
-    with pytest.raises(DecodeError, match='write decimal = "," or "."'):
+    with pytest.raises(DecodeError, match='Write decimal = "," or "."'):
         csv_codec(delimiter=";", types={"rate": "decimal"}).decode(f"no;rate\n1;{text}\n".encode())
 
 
