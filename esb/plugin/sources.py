@@ -174,9 +174,10 @@ class RefusedRows(Struct, frozen=True):
 
 
 class Accepted(Struct, frozen=True, kw_only=True):
-    """The message is on disk. `duplicate`: its `once` or `source_id` is known; the source answers as the first time.
+    """The result of `accept`: the message is on disk.
 
-    `reply` is set when the route replies with more than "stored". `planned()` returns when planning is finished.
+    With `duplicate`, its `once` or `source_id` is known, and the source answers as it did the first time. `reply` is
+    set when the route replies with more than "stored". `planned()` returns when planning is finished.
     """
 
     id: str

@@ -18,8 +18,10 @@ from esb.plugin.targets import NotAttempted
 
 
 class PooledAttempt(Struct, eq=False, kw_only=True):
-    """The attempt of one task at a target with a shared pool. `record` notes its deliveries as under way, and
-    `withdraw` takes that back."""
+    """A delivery attempt of one task at a target that uses a shared pool of clients.
+
+    `record` stores that its deliveries are under way, so that a crash can be noticed. `withdraw` takes that back.
+    """
 
     task: asyncio.Task[Any] | None
     record: Callable[[], None]

@@ -1,2 +1,6 @@
-"""Test harness for routes and plugins: a bus in memory, the pytest plugin, `[[test]]`, `[[probe]]` and the plugin
-check. Begin with `harness.py`; `config_tests/` runs the tests of a configuration."""
+"""Tests routes and plugins without the real systems.
+
+Begin with `harness.py`, a whole bus in memory, which `pytest_plugin.py` offers as fixtures. `config_tests/` runs the
+`[[test]]` entries of a configuration, `plugin_checks/` is `esb plugin check`, and `recordings/` serves `esb record` and
+`esb mock`.
+"""

@@ -357,8 +357,11 @@ def _double_component(double: Double, real: Component[Any]) -> Component[Any]:
 
 
 class _WithoutRows(Struct, frozen=True):
-    """A double gets each row of a split with `size` alone, so that a test sees the outcome of each. Unlike a closure,
-    this is equal for the same target in another configuration."""
+    """The traits of a real target without "rows", for its double.
+
+    The double then gets each row of a split with `size` alone, so that a test sees the outcome of each. Unlike a
+    closure, this object is equal for the same target in another configuration.
+    """
 
     traits: Callable[[Any], Iterable[Trait]]
 

@@ -79,7 +79,7 @@ def bus(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[TestBus]:
 
 @pytest.fixture
 def send(bus: TestBus) -> Callable[..., Accepted]:
-    """`send(route, body, headers=...)`."""
+    """The function `send(route, body, headers=...)`, which hands a message to a route of the test's bus."""
     return bus.send
 
 

@@ -6,9 +6,12 @@ from msgspec import Struct
 
 
 class Leftover(Struct, frozen=True):
-    """A queue, binding or subscription at a `server`, which is `HOST:PORT`. `path` is its name there; a part, such as
-    the binding of a queue, has the name of its whole and its own. The plan shows `note` when no component has it any
-    more. `ends_by_checkpoint`: a source that keeps the whole removes this part, which it knows from its checkpoint."""
+    """A queue, binding or subscription that stays at another system after its source or target is removed.
+
+    `server` is `HOST:PORT`, and `path` is the name there. A part, such as the binding of a queue, has the name of its
+    whole and its own. The plan shows `note` when no component declares it any more. With `ends_by_checkpoint`, a source
+    that keeps the whole removes this part itself, because its checkpoint names it.
+    """
 
     server: str
     path: tuple[str, ...]

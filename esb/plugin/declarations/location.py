@@ -8,9 +8,12 @@ from msgspec import Struct
 
 
 class Location(Struct, frozen=True):
-    """A queue, topic, file or table. `server` is a URL or `HOST:PORT`; "" for a path on this machine, which counts from
-    `Context.folder`. In `name`, `*` and `{CEL}` match any text within a level, and `**` any number of levels.
-    `separator` is between the levels; without it the name has one."""
+    """The queue, topic, file or table that a source reads or a target writes.
+
+    `server` is a URL or `HOST:PORT`. It is "" for a path on this machine, which counts from `Context.folder`. In
+    `name`, `*` and `{CEL}` match any text within a level, and `**` any number of levels. `separator` is between the
+    levels. Without it the name has one level.
+    """
 
     server: str
     name: str = ""

@@ -78,8 +78,11 @@ async def run_tests(config: Config, registry: Registry, coverage: Coverage | Non
 
 
 async def _run_alone(config: Config, registry: Registry, spec: TestSpec, coverage: Coverage | None) -> Result:
-    """Runs a test on its own bus. Earlier releases took each written answer for a success in JSON. A test that needs
-    this passes with a warning, unless its route is `strict`."""
+    """Runs a test on its own bus.
+
+    Earlier releases took each answer that is written as a table for a success in JSON. A test that passes only in that
+    way passes with a warning, unless its route is `strict`.
+    """
     only = restrict_to_routes(config, [spec.route])
     async with _open_harness(only, registry, coverage) as harness:
         result = await _run_test(config, registry, harness, spec, coverage)

@@ -18,7 +18,11 @@ _NOT_FOUND: Final = (HTTPStatus.NOT_FOUND, HTTPStatus.GONE)
 
 
 def script_of(services: BusServices, target: str, answers: Sequence[Any], *, is_literal: bool) -> Iterator[Answer]:
-    """The target reads each table. With `is_literal` one without an error status is a success in JSON."""
+    """Converts the `answers` of a test into the script of a target's double.
+
+    An answer that is a table is read as the real target would read that response. With `is_literal`, a table without an
+    error status is a success in JSON.
+    """
     for answer in answers:
         if isinstance(answer, str):
             yield answer
@@ -32,6 +36,7 @@ def _is_error(reply: Reply) -> bool:
 
 
 def _read_by_target(services: BusServices, target: str, reply: Reply) -> Answer:
+    """Returns a scripted answer that has the effect which this response would have at the real target."""
     if reply.body.lstrip().startswith(b"<"):
         reply = replace(reply, media_type="application/xml")
     spec = services.config.targets[target]

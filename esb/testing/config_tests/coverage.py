@@ -27,7 +27,7 @@ ERROR_CLASSES: Final = ("transient", "throttled", "auth", "permanent", "unknown"
 
 
 class CoverageItem(Struct, frozen=True):
-    """One thing that a test can exercise. `kind` is case, step, error or field."""
+    """A case, step, error class or contract field that a test can exercise. `kind` is case, step, error or field."""
 
     kind: str
     place: str
@@ -46,7 +46,9 @@ class Coverage:
 
     @property
     def items(self) -> list[CoverageItem]:
-        """The fields within an object of a contract count when a test has had that object."""
+        """All items that tests can exercise. The fields within an object of a contract are included only when a test
+        has had that object.
+        """
         return self._items + [item for name in self._shapes for item in self._fields_of(name)]
 
     def _fields_of(self, contract: str) -> dict[CoverageItem, bool]:

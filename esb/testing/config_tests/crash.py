@@ -33,7 +33,10 @@ SendMessage = Callable[[Harness], asyncio.Future[Accepted]]
 
 
 class SimulatedCrash:
-    """The moment at which everything in memory is lost. `targets` are copies of the doubles at that moment."""
+    """Simulates a crash of a bus in a test, by copying its data folder at a chosen point.
+
+    `targets` has copies of the doubles at that moment.
+    """
 
     def __init__(self, harness: Harness, folder: Path) -> None:
         self.targets: Mapping[str, Double] = {}
@@ -43,8 +46,9 @@ class SimulatedCrash:
         self._released = asyncio.Event()
 
     def arm(self, point: str) -> None:
-        """Crashes at this point: after a target has accepted a delivery ("after send"), else after the message has been
-        committed."""
+        """Chooses the point of the crash: after a target has accepted a delivery ("after send"), or else after the
+        message has been committed.
+        """
         if point == "after send":
             for double in self._harness.targets.values():
                 double.on_delivered = self._crash_after_delivery

@@ -51,8 +51,11 @@ _EXACT_TEXT_HINT: Final = (
 
 
 class Findings(Struct, frozen=True):
-    """`failures` are the expectations that were not met. `warnings` are about bodies that differ only in the order of
-    their elements or columns: some receivers take any order."""
+    """The differences between the outcome of a test and its `expect`.
+
+    `failures` are the expectations that were not met. `warnings` are about bodies that differ only in the order of
+    their elements or columns: some receivers take any order.
+    """
 
     failures: tuple[str, ...]
     warnings: tuple[str, ...] = ()
@@ -64,7 +67,7 @@ class Findings(Struct, frozen=True):
 
 
 def check_expectations(spec: ScenarioSpec, outcome: MessageOutcome, services: BusServices) -> Findings:
-    """Compares the outcome with the test. It reads no file: see `with_wanted_files`."""
+    """Compares the outcome of a test with its `expect`. It reads no file, so call `with_wanted_files` first."""
     expect = spec.expect
     reader = DeliveryReader(services, spec.route)
     failures = list(_check_reply(expect, outcome, reader))
@@ -164,7 +167,9 @@ def _check_deliveries(key: str, name: str, wanted: Any, outcome: MessageOutcome,
 
 
 def _compare_part(part: Any, whole: Any, path: Keys = ()) -> Iterator[ContentDifference]:
-    """Every place at which `part` differs from `whole`."""
+    """Yields each place at which a body, `whole`, differs from the expected fields, `part`. Further fields of the body
+    are ignored.
+    """
     if isinstance(part, Mapping) and isinstance(whole, Mapping):
         for key, value in part.items():
             yield from _compare_part(value, whole.get(key, UNSET), (*path, key))
@@ -202,7 +207,9 @@ def decode_body(services: BusServices, body: bytes, media: str = "") -> Any:
 
 
 class DeliveryReader:
-    """Decodes the deliveries that a target received."""
+    """Decodes the deliveries that a target has received in a test, and compares them with the expected bodies and
+    conditions.
+    """
 
     def __init__(self, services: BusServices, route: str) -> None:
         self._services = services
@@ -211,7 +218,10 @@ class DeliveryReader:
         self.warnings: Final[list[str]] = []
 
     def check_body(self, target: str, wanted: Any, received: Received) -> list[str]:
-        """The differences between a delivery and the wanted body. That may describe the request of the target too."""
+        """Returns the differences between a delivery and the expected body.
+
+        The expected body may also describe the request that the target builds from the delivery.
+        """
         lines = self.compare(wanted, received.body, target, received.media)
         for view in self._request_views(target, received):
             others = self.compare(wanted, view.body, media=view.media) if lines else []
@@ -221,8 +231,12 @@ class DeliveryReader:
         return lines
 
     def check_condition(self, target: str, text: str, received: Received) -> list[str]:
-        """Like `check_expression`. A condition that is false for the body is tried on the request only if it names no
-        field that the body alone has: `!has(body.price)` is true of any envelope."""
+        """Evaluates a `holds` condition on a delivery, or on the request that its target builds. Returns the lines of a
+        failure.
+
+        A condition that is false for the body is tried on the request only if it names no field that the body alone
+        has, because `!has(body.price)` is true of any envelope.
+        """
         lines = self.check_expression(text, received)
         has_error = bool(lines and self._trace(text, received).error)
         names = _BODY_FIELD.findall(text)
@@ -235,7 +249,9 @@ class DeliveryReader:
         return lines
 
     def _request_views(self, target: str, received: Received) -> Iterator[Received]:
-        """The delivery with the body that its target builds, and with the fields of that request as its body."""
+        """Yields copies of a delivery with other bodies: the body of the request that its target builds, and the fields
+        of that request.
+        """
         request, refusal = request_of(self._builders, target, received)
         if refusal:
             self.warnings.append(refusal)
@@ -250,8 +266,11 @@ class DeliveryReader:
         return isinstance(tree, dict) and isinstance(names, (list, Mapping)) and any(name in names for name in tree)
 
     def compare(self, wanted: Any, body: bytes, target: str = "", media: str = "") -> list[str]:
-        """The differences between a body and the wanted one. A text or a file is the whole body; fields are a part of
-        it. `{ file = ... }` is a field if the body has that field with that value."""
+        """Returns the differences between a body and the expected one.
+
+        An expected text or file must match the whole body, and expected fields only a part of it. `{ file = ... }`
+        counts as a field if the body has that field with that value.
+        """
         fields, content = split_content(wanted.encode() if isinstance(wanted, str) else wanted)
         services = self._services
         if fields == body:

@@ -47,9 +47,11 @@ class Fault(Struct, frozen=True):
 async def generate_fault_tests(
     config: Config, registry: Registry, route: str, body: bytes | None, name: str = ""
 ) -> tuple[str, int, Variants]:
-    """The text of a test file, the number of its tests, and the variants among them. Each test expects the current
-    behaviour of the configuration. `name` is that of the file with the `body`. Raises ConfigError when there is no good
-    message to begin with."""
+    """Generates tests for the faults of a route from one valid message. Each test expects the present behaviour.
+
+    Returns the text of the test file, the number of its tests, and the variants among them. `name` is the name of the
+    file with the `body`. Raises ConfigError if there is no valid message to begin with.
+    """
     start, sample = _select_sample(config, route, body, name)
     first_outcome = await dry_run_message(config, registry, start, sample)
     targets = sorted(name for name, got in first_outcome.received.items() if got)
@@ -125,7 +127,10 @@ def _select_sample(config: Config, route: str, body: bytes | None, name: str) ->
 
 
 def _expects_delivery(spec: TestSpec) -> bool:
-    """A count of 0 and an empty list of bodies expect that nothing is delivered."""
+    """Whether a test expects any delivery.
+
+    A count of 0 and an empty list of bodies expect that nothing is delivered.
+    """
     expect = spec.expect
     bodies = (*expect.get("bodies", {}).values(), *expect.get("holds", {}).values())
     is_counted = any(expect.get("delivered", {}).values()) or "delivered" in expect.get("ends", {}).values()

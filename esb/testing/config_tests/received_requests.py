@@ -10,7 +10,11 @@ from esb.testing.harness import Received
 
 
 def request_of(builders: RequestBuilders, target: str, received: Received) -> tuple[BuiltRequest | None, str]:
-    """The request, if the target builds one, and the reason for which the target would refuse the delivery."""
+    """Builds the request that the real target would send for a delivery that its double has received.
+
+    Returns the request, or None if the target builds none. The second value is the reason why the target would refuse
+    the delivery, or "".
+    """
     builder = builders.find(target)
     if builder is None:
         return None, ""

@@ -31,7 +31,7 @@ _INDEX: Final = re.compile(r"\[\d+\]")
 
 
 class Given(Struct, frozen=True):
-    """A message, with the name of its file."""
+    """A sample message to plan: its body, its headers and the name of its file."""
 
     body: bytes
     headers: dict[str, str] = {}
@@ -39,7 +39,9 @@ class Given(Struct, frozen=True):
 
 
 class RefusedVariant(Struct, frozen=True):
-    """`sample` is the position of the sample that was varied."""
+    """A valid variant of a sample that the route refuses, with its error. `sample` is the index of the sample that was
+    varied.
+    """
 
     name: str
     sample: int
@@ -48,7 +50,9 @@ class RefusedVariant(Struct, frozen=True):
 
 
 class Variants(Struct, frozen=True):
-    """`summary` has the number of variants, or the reason why there are none."""
+    """The result of a search for refused variants. `summary` has the number of variants, or the reason why there are
+    none.
+    """
 
     summary: str
     refused: Sequence[RefusedVariant] = ()
@@ -56,6 +60,8 @@ class Variants(Struct, frozen=True):
 
 
 class _StepErrors(PlanListener):
+    """Collects the errors of the steps while a message is planned."""
+
     def __init__(self) -> None:
         self.errors: list[MessageError] = []
 
@@ -70,7 +76,9 @@ def _plan(replanner: Replanner, route: str, given: Given, now: float, listener: 
 
 
 def find_refusal(replanner: Replanner, route: str, given: Given, now: float) -> MessageError | None:
-    """The error for which the message, one of its parts or one of its deliveries is not passed on."""
+    """Plans a message, and returns the error that stops it, one of its parts or one of its deliveries. Returns None if
+    there is none.
+    """
     listener = _StepErrors()
     for plan in _plan(replanner, route, given, now, listener).with_inner():
         parked = [item.reason for item in plan.deliveries if item.state == "parked"]
@@ -80,7 +88,11 @@ def find_refusal(replanner: Replanner, route: str, given: Given, now: float) -> 
 
 
 def cause_of(error: MessageError) -> Hashable:
-    """The part of an expression that has failed, or the first rule that is broken, whichever item it was in."""
+    """Returns a key by which errors with the same cause are grouped.
+
+    The key names the part of an expression that has failed, or the first rule that is broken, in whichever item of a
+    list.
+    """
     if isinstance(error, ExpressionError):
         return error.code, _INDEX.sub("", error.place), error.text, error.offset
     return error.code, _INDEX.sub("", error.errors[0].place), error.errors[0].message
@@ -89,7 +101,10 @@ def cause_of(error: MessageError) -> Hashable:
 def find_refused_variants(
     replanner: Replanner, route: str, samples: Sequence[Given], tests: Sequence[Given], now: float
 ) -> Variants:
-    """Varies the samples that the route takes. A cause for which one of the `tests` is refused has been decided on."""
+    """Makes valid variants of the samples that a route accepts, and returns one variant for each cause of a refusal.
+
+    A cause is left out if one of the `tests` is refused for it, because its author has decided on that cause already.
+    """
     compiled = replanner.planners[route].route
     config = replanner.config
     leading = list(takewhile(lambda step: step.effect.body not in ("mapped", "parts"), compiled.steps))
@@ -152,6 +167,7 @@ class _Varier:
         self.has_invalid_sample = False
 
     def vary(self, body: bytes) -> Iterator[tuple[str, bytes]]:
+        """Yields the name and the body of each new variant of a sample that the contract allows."""
         try:
             faults = self._faults(body)
             self.has_invalid_sample |= bool(faults)
@@ -185,7 +201,10 @@ class _Varier:
 
 
 def _reads_path(route: CompiledRoute) -> Callable[[Keys], bool]:
-    """Without a map a target gets all fields. The paths in a part of a split begin further down."""
+    """Returns a function that says whether the route uses the field at a path.
+
+    Without a map a target gets all fields. The paths in a part of a split begin further down.
+    """
     steps = all_steps(route, without=BY_STEPS)  # the map of a copy or a request keeps no field from the recipients
     uses = {point.body for point in RouteReads(route).points.values()}
     if not any(step.effect.map for step in steps):

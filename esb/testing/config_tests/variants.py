@@ -28,7 +28,9 @@ _MAX_DEPTH: Final = 8
 
 
 class DocumentEdit(NamedTuple):
-    """`path` and `words` name it. `apply` changes the document."""
+    """One possible change of a sample, such as removing an optional field. `path` and `words` name it, and `apply`
+    carries it out.
+    """
 
     path: Keys
     words: str
@@ -36,7 +38,9 @@ class DocumentEdit(NamedTuple):
 
 
 class XmlSample:
-    """Changes the elements themselves, so that their namespaces and their order stay."""
+    """An XML sample from which variants are made. It changes the elements themselves, so that their namespaces and
+    their order stay.
+    """
 
     def __init__(self, body: bytes, shape: Shape) -> None:
         self._root = cast("Any", parse_xml(body))
@@ -45,7 +49,7 @@ class XmlSample:
         self._field = shape.field(self._name.localname)
 
     def changes(self, along: Keys = ()) -> Iterator[DocumentEdit]:
-        """With `along` the elements beside that path are not entered."""
+        """Yields the changes that the shape allows. With `along`, it descends only into the elements on that path."""
         if self._field is not None:
             yield from self._changes(self._root, self._field.shape, (self._field.name,), along)
 
@@ -89,7 +93,10 @@ class XmlSample:
         _remove(old)
 
     def _example(self, field: Field, depth: int) -> Any:
-        """An element with its required parts. A sample of another version has another namespace than the schema."""
+        """Builds an example element for a field, with its required attributes and children.
+
+        It uses the sample's namespace, because a sample of another version has another namespace than the schema.
+        """
         is_main = self._field is not None and field.namespace == self._field.namespace
         shape = field.shape
         namespace = self._name.namespace if is_main else field.namespace
@@ -133,7 +140,9 @@ def _pairs_of_branches(particle: Particle | None) -> Iterator[tuple[Particle, ..
 
 
 def _fewest_names(particle: Particle) -> list[str]:
-    """The elements of one occurrence, with the first branch of each choice."""
+    """Lists the element names that one occurrence of an XSD particle needs at least, with the first branch of each
+    choice.
+    """
     if particle.kind == "element":
         return [local_name(tag) for tag in particle.names]
     parts = particle.parts[:1] if particle.kind == "choice" else particle.parts
@@ -141,7 +150,7 @@ def _fewest_names(particle: Particle) -> list[str]:
 
 
 class JsonSample:
-    """Changes the tree that the codec of the route reads."""
+    """A JSON sample from which variants are made. It changes the tree that the codec of the route reads."""
 
     def __init__(self, body: bytes, shape: Shape, codec: Codec) -> None:
         self._shape = shape
@@ -150,7 +159,7 @@ class JsonSample:
         self._texts = [value for _, value in leaves(self._holder) if isinstance(value, str)]
 
     def changes(self, along: Keys = ()) -> Iterator[DocumentEdit]:
-        """With `along` the fields beside that path are not entered."""
+        """Yields the changes that the shape allows. With `along`, it descends only into the fields on that path."""
         return self._changes(self._holder, 0, self._shape, (), along)
 
     def encode(self) -> bytes:
@@ -180,7 +189,9 @@ class JsonSample:
                 yield DocumentEdit(path, f"takes branch {number} of its choice", partial(put, other))
 
     def _in_branch(self, value: Any, shape: Shape, branch: Shape) -> Any:
-        """The value with the fields of one branch, in place of those of the others."""
+        """Changes a value to fit one branch of a choice: it gets the fields of that branch, in place of those of the
+        others.
+        """
         if isinstance(value, list) and shape.is_list and not any(one.is_list for one in shape.branches):
             return value  # the choice is that of its items
         fields = branch.fields()
@@ -196,7 +207,7 @@ class JsonSample:
         return changed
 
     def _example(self, shape: Shape, depth: int) -> Any:
-        """A value with its required parts."""
+        """Builds an example value for a shape, with its required fields."""
         fields = {**shape.fields(), **(shape.branches[0].fields() if shape.branches else {})}
         required = [name for name, field in fields.items() if field.least and depth < _MAX_DEPTH]
         is_object = bool(fields) or shape.limits.get("type") == "object"

@@ -50,7 +50,10 @@ def names_file(wanted: Any) -> bool:
 
 
 def name_wanted_file(file: str) -> dict[str, Any]:
-    """The wanted body for a new test. The order counts where the format has one."""
+    """Returns the entry by which a new test expects the content of a file.
+
+    For XML and CSV it demands the same order.
+    """
     return {"file": file, "order": True} if file.endswith((".xml", ".csv")) else {"file": file}
 
 

@@ -57,7 +57,7 @@ async def check_codec(trial: Trial) -> None:
 
 
 async def _try_odd_trees(trial: Trial, codec: Codec) -> None:
-    """Reads back each tree that the codec agrees to write."""
+    """Writes unusual trees with the codec, and reads them back. Raises Violation if a value is lost."""
     usual = None
     with suppress(Exception):  # other rules report that
         usual = codec.decode(trial.sample.body).tree
@@ -169,7 +169,7 @@ def _try_parts(trial: Trial, codec: Codec) -> None:
 
 
 def _damaged(body: bytes) -> Iterator[bytes]:
-    """The body cut off, with a byte missing or replaced, and other bytes altogether."""
+    """Yields damaged versions of a body: cut off, with a byte missing or replaced, and other bytes altogether."""
     yield from (b"", b"\n", b"text", b"\x00\xff\xfe", body * 2)
     for at in range(0, len(body), len(body) // MAX_DAMAGED_PLACES + 1):
         yield from (body[:at], body[at + 1 :], body[:at] + body[at + 1 :])

@@ -1,5 +1,6 @@
-"""The rules for the content of messages: nothing is acknowledged that was not understood, and what travels with a body
-stays with it."""
+"""The rules for the content of messages: a source acknowledges no body that it has dropped, and letters and headers
+arrive unchanged.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +28,7 @@ _LAST_LETTER: Final = re.compile(rb"[A-Za-z](?=[^A-Za-z]*\Z)")
 
 
 def with_letter(body: bytes, letter: bytes) -> bytes:
-    """The body with a further letter behind its last one, where most formats have a value."""
+    """Inserts `letter` after the last letter of a body, where most formats have a value."""
     found = _LAST_LETTER.search(body)
     end = len(body) if found is None else found.end()
     return body[:end] + letter + body[end:]
@@ -61,7 +62,9 @@ async def _try_strange_bodies(trial: Trial) -> None:
 
 
 async def _is_acknowledged(session: Session, body: bytes) -> bool:
-    """A peer that cannot send such a body has no acknowledgement."""
+    """Lets the peer send a body, and returns whether the source has acknowledged it. Returns False if the peer cannot
+    send such a body.
+    """
     sending = session.send(body)
     await wait_until(lambda: sending.done() or session.accept.stored or session.failure, END_S / 4)
     await wait_until(sending.done, QUIET_S)
@@ -95,7 +98,10 @@ async def _try_passed_header(trial: Trial) -> None:
 
 
 def try_bytes_behind_the_end(trial: Trial, codec: Codec) -> None:
-    """A second document, or other bytes, behind a body must change its tree or be refused."""
+    """Checks that a codec does not ignore bytes after the end of a document.
+
+    They must change the tree, or be refused.
+    """
     if trial.component.sample is None:
         raise NotTried("it has no sample")
     body = trial.body(0)

@@ -11,8 +11,9 @@ from esb.errors import Problem
 
 
 class Finding(Struct, frozen=True, tag=True):
-    """One rule, and whether the component satisfies it. A rule that was not `tried` counts as `passed`; `detail` has
-    the reason."""
+    """The result of checking one rule for one component. A rule that was not `tried` counts as `passed`, and `detail`
+    has the reason.
+    """
 
     component: str
     rule: str
@@ -34,30 +35,30 @@ class Request(Struct, frozen=True, kw_only=True):
 
 
 class Loaded(Struct, frozen=True, tag=True):
-    """The plugin is loaded, and has these components and functions."""
+    """The event that the plugin is loaded, with the names of its components and functions."""
 
     components: tuple[str, ...]
 
 
 class Refused(Struct, frozen=True, tag=True):
-    """The plugin cannot be loaded."""
+    """The event that the plugin cannot be loaded."""
 
     problems: tuple[Problem, ...]
 
 
 class Begun(Struct, frozen=True, tag=True):
-    """This rule is tried now."""
+    """The event that the check of a rule has begun."""
 
     component: str
     rule: str
 
 
 class Alive(Struct, frozen=True, tag=True):
-    """The event loop runs."""
+    """The heartbeat of the checking process, which shows that its event loop runs."""
 
 
 class Finished(Struct, frozen=True, tag=True):
-    """All rules are reported."""
+    """The event that all rules are reported."""
 
 
 Event = Finding | Loaded | Refused | Begun | Alive | Finished

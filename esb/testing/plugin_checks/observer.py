@@ -26,7 +26,7 @@ _SIDE: Final[contextvars.ContextVar[str]] = contextvars.ContextVar("side", defau
 
 
 class Observer(logging.Handler):
-    """Observes one component."""
+    """Records the tasks, sockets, long callbacks and log lines of the component under check."""
 
     def __init__(self) -> None:
         super().__init__(logging.DEBUG)

@@ -80,8 +80,11 @@ def _check(request: Request) -> tuple[tuple[str, ...], list[Finding]]:
 
 @contextmanager
 def _started(request: Request, output: Path) -> Iterator[int]:
-    """Yields the pipe of the events. The process and all that it has started are killed afterwards; they also end
-    when their input is closed. Their temporary files are beside `output`."""
+    """Starts the checking process, and yields the pipe of its events.
+
+    The process and all its children are killed after the block. They also end when their input is closed. Their
+    temporary files are beside `output`.
+    """
     command = [sys.executable, "-P", "-m", "esb.testing.plugin_checks", msgspec.json.encode(request).decode()]
     environment = {**os.environ, "TMPDIR": str(output.parent)}
     with (

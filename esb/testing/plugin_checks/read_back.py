@@ -75,7 +75,9 @@ def _option_names(component: Component[Any]) -> set[str]:
 
 
 def _reader(trial: Trial, source: Component[Any]) -> Trial:
-    """The trial of the source, with the options of the target that it knows too. Raises NotTried."""
+    """Prepares the trial of the source that reads back what the target sends. It gets the target's options that it has
+    too. Raises NotTried.
+    """
     target = Example(trial.component)
     names = _option_names(source)
     own = tomli.loads(trial.request.server).get(READ_BACK, {})
@@ -98,7 +100,11 @@ def _reader(trial: Trial, source: Component[Any]) -> Trial:
 
 
 async def _relay(sender: targets.Session, reader: Trial, *, is_queue: bool) -> tuple[bytes, Incoming]:
-    """A body that was sent, and its message at the source. A queue must keep it until the source connects."""
+    """Sends a body through the target, and waits until the source receives it. Returns the body and the received
+    message.
+
+    A queue must keep the message until the source connects.
+    """
     inbox = Inbox(reader)
     bodies = await _send(sender, reader.sample.body)
     async with source_session.open_session(reader, accept=inbox) as session:

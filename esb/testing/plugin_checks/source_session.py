@@ -38,10 +38,13 @@ class Offer(Struct, frozen=True):
 
 
 class ScriptedAccept:
-    """An `accept` that waits while `gate` is closed, then raises `error` if there is one, or stores the message. An
-    offer in `invalid` is always refused. `texts` has the metadata of all messages. With `room` it is busy once that
-    many are stored. `crash` is called once after a message is stored, and that call of `accept` is cancelled.
-    `screen` sees each message with its body, and may return an error for it."""
+    """A double for `accept`, by which a check decides what happens to the messages of a source.
+
+    It waits while `gate` is closed. Then it raises `error` if there is one, or stores the message. An offer in
+    `invalid` is always refused. `texts` has the metadata of all messages. With `room` it is busy once that many are
+    stored. `crash` is called once after a message is stored, and that call of `accept` is cancelled. `screen` sees each
+    message with its body, and may return an error for it.
+    """
 
     def __init__(self) -> None:
         self.screen: Callable[[Incoming, bytes], EsbError | None] = lambda message, body: None
@@ -257,7 +260,9 @@ def _refuse_subscription(name: str) -> NoReturn:
 async def open_session(
     trial: Trial, *, wrong_login: bool = False, accept: ScriptedAccept | None = None
 ) -> AsyncIterator[Session]:
-    """The source against a new peer, or with its example when it has none."""
+    """Runs the source under check for the duration of the block: against a new peer, or with its example if it has no
+    peer.
+    """
     trial.report.require_chosen()
     folder = trial.new_folder()
     start = trial.sample.source_peer

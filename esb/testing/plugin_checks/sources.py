@@ -59,7 +59,10 @@ def _count_stored(session: Session) -> int:
 
 
 async def _try_partly_refused(session: Session) -> None:
-    """A batch gathers at the broker while the first message is held. There is room for only one message of it."""
+    """Checks that a source acknowledges only the stored messages of a batch.
+
+    A batch gathers at the broker while the first message is held. There is room for only one message of it.
+    """
     accept = session.accept
     sendings = session.sendings
     accept.gate.clear()
@@ -98,8 +101,11 @@ async def _try_reopening(session: Session) -> None:
 
 
 async def _try_crash(session: Session) -> None:
-    """The second message is stored, and the source is cancelled before it learns that. A source may need the first one
-    to learn how its broker numbers them."""
+    """Checks that a message which is repeated after a crash has the same ID.
+
+    The second message is stored, and the source is cancelled before it learns that. A source may need the first message
+    to learn how its broker numbers them.
+    """
     stored = session.accept.stored
     await session.acknowledged(session.send(), 0)
     stored.clear()
@@ -198,8 +204,11 @@ async def _try_held(trial: Trial) -> None:
 
 
 async def _try_several(trial: Trial, fetches_from: list[SourcePeer]) -> bool:
-    """Two messages in turn. A source that listens also gets two at once; `fetches_from` gets the peer of any other.
-    Returns whether the source has saved a checkpoint."""
+    """Checks that each of several messages is accepted once. Returns whether the source has saved a checkpoint.
+
+    The peer sends two messages in turn. A source that listens also gets two at once. The peer of any other source is
+    added to `fetches_from`.
+    """
     async with open_session(trial) as session:
         stored = session.accept.stored
         try:

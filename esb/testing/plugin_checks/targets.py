@@ -134,7 +134,9 @@ class Session:
         return task.exception() or task.result()
 
     def judge(self, result: object) -> DeliveryError | None:
-        """The error of a result. Raises Violation for an error that targets may not raise."""
+        """Checks the result of a delivery. Returns its DeliveryError, or None for a success. Raises Violation for any
+        other result or error.
+        """
         if isinstance(result, DeliveryError):
             self._trial.observer.show("an error", result, result.evidence)
             return result
@@ -173,8 +175,12 @@ async def open_target_session(
     wrong_login: bool = False,
     options: Mapping[str, Any] = {},
 ) -> AsyncIterator[Session]:
-    """The target against a new peer, or with its example when it has none. With `refused` no connection succeeds, and
-    the list gets the addresses. `options` are set too."""
+    """Opens the target under check for the duration of the block: against a new peer, or with its example if it has no
+    peer.
+
+    With `refused` no connection succeeds, and that list gets the addresses. `options` are added to the target's
+    options.
+    """
     trial.report.require_chosen()
     script = Script(trial.new_folder(), *moves)
     peer = trial.sample.target_peer
@@ -368,7 +374,7 @@ async def _try_batch(trial: Trial) -> None:
 
 
 async def _try_restart(trial: Trial) -> None:
-    """Opens several connections, and lets them all die while they are idle."""
+    """Checks that a target delivers again after its peer has restarted, and all its idle connections have died."""
     async with open_target_session(trial) as session:
         if (server := session.script.server) is None:
             raise NotTried(NO_SERVER)

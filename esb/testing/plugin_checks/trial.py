@@ -60,11 +60,11 @@ class Trial:
         return Path(tempfile.mkdtemp())
 
     def body(self, number: int) -> bytes:
-        """The body of the message with this number, from 0: the two of the sample in turn."""
+        """Returns the body for the message with this number, from 0. The two bodies of the sample alternate."""
         return self.sample.body if number % 2 == 0 else self.sample.other or self.sample.body
 
     def fault(self, error: BaseException) -> str:
-        """An error of the plugin's code, with the line in its file."""
+        """Describes an error of the plugin's code, with the line in its file."""
         line = failing_line(self.request.path and str(Path(self.request.path).resolve()), error)
         return f"{type(error).__name__}: {describe(error)}{line}"
 

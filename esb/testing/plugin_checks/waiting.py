@@ -27,7 +27,7 @@ class SkippingLoop(asyncio.SelectorEventLoop):
 
 
 class SkippingClock(SystemClock):
-    """Skips time together with the loop."""
+    """A clock that jumps ahead whenever `SkippingLoop` skips time."""
 
     def now(self) -> float:
         return super().now() + SkippingLoop.skipped_s

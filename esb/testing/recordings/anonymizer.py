@@ -58,7 +58,9 @@ class Anonymizer:
         _map_leaves(tree, collect)
 
     def tree(self, tree: Any, personal: Collection[str] = ()) -> Any:
-        """A copy without the personal values, and without the learnt words in its other texts."""
+        """Returns a copy of a tree in which personal values, and the learnt words in other texts, are replaced by
+        invented ones.
+        """
 
         def replace(path: Path, value: Any) -> Any:
             if self._is_personal(path, personal):
@@ -71,7 +73,7 @@ class Anonymizer:
         return _map_leaves(tree, replace)
 
     def text(self, text: str) -> str:
-        """A text without the learnt words, e-mail addresses and IBANs."""
+        """Replaces the learnt words, e-mail addresses and IBANs in a text by invented ones."""
         parts = []
         at = 0
         for found in _EMAIL_OR_IBAN.finditer(text):
@@ -116,7 +118,9 @@ class Anonymizer:
         return text
 
     def _invent_day(self, day: str) -> tuple[int, int]:
-        """Another month and day. Both are at most 12, so that any order of them is a date."""
+        """Returns an invented month and day for a date. Both are at most 12, so that they make a valid date in any
+        order.
+        """
         first, second = self._digest(day, 2)
         return first % 12 + 1, second % 12 + 1
 
@@ -129,7 +133,9 @@ class Anonymizer:
 
 
 def _invent_character(character: str, chance: int, at: int) -> str:
-    """A digit for a digit, else a letter in the same case. A number keeps or lacks its leading zero."""
+    """Returns the replacement of a character: a digit for a digit, else a letter in the same case. A number keeps or
+    lacks its leading zero.
+    """
     if character.isdigit():
         return str(chance % 10) if at else "0" if character == "0" else str(chance % 9 + 1)
     letters = "aeiou" if at % 2 else "bdfghklmnprstvw"
@@ -146,7 +152,10 @@ def _matches(path: Path, patterns: Collection[str]) -> bool:
 
 
 def _map_leaves(tree: Any, change: Callable[[Path, Any], Any], path: Path = ()) -> Any:
-    """A copy with changed leaves. Each of `segments` is a list of its name and its elements, which count from 1."""
+    """Returns a copy of a tree with `change` applied to each value and its path.
+
+    An item of `segments` is a list of its name and its elements, which count from 1 in the path.
+    """
     if isinstance(tree, Mapping):
         return {key: _map_leaves(item, change, (*path, str(key))) for key, item in tree.items()}
     if path[-1:] == ("segments",) and isinstance(tree, list) and tree and isinstance(tree[0], str):
