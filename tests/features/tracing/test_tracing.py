@@ -283,7 +283,7 @@ def test_check_names_the_missing_extra(tmp_path: Path, receiver: Receiver, monke
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk", None)
     output = command_bus.CommandBus(tmp_path, config_text(receiver, TO_FILES)).call("check")
     assert output.exit_code == 2
-    assert f"E204 tracing needs a package that is not installed; {install_hint('otel')}" in output.output
+    assert f"E204 tracing needs a package that is not installed. Hint: {install_hint('otel')}" in output.output
 
 
 async def test_a_traced_batch_has_its_spans_and_its_position(tmp_path: Path, receiver: Receiver) -> None:
