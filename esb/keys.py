@@ -56,8 +56,8 @@ def parse_keys(text: str, name: str) -> Keys:
     if not lines or min(map(len, lines)) < MIN_KEY_CHARS:
         comma = ", and a comma begins another key" if "," in text else ""
         raise SecretMissing(
-            f'secret "{name.removeprefix("secret:")}": a key needs at least {MIN_KEY_CHARS} random characters{comma};'
-            " make one with: openssl rand -base64 32"
+            f'secret "{name.removeprefix("secret:")}": a key needs at least {MIN_KEY_CHARS} random characters{comma}.'
+            " Make one with: openssl rand -base64 32"
         )
     return Keys(tuple(Key(_derive(line.encode(), "id", 4).hex(), line.encode()) for line in dict.fromkeys(lines)))
 

@@ -197,7 +197,8 @@ class Secrets:
             case "credential":
                 folder = os.environ.get("CREDENTIALS_DIRECTORY")
                 if folder is None:
-                    raise SecretMissing(f'secret "{name}": there are no credentials; the service unit loads them')
+                    fault = f'secret "{name}": there are no credentials, because CREDENTIALS_DIRECTORY is not set'
+                    raise SecretMissing(f"{fault}. Start esb by a systemd service that loads them")
                 return self._read_file(name, Path(folder) / rest)
         raise SecretMissing(f'secret "{name}" is not env:VAR, file:PATH or credential:NAME')
 

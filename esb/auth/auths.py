@@ -78,14 +78,14 @@ class _Login(Auth):
         """Does nothing: this login needs no token endpoint."""
 
     async def headers(self) -> Mapping[str, str]:
-        raise Unauthorized(f"[auth.{self._name}] checks incoming requests; it cannot be used to log in", code="D432")
+        raise Unauthorized(f"[auth.{self._name}] checks incoming requests, so it cannot be used to log in", code="D432")
 
     def invalidate_token(self) -> None:
         """Does nothing: no token is cached."""
 
     def caller(self, headers: Mapping[str, str], /) -> str:
         raise Unauthorized(
-            f"[auth.{self._name}] is a login for other systems; it cannot check incoming requests", code="D432"
+            f"[auth.{self._name}] is a login for other systems, so it cannot check incoming requests", code="D432"
         )
 
     def security_schemes(self) -> Mapping[str, Mapping[str, Any]]:
@@ -138,7 +138,7 @@ class NtlmLogin(_OutboundLogin):
         return self._resolve(self._spec.value, "ntlm"), self._resolve(self._spec.password, "password")
 
     async def headers(self) -> Mapping[str, str]:
-        reason = f"[auth.{self._name}] is a login with ntlm, which only the adapters http, soap and poll have"
+        reason = f"[auth.{self._name}] is a login with ntlm, which only the adapters http, soap and poll support"
         raise Unauthorized(reason, code="D432")
 
 
@@ -207,7 +207,7 @@ class CallLogin(_Login):
     async def issue(self) -> tuple[Ticket, Mapping[str, str]]:
         """A valid ticket, and the headers of a request with it. Raises Unauthorized or Unavailable."""
         if self._send is None:
-            reason = f"[auth.{self._name}] is a login call, which only the adapters http, soap and poll have"
+            reason = f"[auth.{self._name}] is a login call, which only the adapters http, soap and poll support"
             raise Unauthorized(reason, code="D432")
         base = {} if self.base is None else await self.base.headers()
         try:

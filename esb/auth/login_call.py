@@ -182,7 +182,7 @@ class Tickets:
             self.current = self._read_ticket(scope, texts, requested_at)
         except ValueError as error:
             # The response is no evidence: it may hold a token under another name than the configured one.
-            reason = f"{name} was answered with {status}, but {error}; {_outline(scope)}"
+            reason = f"{name} was answered with {status}, but {error}. {_outline(scope)}"
             raise Unauthorized(without_secrets(reason.encode(), hidden).decode(), code="D520") from None
         return self.current
 
@@ -253,7 +253,7 @@ class Tickets:
             if seconds > 0:
                 return renewal_time(requested_at, seconds)
         self.responses.warn(
-            f"the response has no lifetime for {text}, or one that has ended; esb logs in again at a refusal"
+            f"the response has no lifetime for {text}, or one that has ended. esb logs in again at a refusal"
         )
         return math.inf
 
@@ -338,8 +338,8 @@ def _outline(scope: Mapping[str, Any]) -> str:
     """Describes a response without its values."""
     if 300 <= scope["status"] < 400:
         place = re.split(r"[?;#]", scope["header"].get("location", "nowhere"))[0]
-        return f"it points to {one_line(place, 200)}, and a login call follows no redirect"
+        return f"The response points to {one_line(place, 200)}, and a login call follows no redirect"
     paths = dict.fromkeys(".".join(map(str, path)) for path, _ in leaves(scope["body"], ("body",)) if path[1:])
     if paths:
-        return f"it has {one_line(', '.join(paths), 300)}"
-    return f"its Content-Type is {one_line(scope['header'].get('content-type', 'missing'))}"
+        return f"The response has {one_line(', '.join(paths), 300)}"
+    return f"The Content-Type of the response is {one_line(scope['header'].get('content-type', 'missing'))}"

@@ -94,8 +94,8 @@ class GrantFile:
         except StoreError as error:
             raise Unavailable(f"the refresh token cannot be read: {error}", code="D880") from error
         except msgspec.DecodeError as error:
-            advice = "put a new refresh token into the secret" if self._configured else "run `esb consent` again"
-            raise Unavailable(f"{self._path} is damaged; {advice}", code="D880") from error
+            advice = "Put a new refresh token into the secret" if self._configured else "Run `esb consent` again"
+            raise Unavailable(f"{self._path} is damaged. {advice}", code="D880") from error
 
     def _write(self, grant: Grant) -> None:
         part = self._path.with_suffix(".part")
@@ -165,8 +165,8 @@ class Tokens:
             fields = await self._ask(post, {"grant_type": "authorization_code", **code})
             token = fields.get("refresh_token")
             if not isinstance(token, str) or not token:
-                advice = 'add offline_access to scope, or "?access_type=offline&prompt=consent" to authorize'
-                raise Unauthorized(f"the provider gave no refresh token; {advice}", code="D522")
+                advice = 'Add offline_access to scope, or "?access_type=offline&prompt=consent" to authorize'
+                raise Unauthorized(f"the provider gave no refresh token. {advice}", code="D522")
             await file.save(Grant(token))
 
     def _end_renewal(self, renewal: asyncio.Task[str]) -> None:
@@ -208,7 +208,7 @@ class Tokens:
         async with file.locked() as grant:
             if not grant.refresh_token:
                 name = self.spec.name
-                raise Unauthorized(f"[auth.{name}] has no refresh token yet; run `esb consent {name}`", code="D522")
+                raise Unauthorized(f"[auth.{name}] has no refresh token yet. Run `esb consent {name}`", code="D522")
             token = grant.access_tokens.get(purpose)
             if token is not None and self._is_valid(token):
                 return token
@@ -261,7 +261,7 @@ class Tokens:
         status, body = await self._post(post, grant, texts, with_scope=False)
         if status == 200 and _fields_of(body).get("access_token"):
             self._sends_scope = False
-            log.warning("[auth.%s]: the provider refuses scope; tokens have the scope of the consent", self.spec.name)
+            log.warning("[auth.%s]: the provider refuses scope, so tokens keep that of the consent", self.spec.name)
         return status, body
 
     async def _post(

@@ -69,4 +69,5 @@ async def check_clock(clock: Clock) -> None:
     if isinstance(clock, SystemClock) and abs(clock.wall_clock_offset_s) > MAX_CLOCK_OFFSET_S:
         way = "forward" if clock.wall_clock_offset_s > 0 else "back"
         message = f"the machine's clock was set {way} by {Duration(round(abs(clock.wall_clock_offset_s) / 60) * 60)}"
-        raise EsbError(f"{message}; timers, windows and all times use the previous time until esb is restarted")
+        effect = "Timers, windows and all other times still follow the previous clock"
+        raise EsbError(f"{message}. {effect}. Restart esb to use the new time")

@@ -31,6 +31,8 @@ LAST_WORDS_FILE = "ended-for"
 
 log = logging.getLogger("esb.runtime")
 
+_UNTIL_RESUMED = "Routes and targets are paused until you run esb resume bus"
+_CONFIRM_CLOCK = "Nothing expires or is deleted for now. If the time is right, run esb resume clock"
 BEFORE_ALL = 1.0
 """A time before all others."""
 
@@ -131,7 +133,7 @@ class Pauses:
         """
         if stored.by == restored_copy.RESTORE_ACTOR:
             self._restored.add((stored.scope, stored.name))
-            self._services.health("restore", "degraded", f"{stored.reason}; paused until esb resume bus")
+            self._services.health("restore", "degraded", f"{stored.reason}. {_UNTIL_RESUMED}")
 
     def _pause_lane(self, lane: Lane, stored: StoredPause | Notice, since: float | None = BEFORE_ALL) -> None:
         """Pauses a lane. The time of a pause before a restart is not known, so that no delivery that waited may expire
@@ -275,7 +277,7 @@ class Pauses:
     def refuse_after_restore(self, route: str) -> None:
         """Raises Closing while a restore pauses the route; for a route without a source, while it pauses anything."""
         if ("route", route) in self._restored or (self._restored and not self._config.routes[route].sources):
-            raise Closing(f"route {route} is paused after a restore and accepts nothing until esb resume bus")
+            raise Closing(f"route {route} is paused after a restore. It accepts nothing until you run esb resume bus")
 
     def _resume(self, scope: str, name: str, *, by: str, pause_store: PauseStore) -> object:
         write = pause_store.clear_pause(scope, name, by=by)
@@ -376,8 +378,8 @@ class Pauses:
             await self._store.pauses.clear_pause("clock", "", by="bus")
             self.clock_problem = ""
         if self.clock_problem:
-            log.error("the clock %s while the bus was stopped: nothing expires", self.clock_problem)
-            self._services.health("clock", "degraded", f"{self.clock_problem}: run esb resume clock")
+            log.error("the clock %s while the bus was stopped. %s", self.clock_problem, _CONFIRM_CLOCK)
+            self._services.health("clock", "degraded", f"{self.clock_problem}. {_CONFIRM_CLOCK}")
         self._suspend_expiry()
 
     def _suspend_expiry(self) -> None:

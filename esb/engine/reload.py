@@ -172,7 +172,7 @@ async def build_config(
 
 def _check_accepting(bus: Bus) -> None:
     if not bus.accepting:
-        raise Closing("the bus is stopping or was drained, so no configuration can be applied; restart it")
+        raise Closing("the bus is stopping or was drained, so no configuration can be applied. Restart the bus")
 
 
 def _swap(bus: Bus, ready: NewConfig, moved: Mapping[str, str]) -> Leftovers:
@@ -281,7 +281,7 @@ async def _switch_sources(bus: Bus, left: Leftovers) -> None:
         async with asyncio.timeout(float(bus.config.bus.drain)):
             await stop_sources(left.sources)
     except TimeoutError:
-        log.error("a source of the previous configuration does not close; the new sources are opened anyway")
+        log.error("a source of the previous configuration does not close. The new sources are opened anyway")
     claimed = {name for _, _, source, _ in left.opening for name in _exclusive_names(source)}
     for state in left.sources:
         if not claimed & _exclusive_names(state.spec):
@@ -336,4 +336,4 @@ async def _stop_lanes(bus: Bus, left: Leftovers) -> None:
     try:
         await bus.park_orphans()
     except EsbError as error:
-        log.warning("deliveries to removed targets are checked again soon: %s", describe(error))
+        log.warning("deliveries to removed targets could not be moved or parked: %s. esb tries again", describe(error))

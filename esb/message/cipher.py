@@ -187,4 +187,4 @@ _DATA_AT: Final = BYTES_PREFIX + NONCE_BYTES
 
 
 def _changed() -> StoreCorrupt:
-    return StoreCorrupt("an encrypted value is not as it was written: the store is damaged, or somebody has changed it")
+    return StoreCorrupt("an encrypted value is not as it was written. The store is damaged, or somebody has changed it")

@@ -280,7 +280,7 @@ class Message(Struct, frozen=True, kw_only=True):
                 return message.with_fields(rest, step, plain=plain) if rest else message
         body = self.body
         if type(body) is bytes:
-            text = f"{step}: the body has not been read; add a read before it"
+            text = f"{step}: the body has not been read. Add a read before it"
             raise MessageError(text, code="M280", place=fields[0][0].text)
         for path, value in fields:
             body = TREE_RULES[self.format].with_value(body, path, partial(_constant, value))

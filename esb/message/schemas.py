@@ -123,7 +123,7 @@ def _read_text(file: Path) -> str:
         text = data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
-        raise ValueError(f"line {line} of {file.name} is not UTF-8; save the file in UTF-8") from None
+        raise ValueError(f"line {line} of {file.name} is not UTF-8. Save the file in UTF-8") from None
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 

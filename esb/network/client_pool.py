@@ -221,7 +221,7 @@ class ClientPool(Generic[Client]):
         if times:
             await asyncio.wait([claim.granted], timeout=min(times) - self._context.clock.now())
             if not claim.granted.done():
-                raise NotAttempted(f"all connections to {self.__server.title} were in use; nothing was sent")
+                raise NotAttempted(f"all connections to {self.__server.title} were in use, so nothing was sent")
 
     async def __log_in(self, slot: Slot, claim: Claim) -> Loan[Client] | None:
         """Opens a new client in the slot, and returns its loan.

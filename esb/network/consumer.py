@@ -440,7 +440,7 @@ class _Flow(Generic[Item]):
         can_refuse = self._session.can_refuse
         in_order = self._session.in_order
         if self._odd_item and not _may_pass(message, in_order):
-            raise Unavailable(f"{self._odd_item}; later items wait, so that it is not lost")
+            raise Unavailable(f"{self._odd_item}. Later items wait, so that it is not lost")
         can_reject = can_refuse and message.can_reject
         keeps_order = in_order or message.in_order
         if can_reject == message.can_reject and keeps_order == message.in_order:
@@ -457,7 +457,7 @@ class _Flow(Generic[Item]):
         if returns > self._most_returns:
             self._most_returns = returns
             self._context.logger("sources").warning(
-                "D554 messages have returned to %s %d times; at its delivery limit the broker deletes them",
+                "D554 messages have returned to %s %d times. At its delivery limit the broker deletes them",
                 self._name,
                 returns,
             )
@@ -575,7 +575,7 @@ class _Flow(Generic[Item]):
             left -= self._settled - settled
         if left:
             self._context.logger("sources").warning(
-                "D554 %d messages return to %s once more; at its delivery limit the broker deletes them",
+                "D554 %d messages return to %s once more. At its delivery limit the broker deletes them",
                 left,
                 self._name,
             )

@@ -117,7 +117,7 @@ class ConsumerHealth:
                 doubts = 0
                 self._end_stall()
         standby = "If other consumers read these messages, the plugin must set expects_items = False"
-        self._stall = f"stalled: nothing is read, and {reason}; esb connects again. {standby}"
+        self._stall = f"stalled: nothing is read, and {reason}. esb connects again. {standby}"
         self._report()
         raise Stalled(self._stall)
 

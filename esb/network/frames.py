@@ -208,7 +208,7 @@ class FrameBuffer:
         head, self._too_large = self._too_large, None
         rest = self._remove(len(self._bytes))
         if end := self._frames.end:
-            cause += f"; its end ({end.hex(' ')}) is missing"
+            cause += f", and its end ({end.hex(' ')}) is missing"
         fault = self._size_fault() if head else f"a frame broke off after {len(rest)} bytes: {cause}"
         return BrokenFrame(fault, head or rest, is_fatal=not self._frames.start)
 

@@ -56,7 +56,9 @@ class PortOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         if self.dial and self.allow:
             raise OptionError("allow", "allow has no effect with dial", "leave it out")
         if self.max_connections < 1:
-            raise OptionError("max_connections", "no connection would be accepted", "write 1 or more")
+            raise OptionError(
+                "max_connections", "max_connections is below 1, so no connection would be accepted", "write 1 or more"
+            )
         self.networks()
 
     def exclusive_names(self) -> list[str]:
@@ -110,7 +112,9 @@ class PoolOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         if self.tls is not None:
             self.tls.check(listens=False)
         if self.connections < 1:
-            raise OptionError("connections", "no connection would be opened", "write 1 or more")
+            raise OptionError(
+                "connections", "connections is below 1, so no connection would be opened", "write 1 or more"
+            )
 
     def calls(self, context: Context) -> list[Remote]:
         """Returns the remote system that the target connects to."""

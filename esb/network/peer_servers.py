@@ -126,7 +126,7 @@ class _Program:
             await asyncio.sleep(POLL_S)
         self.kill()
         last = self._output.read_text(errors="replace").strip()[-300:]
-        raise Unavailable(f"{self._command[0]} does not listen on {self.address}; its last output: {last}")
+        raise Unavailable(f"{self._command[0]} does not listen on {self.address}. Its last output: {last}")
 
     def freeze(self) -> None:
         if self._process is not None:

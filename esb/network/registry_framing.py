@@ -61,7 +61,8 @@ class RegistryOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=T
                 raise OptionError(given[0], f"{given[0]} needs the URL of a registry", 'add registry = "https://HOST"')
             return
         if not is_framed:
-            raise OptionError("registry", "only records with the id of a schema need it", 'add framing = "registry"')
+            fault = "registry has no effect here: only records with the id of a schema need it"
+            raise OptionError("registry", fault, 'add framing = "registry"')
         try:
             address = urlsplit(self.registry)
             is_valid = address.scheme in ("http", "https") and address.hostname and address.port != 0
@@ -114,7 +115,8 @@ class RegistryFraming(Generic[T]):
     def read_head(self, body: bytes) -> tuple[int, T]:
         """The id of a record's schema, and the prepared schema. Raises DecodeError, and NotReady."""
         if len(body) < self.HEAD_BYTES or body[0]:
-            raise DecodeError("no record of a registry: it begins with 0 and the schema's number", offset=0)
+            text = "the body is no record of a registry, which begins with the byte 0 and the schema's number"
+            raise DecodeError(text, offset=0)
         number = int.from_bytes(body[1:5], "big")
         if self._cache is None:
             return number, self._from_folder(number)
@@ -127,11 +129,14 @@ class RegistryFraming(Generic[T]):
         if self._cache is None:
             stem = PurePosixPath(options.schema or "").stem
             if not stem.isdecimal() or int(stem) >= 2**32:
-                text = "a record of a registry is written by a numbered schema of it, or with the registry's URL"
+                text = (
+                    "the id of the schema is not known, so no record of a registry can be written. "
+                    "Use a numbered schema from the registry's folder, or set registry to its URL"
+                )
                 raise EncodeError(text, code="M390", place="body")
             return b"\0" + int(stem).to_bytes(4, "big")
         if options.subject is None or self._own is None:
-            raise EncodeError("a record of a registry is written with schema and subject", code="M390", place="body")
+            raise EncodeError("writing a record of a registry needs schema and subject", code="M390", place="body")
         is_preview = options.register and self._context.is_preview()
         key = (options.subject, self._own_hash, options.register, is_preview)
         find = partial(self._find_head, options.subject, self._own, is_preview)
@@ -147,7 +152,7 @@ class RegistryFraming(Generic[T]):
             number = ask(subject, schema).id
         except NotRegistered as error:
             if not is_preview:
-                raise NotRegistered(f"{error}; register it with esb schemas --register") from error
+                raise NotRegistered(f"{error}. Register it with esb schemas --register") from error
             number = 0
         return b"\0" + number.to_bytes(4, "big")
 
@@ -169,7 +174,7 @@ class RegistryFraming(Generic[T]):
         try:
             return self._prepare(SchemaFiles(self._context.resource).read(name, self._kind))
         except (OptionError, FileNotFoundError) as error:
-            message = f"there is no {name} for schema {number}; esb schemas fetches it"
+            message = f"there is no {name} for schema {number}. Run esb schemas to fetch it"
             raise DecodeError(message, code="M390", offset=1) from error
         except ValueError as error:
             raise DecodeError(f"{name}: {error}", code="M390", offset=1) from error

@@ -154,7 +154,7 @@ class SchemaRegistry:
         versions = {(one.name, one.version) for one in found.references or ()}
         if other := next((one for one in body.get("references", ()) if (one.name, one.version) not in versions), None):
             text = f"the subject {subject} has this text with another version of {other.name}"
-            raise Incompatible(f"{text}; change the text too, so that the registry makes a new version")
+            raise Incompatible(f"{text}. Change the text too, so that the registry makes a new version")
         return found
 
     def _register(self, subject: str, body: Mapping[str, Any]) -> Registered:
@@ -225,5 +225,5 @@ def _failure(status: int, answer: bytes) -> Exception:
     if failure.error_code == _READ_ONLY:
         return Unavailable(f"it is read-only: {text}")
     if status in (404, 405, 501):
-        return _NoSuchPath(f"{text}; check the path of the URL" if status == 404 else text)
+        return _NoSuchPath(f"{text}. Check the path of the URL" if status == 404 else text)
     return Unavailable(text)

@@ -153,7 +153,8 @@ class ServerPool:
         end.
         """
         self._uses.remove(use)
-        self._fail([claim for claim in self._claims if claim.use is use], Unavailable("it was closed in the meantime"))
+        claims = [claim for claim in self._claims if claim.use is use]
+        self._fail(claims, Unavailable("the connection was closed in the meantime"))
         self.close_idle(lambda slot: slot.use is use)
         lent = [slot for slot, claim in self._lent.items() if claim.use is use]
         closing = [slot for slot in self._closing if slot.use is use]
@@ -228,7 +229,7 @@ class ServerPool:
                 self._fail(self._claims.copy(), error)
             else:
                 late = [claim for claim in self._claims if seconds >= 0.9 * claim.use.context.timeout]
-                self._fail(late, Unavailable(f"not connected within {seconds:.2g}s; nothing was sent", code="D414"))
+                self._fail(late, Unavailable(f"not connected within {seconds:.2g}s, so nothing was sent", code="D414"))
         self._end_login(slot)
 
     def has_client_for(self, claim: Claim) -> bool:

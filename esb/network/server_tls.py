@@ -77,7 +77,7 @@ class ServerTls:
                 self.reload_error = ""
                 log.info("the certificate %s was read again", self._cert)
         except OSError as error:
-            self.reload_error = f"the changed certificate cannot be used, the old one goes on: {error}"
+            self.reload_error = f"the changed certificate cannot be used: {error}. The old one stays in use"
             log.warning("%s", self.reload_error)
 
     def warning(self) -> str:

@@ -103,7 +103,7 @@ class Receiver:
             return not error.is_fatal
         except OSError:
             if count := connection.take_skipped():
-                self.report(f"{connection.peer} sent {count} bytes outside of a frame; check its framing and TLS")
+                self.report(f"{connection.peer} sent {count} bytes outside of a frame. Check its framing and TLS")
             return False
         if count := connection.take_skipped():
             log.warning(

@@ -229,7 +229,7 @@ async def test_a_part_is_printed_with_its_failures_and_few_of_its_keys(tmp_path,
         await shop.load(*range(-1, 49))
         trace = await shop.get("/trace/{id}", id="A1")
     commands._print_journeys(trace)
-    assert "49 rows; 1 more failed" in capsys.readouterr().out
+    assert "49 rows. 1 more failed" in capsys.readouterr().out
     commands.print_message(trace["journeys"][-1])
     assert "A9 and 40 more\ndecision: 50 rows from line 2\n" in capsys.readouterr().out
 

@@ -198,13 +198,13 @@ async def test_a_streamed_body_waits_for_its_next_attempt(tmp_path):
         (
             answer(200, '{"good": true, "data": {"jwt": "token-1"}}'),
             "D520",
-            "{body.token}; it has body.good, body.data.jwt",
+            "{body.token}. The response has body.good, body.data.jwt",
         ),
         (token("", good=True), "D520", "is empty"),
         (token(None, good=True), "D520", "no value"),
         (token("a\r\nX: 1", good=True), "D520", "line break"),
         (token(good=False), "D520", "`ok` is false"),
-        (answer(200, "<html>", content_type="text/html"), "D520", "Content-Type is text/html"),
+        (answer(200, "<html>", content_type="text/html"), "D520", "Content-Type of the response is text/html"),
     ],
 )
 async def test_a_failed_login_is_tried_once_for_all_and_shows_no_secret(tmp_path, response, code, reason):

@@ -165,7 +165,7 @@ async def test_a_consent_gives_an_open_target_its_refresh_token(tmp_path, is_pas
         server,
         target,
     ):
-        with pytest.raises(Unauthorized, match="run `esb consent erp`"):
+        with pytest.raises(Unauthorized, match="Run `esb consent erp`"):
             await target.deliver(order())
         async with consenting(tmp_path, redirect) as (command, address):
             asked = dict(parse_qsl(address.partition("?")[2]))
@@ -202,7 +202,7 @@ async def test_a_consent_gives_an_open_target_its_refresh_token(tmp_path, is_pas
     ("pasted", "reason"),
     [
         ("error=access_denied", b"no consent: access_denied"),
-        ("code=1", b"add offline_access"),
+        ("code=1", b"Add offline_access"),
         ("", b"no address was pasted"),
     ],
 )

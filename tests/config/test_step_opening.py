@@ -43,10 +43,10 @@ async def test_every_step_that_cannot_be_opened_is_reported_at_its_option(tmp_pa
     )
     assert await opened(tmp_path, BEGIN + text) == [
         'routes.toml:11:13 E232 route "a": there is no contract "order@1" in contracts/',
-        'routes.toml:12:13 E231 route "a": "body.a[0]" is not a path at "[0]"; write names with dots, '
+        'routes.toml:12:13 E231 route "a": "body.a[0]" is not a path at "[0]". Write names with dots, '
         "other names as body.Order['@id']",
-        'routes.toml:13:11 E231 route "a": "bdy.x" is not a path; begin with body or header, as in "body.Order.Total"',
-        'routes.toml:14:23 E231 route "a": "header.x" is not a path; begin with body, as in "body.Order.Total"',
+        'routes.toml:13:11 E231 route "a": "bdy.x" is not a path. Begin with body or header, as in "body.Order.Total"',
+        'routes.toml:14:23 E231 route "a": "header.x" is not a path. Begin with body, as in "body.Order.Total"',
     ]
 
 

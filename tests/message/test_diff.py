@@ -22,9 +22,9 @@ SIDES = {
     ('{"a": 1, "b": [1, 2]}', '{"a": 2, "b": [1]}'): ("a: 2, was 1", "b[1] is removed, was 2"),
     ('{"a": {"token": "x"}}', '{"a": {"token": "y"}}'): ("a.token: changed, the value is hidden",),
     ('{"a": true}', '{"a": 1}'): ("a: 1, was true",),
-    ('{"a": 1}', '{"a":1}'): ("written otherwise: 7 bytes, was 8",),
+    ('{"a": 1}', '{"a":1}'): ("written differently: 7 bytes, was 8",),
     ("a\nb\nc", "a\nx\nc"): ("-b", "+x"),
-    ("password=abc", "password=abcd"): ("written otherwise: 13 bytes, was 12",),
+    ("password=abc", "password=abcd"): ("written differently: 13 bytes, was 12",),
     (json.dumps(list(range(9))), "[]"): (*(f"[{n}] is removed, was {n}" for n in range(6)), "and 3 more"),
 }
 

@@ -442,7 +442,7 @@ async def test_no_cursor_passes_an_odd_item_and_nothing_is_stored_that_would_com
     broker, accept = Odd(1, -2, 3, in_order=True), FakeAccept()
     broker.identify = lambda item: fields
     async with running(broker.source, accept):
-        await until(lambda: any("later items wait" in health[2] for health in broker.services.healths))
+        await until(lambda: any("Later items wait" in health[2] for health in broker.services.healths))
     assert stored(accept) == broker.acknowledged == [1]
 
 

@@ -60,7 +60,7 @@ async def test_a_program_keeps_its_folder_over_a_restart_and_ends_with_the_block
 
 @pytest.mark.slow
 async def test_a_program_that_ends_is_reported_with_its_output() -> None:
-    with pytest.raises(Unavailable, match="its last output: bad option"):
+    with pytest.raises(Unavailable, match="Its last output: bad option"):
         async with serve_program(sys.executable, "-S", "-c", "raise SystemExit('bad option')"):
             pass
 

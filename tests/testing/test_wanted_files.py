@@ -277,4 +277,4 @@ def test_a_difference_has_its_path_and_both_values():
 
 def test_texts_that_look_equal_get_a_hint():
     (found,) = compare_trees("u\u0308", "\u00fc")
-    assert str(found).endswith("; one of them has its accents as separate characters")
+    assert str(found).endswith(". One of them has its accents as separate characters")

@@ -76,7 +76,8 @@ class WrongValue(Struct, frozen=True):
 
 def list_named_paths(text: str) -> list[str]:
     """The paths in the text of an error, such as `body.items[1].n`, without those that its advice suggests."""
-    return [found[0] for found in _NAMED_PATH.finditer(text.partition("; write ")[0])]
+    fault = re.split(r"(?:; w|\. W|\. Hint: w)rite ", text)[0]
+    return [found[0] for found in _NAMED_PATH.finditer(fault)]
 
 
 def list_quoted_values(text: str) -> list[str]:

@@ -32,7 +32,7 @@ UNSHOWN_INFORMATION: Final = "notices.information"
 """The components of the information that the status has more notices than it shows."""
 STATE_OF_QUEUE: Final = {"dead": "dead", "parked": "parked", "quarantine": "quarantined"}
 """Kinds of components whose name begins with a route's name."""
-_UNTIL_RESUMED: Final = "; paused until esb resume bus"
+_UNTIL_RESUMED: Final = ". Routes and targets are paused until you run esb resume bus"
 _UNREACHABLE_CODES: Final = frozenset({"D411", "D412", "D413", "D415", "D481"})
 """Codes of failures that hold for a whole server."""
 _SYSTEM_CODES: Final = frozenset({"D414", "D430", "D431", "D432", "D433", "D474", "D475", "D480", "D487"})
@@ -237,7 +237,9 @@ def _is_unreachable(item: Incident) -> bool:
 
 def _root_cause(item: Incident) -> str:
     """The end of a chain of reasons, without the code, the advice and the remarks in brackets."""
-    return re.sub(r"^D\d{3} | \(.*", "", item.reason.partition("; ")[0].rpartition(": ")[2])
+    first_part = item.reason.partition("; ")[0]
+    fault = re.split(r"\. (?=[A-Z]|esb )", first_part)[0]
+    return re.sub(r"^D\d{3} | \(.*", "", fault.rpartition(": ")[2])
 
 
 def _of_connection(connection: ConnectionStatus, failures: Sequence[Incident], status: BusStatus) -> Incident:

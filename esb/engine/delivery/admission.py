@@ -29,7 +29,7 @@ from esb.plugin.targets import NotAttempted
 from esb.plugin.unsent_attempts import POOLED_ATTEMPT, PooledAttempt
 
 ENDED_DURING_ATTEMPT = "outcome unknown: the process ended during the delivery"
-DEFERRED = "the target is unreachable (circuit open); the delivery is sent when a probe succeeds"
+DEFERRED = "the target is unreachable (circuit open). The delivery is sent when a probe succeeds"
 
 
 class Attempt(Struct, frozen=True):

@@ -191,7 +191,7 @@ class BatchDeliveries:
             kind=failure.kind,
             code=failure.code,
             place=f"target.{self._target}",
-            params={"text": f"{reason} (all {len(batch.rows)} of a batch; its halves are sent separately)"},
+            params={"text": f"{reason} (for all {len(batch.rows)} of a batch, so its halves are sent separately)"},
             ms=(now - started) * 1000,
         )
 

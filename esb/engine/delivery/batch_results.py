@@ -104,7 +104,8 @@ class BatchResults:
         except ExpressionError:
             length = None  # `each` decides what an absent list means
         if length != count and scope.get("status", 0) >= 300 and not self._each.reads("status"):
-            note_guess("each applies only to 2xx", "let it read status", self._each.text, is_information=True)
+            meaning = "each applies only to 2xx responses, because it does not read the status"
+            note_guess(meaning, "let each read status too", self._each.text, is_information=True)
             raise _Unreadable(f"answered {scope['status']}, and `each` does not read the status")
         if length not in (None, count):
             if self._format.applies("number of results"):
@@ -140,7 +141,7 @@ class BatchResults:
         if self._result_key is not None:
             return [(_evaluate_key(self._result_key, {"result": result}), result) for result in _as_list(entries)]
         if not isinstance(entries, Mapping):
-            raise _Unreadable("`results` is no object with a field for each key; write result_key")
+            raise _Unreadable("`results` is no object with a field for each key, and result_key is not set")
         return list(entries.items())
 
     def _member_result(self, scope: Mapping[str, Any], result: Any, label: str, batch: Batch) -> Result:

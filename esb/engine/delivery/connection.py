@@ -114,7 +114,7 @@ class TargetConnection:
     def deliver(self, delivery: Delivery, task: asyncio.Task[Any]) -> Awaitable[Receipt | None]:
         """Gives the target one delivery. Raises Unavailable when the target is not open."""
         if self.target is None:
-            raise Unavailable("it was closed in the meantime")
+            raise Unavailable("the connection was closed in the meantime")
         adapter_call = self.call(self.target.deliver(delivery), task, (delivery,))
         return self._check_receipt(adapter_call) if self._is_foreign else adapter_call
 
@@ -157,7 +157,7 @@ class TargetConnection:
 
     def _timeout_error(self, deliveries: Collection[Delivery]) -> Unavailable | MaybeSent:
         if all(delivery.exchange.is_unsent for delivery in deliveries):
-            return Unavailable(f"not connected within {self._timeout}; nothing was sent", code="D414")
+            return Unavailable(f"not connected within {self._timeout}, so nothing was sent", code="D414")
         skipped = [delivery.exchange.skipped for delivery in deliveries if delivery.exchange.skipped]
         detail = f"; {skipped[0]}" if skipped else ""
         return MaybeSent(f"no response within {self._timeout}{detail}", code="D451")

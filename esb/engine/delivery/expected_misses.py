@@ -17,7 +17,7 @@ from esb.plugin.targets import Receipt, Reply
 NEVER_FOUND = Failure(
     kind="permanent",
     code=Rejected.code,
-    text="not found, and the target has never returned data; check its URL, or write ok = 'status in [200, 404, 410]'",
+    text="not found, and the target has never returned data. Check its URL, or write ok = 'status in [200, 404, 410]'",
 )
 """The failure that such a response counts as, while a wrong URL may be its cause."""
 _NOTICE_SCOPE = "has data"

@@ -405,7 +405,7 @@ class FlowControl:
         if self._failed_in_a_row == FAILURES_BEFORE_WARNING:
             self._owes_recovery_line = True
             log.warning(
-                "target %s fails: %s; its deliveries wait and are retried",
+                "target %s fails: %s. Its deliveries wait and are retried",
                 self._name,
                 self._last_failure,
                 extra={"event": "target.failing", "code": failure.code},

@@ -175,7 +175,7 @@ class Lane:
         """Reports the target as down, and waits before the next try to open it."""
         self._context.health(f"target.{self.name}", "down", describe(error), cause_code(error))
         if not isinstance(error, (DeliveryError, OSError)):
-            log.error("target %s: error in its code; esb connects again", self.name, exc_info=error)
+            log.error("target %s: error in its code. esb connects again", self.name, exc_info=error)
         await self._context.clock.sleep(float(self.settings.policy.transient.first))
 
     async def _wait_for_login(self) -> None:
@@ -299,7 +299,9 @@ class Lane:
             self.outcomes.failures.failed(row, error, now)
             return
         row.left_rows = dict.fromkeys(part_rows.sent_positions(), row.maybe_sent)
-        self.outcomes.answered([row], [Receipt(note="nothing was sent; its rows went on alone")], now)
+        self.outcomes.answered(
+            [row], [Receipt(note="nothing was sent. Each of its rows is now a delivery of its own")], now
+        )
 
     async def _wait_until_open(self) -> None:
         """Blocks while the target is paused. One worker is let through to probe it.
@@ -420,7 +422,7 @@ class Lane:
     def _interrupt(self, batch: Batch, started: float) -> None:
         """Records an interrupted attempt. Deliveries with a result keep it; the target may have received the others."""
         if batch.rows[0].left_rows is not None:
-            batch.results[0] = Receipt(note="interrupted; the rows that were not written went on alone")
+            batch.results[0] = Receipt(note="interrupted. Each row that was not written is now a delivery of its own")
         answered = sorted(batch.results)
         rows = [batch.rows[position] for position in answered]
         results = [batch.results[position] for position in answered]
@@ -462,7 +464,7 @@ class Lane:
             WORK.set(self.connection.work)
             await self._rate_limit.acquire()
             if self.connection.target is None:
-                raise Unavailable("it was closed in the meantime")
+                raise Unavailable("the connection was closed in the meantime")
             with threads_of(f"target.{self.name}"):
                 return await self._grouping.sender.send(row, task)
         finally:

@@ -167,7 +167,7 @@ class OutageMonitor:
             self._failed_ids.add(id)
             if len(self._failed_ids) >= OPEN_AFTER_DELIVERIES:
                 log.warning(
-                    "target %s: circuit open; one retry at a time tests it",
+                    "target %s: circuit open. Only one retry at a time is sent, until the target works again",
                     self._target,
                     extra={"event": "target.circuit_open"},
                 )

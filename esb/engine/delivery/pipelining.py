@@ -99,7 +99,7 @@ class PipelinedDeliveries(SingleDeliveries):
             return (receipt,)
         target: Any = self._connection.target
         if target is None:
-            raise Unavailable("it was closed in the meantime")
+            raise Unavailable("the connection was closed in the meantime")
         build = self._builder.build
         results = batch.results
         positions = range(len(batch.rows))

@@ -91,7 +91,7 @@ class SendWrapper:
         if not needs_counters and numbering is not None:
             needs_counters = await contains_mark(delivery, numbering.mark)
         if needs_counters:
-            self._health("counters", "down", "deliveries wait for them: this esb has no counters")
+            self._health("counters", "down", "deliveries wait for their numbers, but this esb has no counters")
             raise Unnumbered("the counters are not available: this esb has none")
 
 

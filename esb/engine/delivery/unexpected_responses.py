@@ -9,7 +9,7 @@ from esb.errors import DeliveryError, MaybeSent, Rejected
 from esb.message.exchange import Exchange
 from esb.message.guesses import WORK, call_with, note_guess
 
-_IF_RIGHT = "if such a response is right, write an ok that recognises it"
+_IF_RIGHT = "If such a response is right, write an ok that recognises it"
 
 
 class UnexpectedResponse(MaybeSent):
@@ -23,7 +23,7 @@ def to_error(row: StoredDelivery, exchange: Exchange) -> DeliveryError:
 
     The request of a step fails permanently, so that its message is held.
     """
-    reason = f"answered {exchange.status}, but not with the expected document: {exchange.unexpected}; {_IF_RIGHT}"
+    reason = f"answered {exchange.status}, but not with the expected document: {exchange.unexpected}. {_IF_RIGHT}"
     evidence = b"" if exchange.batch else (exchange.answer or b"")[:4096]
     if row.is_request:
         return Rejected(reason, evidence=evidence, code=UnexpectedResponse.code)
@@ -38,4 +38,4 @@ def note_unexpected(row: StoredDelivery, exchange: Exchange) -> None:
 
 def _note(target: str, reason: str) -> None:
     meaning = f"a response counts as a success, but is not the expected document: {reason}"
-    note_guess(meaning, f"replay the messages that the partner lacks; {_IF_RIGHT}", f"target.{target}", is_notice=True)
+    note_guess(meaning, f"replay the messages that the partner lacks. {_IF_RIGHT}", f"target.{target}", is_notice=True)

@@ -111,7 +111,7 @@ class PollWatch:
                 return still_s
             still_s += CHECK_INTERVAL_S
             if still_s >= limit_s + allowed_s and not self.problem:
-                self.problem = f"it has got no response for over {Duration(still_s)}; check its server or share"
+                self.problem = f"it has got no response for over {Duration(still_s)}. Check its server or share"
                 log.warning("%s: its poll hangs: %s", self._name, self.problem, extra={"component": self._name})
 
 

@@ -44,7 +44,7 @@ MAX_TOGETHER_BYTES = 131_072
 MAX_TOGETHER_IN_POOL = 64
 """The limit while the pool plans them, which needs enough for all its processes."""
 
-GIVEN_UP = "the source was given up, because it went on after its cancellation"
+GIVEN_UP = "the source did not stop when it was cancelled, so esb has given it up and refuses its messages"
 
 _SOURCE: Final[MessageOrigin] = "source"
 

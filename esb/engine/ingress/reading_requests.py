@@ -333,7 +333,7 @@ class ReadingRequests:
         route = message.route
         self._counters.refused(route, code)
         extra = about_message(message, "request.unanswered", code)
-        text = "request %s of route %s got no result: %s; it has expired, and nothing waits for an operator"
+        text = "request %s of route %s got no result: %s. It has expired, and nothing waits for an operator"
         log.warning(text, message.uid, route, reason, extra=extra)
         planner = self._planners.current(route)
         uid = "" if planner is None or planner.route.is_unstored else message.uid

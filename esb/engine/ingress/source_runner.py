@@ -338,7 +338,7 @@ async def _run_until_changed(state: SourceState, runner: SourceRunner) -> None:
     if running.cancelled():
         raise EsbError("the source was cancelled by its own library")
     running.result()  # raises the error of the source
-    raise EsbError("the source ended by itself")
+    raise EsbError("the source ended by itself, although it must run until esb stops it")
 
 
 async def _wait_for_change(state: SourceState, runner: SourceRunner) -> None:

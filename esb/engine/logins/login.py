@@ -218,7 +218,7 @@ class Login:
         if self._lacks_right(use):
             return
         if self._logged_in_at and self._session_refusal is None:
-            text = "%s: a new login is refused (%s); sessions that are open go on working"
+            text = "%s: a new login is refused (%s). Sessions that are open go on working"
             log.warning(text, use.component, error.code, extra={"component": use.component, "code": error.code})
         reason = f"login refused: {error.code} at {use.component}"
         self._peers.send(use.component, reason, probe_s, session_code=error.code)

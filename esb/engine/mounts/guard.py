@@ -141,7 +141,7 @@ class MountGuard(Mounts):
             self._note(folder, now)
             return
         reason = printable(
-            f"{Unmounted.code} the share is not mounted at {folder}. Mount it; or if the folder has moved for good, "
+            f"{Unmounted.code} the share is not mounted at {folder}. Mount it. If the folder has moved for good, "
             f"accept that with esb resume {' '.join(self.owner)}"
         )
         if folder not in self._known.list_folders(self._component):

@@ -119,7 +119,7 @@ class Process(asyncio.Protocol):
         if self._has_hung or code is None:
             return "a process did not respond"
         if code == EXIT_OTHER_CODE:
-            return "the installation of esb has changed since the start; restart the bus"
+            return "the installation of esb has changed since the start. Restart the bus"
         return f"a process was ended by signal {-code}" if code < 0 else f"a process ended with exit code {code}"
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:

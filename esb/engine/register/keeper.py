@@ -217,4 +217,4 @@ def _log_changes(before: Register, after: Register) -> None:
             names = ", ".join(source_name(route, number) for number in numbers)
             log.info("the sources of route %s are now, in their order: %s", route, names)
         for number in set(earlier.numbers).difference(numbers):
-            log.info("%s is removed; no other source gets its position", source_name(route, number))
+            log.info("%s is removed. No other source gets its position", source_name(route, number))

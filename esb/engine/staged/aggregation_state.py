@@ -292,7 +292,7 @@ class AggregationBatch:
         if folded.fate == "passes" or was_seen == "yes":
             return mark_known(arrival.resume().go_on(listener=self._listener).progress, step)
         if was_seen == "unknown":
-            reason = f"{folded.reason}, perhaps with this very message before the upgrade; a release sends it"
+            reason = f"{folded.reason}, perhaps with this very message before the upgrade. A release sends it"
             return mark_known(Progress(message=row, state="unmatched", reason=reason), step)
         ended = Progress(message=row, state=_FATE_STATES[folded.fate], reason=folded.reason)
         return replace(ended, cause="duplicate") if folded.is_duplicate else mark_known(ended, step)
@@ -348,7 +348,7 @@ class AggregationBatch:
             return
         self.close_group(group, planner, stop, {"parts": counts.parts, "dropped": counts.dropped, "error": ""})
         if lacks_part:
-            text = f"parts of message {split_uid(group.name)} are missing; a release sends it without them"
+            text = f"parts of message {split_uid(group.name)} are missing. A release sends it without them"
             error = MessageError(text, code="M346")
             self.finished = [replace(item, error=error) if item.group is group else item for item in self.finished]
 

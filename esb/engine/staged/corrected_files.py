@@ -148,8 +148,8 @@ def _guard_writes(db: sqlite3.Connection, found: Correction, returned: bytes) ->
         return found
     why = "their answers are no longer stored" if is_pruned else "it is not known which rows correct them"
     written = (
-        f"bad rows of {found.name!r} have made writes, and {why}; "
-        "a release of a corrected row makes these writes again, so correct and release the quarantined row instead"
+        f"bad rows of {found.name!r} have made writes, and {why}. "
+        "A release of a corrected row makes these writes again, so correct and release the quarantined row instead"
     )
     return replace(found, replaced=(), written=written, doubt=found.doubt and f"{found.doubt}; {written}")
 
@@ -201,8 +201,8 @@ def _guard_shared(file: FaultyFile, way: Callable[[FaultyFile], Correction | Non
     if found is None or file.shared.isdisjoint(found.faults):
         return found
     written = (
-        f"bad rows of {file.name!r} have further recipients than the target that has refused them; "
-        "a release of a corrected row sends it to all, so correct and release the dead letter instead"
+        f"bad rows of {file.name!r} have further recipients than the target that has refused them. "
+        "A release of a corrected row sends it to all, so correct and release the dead letter instead"
     )
     return replace(found, replaced=(), written=written, doubt=found.doubt and f"{found.doubt}; {written}")
 
@@ -268,8 +268,8 @@ def _describe_doubt(file: FaultyFile) -> str:
     sent = "parked" if file.is_parked else "sent"
     return (
         f"possible duplicate: this file seems to correct {file.name!r}, whose rows were {sent}{end}"
-        f"{' except ' + ', '.join(file.places) if file.places else ''}, but other rows differ too; "
-        "compare the two files, and release the rows that are new (all, if it is a new file)"
+        f"{' except ' + ', '.join(file.places) if file.places else ''}, but other rows differ too. "
+        "Compare the two files, and release the rows that are new (all, if it is a new file)"
     )
 
 

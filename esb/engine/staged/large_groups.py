@@ -51,7 +51,7 @@ async def make_group_message(
 
 
 def _memory_error(size: int, event: str) -> MessageError:
-    text = f"{event} while this group of {size} bytes was joined; give esb more memory, then release it"
+    text = f"{event} while this group of {size} bytes was joined. Give esb more memory, then release it"
     return MessageError(text, code="M345")
 
 

@@ -62,7 +62,7 @@ LONG_CHUNK_ROWS = 2000
 BATCH_PARTS = 50
 """Parts that pass one step before the next. The results of that step are in memory for all of them."""
 
-MOVED_PARTS = "the edited message must begin with the parts that are made already; they are not sent again"
+MOVED_PARTS = "the edited message must begin with the parts that are made already. These are not sent again"
 
 
 class PartReader:

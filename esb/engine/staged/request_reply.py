@@ -310,7 +310,7 @@ class RequestReply:
         is_refused = progress.answer is not None and progress.answer.is_refusal
         if not is_refused or self._pending_replies.is_awaited(progress.message.uid):
             return turn
-        reason = f"{progress.reason}; its sender no longer waits"
+        reason = f"{progress.reason}. Its sender no longer waits"
         return replace(turn, progress=replace(progress, state="quarantined", reason=reason, answer=None))
 
     def _with_reply_deadline(self, turn: RequestTurn) -> RequestTurn:

@@ -298,5 +298,6 @@ def join_again(plans: Sequence[NewMessage]) -> NewMessage:
     odd = next((row for row in rows if way is None or _way_of(row.plan, None) != way), None)
     if odd is None:
         return _join(rows)
-    reason = f"{odd.name} no longer goes with the other rows of its part: {odd.plan.reason or 'it has another way'}"
+    difference = odd.plan.reason or "it is now routed differently"
+    reason = f"{odd.name} no longer goes with the other rows of its part: {difference}"
     return odd.plan.ended("quarantined", reason)

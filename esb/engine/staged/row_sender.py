@@ -128,7 +128,8 @@ class RowSender:
                 self._refusals[deliveries[at].id] = error.with_message(str(error))
         row.left_rows = {at: _may_have_arrived(error) for at, error in errors.items()}
         taken = counted(len(deliveries) - len(errors), "row")
-        return Receipt(note=f"{taken}; {len(errors)} more failed, and went on alone" if errors else taken)
+        failed = f". {len(errors)} more failed, and each is now a delivery of its own" if errors else ""
+        return Receipt(note=f"{taken}{failed}")
 
     async def _try_all(
         self, row: StoredDelivery, deliveries: Mapping[int, Delivery], task: asyncio.Task[Any]
@@ -140,7 +141,7 @@ class RowSender:
         """
         target: Any = self._connection.target
         if target is None:
-            raise Unavailable("it was closed in the meantime")
+            raise Unavailable("the connection was closed in the meantime")
         results: dict[int, Result] = {}
         try:
             await self._connection.call(target.deliver_pipelined(deliveries, results), task, deliveries.values())

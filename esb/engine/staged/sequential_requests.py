@@ -119,7 +119,8 @@ def _plan_request(
     stop = waiting.stop
     number = max(number, request_numbers(stop).start)
     if number not in request_numbers(stop):
-        raise MessageError(f"the step has sent {REQUESTS_PER_STEP} requests for this message; replay it", code="M354")
+        fault = f"the step has sent {REQUESTS_PER_STEP} requests for this message, which is its limit"
+        raise MessageError(f"{fault}. Replay the message", code="M354")
     undone_delivery = sent.get(request.undoes)
     if undone_delivery is not None:
         message = request.message.with_header(UNDOES_HEADER, undone_delivery)

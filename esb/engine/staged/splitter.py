@@ -229,8 +229,8 @@ class Splitter:
             is_split = Stage.parse(row.stage).kind == "split"
             planner = await self._context.find_planner(row.route, row.config_hash) if is_split else None
             if planner is not None and row.parts_done and not self._holds_shared_keys(planner):
-                hint = f"{row.parts_done} rows are passed on already: release it, a new message would repeat them"
-                progress = replace(progress, reason=f"{reason}; {hint}")
+                hint = f"{row.parts_done} rows are passed on already. Release it: a new message would repeat them"
+                progress = replace(progress, reason=f"{reason}. {hint}")
             await (self._commit(progress) if planner is None else self._commit_end(planner, progress))
             self.notify(row.uid)
         except StoreError as error:
@@ -482,8 +482,8 @@ class Splitter:
     async def _commit_end(self, planner: Planner, last: Progress) -> None:
         """Commits the end of a split."""
         if last.state == "quarantined" and last.next_index and self._holds_shared_keys(planner):
-            hint = "release it, do not discard it: other nodes take its rows for duplicates"
-            last = replace(last, reason=f"{last.reason}; {hint}")
+            hint = "Release it, and do not discard it: other nodes take its rows for duplicates"
+            last = replace(last, reason=f"{last.reason}. {hint}")
         await self._commit(after_split(planner, last), planner)
 
     async def _has_bad_parts(self, last: Progress, reader: PartReader) -> bool:

@@ -63,7 +63,7 @@ def remove_records(transaction: Transaction, records: Iterable[Record]) -> list[
     gaps = read_gaps(db)
     removed = list[Record]()
     if not are_recorded(db, gaps):
-        log.error("old records of the audit log are not removed, because it was changed; see esb audit verify")
+        log.error("old records of the audit log are not removed, because it was changed. Run esb audit verify")
         return []
     ends = {gap.last: gap.link for gap in gaps}
     for record in records:

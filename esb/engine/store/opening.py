@@ -37,7 +37,7 @@ from esb.message.cipher import Cipher, KeyedCipher
 
 log = logging.getLogger("esb.store")
 
-NEW_STORE_TEXT = "created a new store in %s; if this bus has run before, stop it and bring its data folder back"
+NEW_STORE_TEXT = "created a new store in %s. If this bus has run before, stop it and bring its data folder back"
 
 START_BYTES = 1_000_000
 """Free space that a start needs, about."""
@@ -116,7 +116,7 @@ def _start_errors(folder: Path, space: DiskReserve) -> Iterator[None]:
         if isinstance(error, StoreCorrupt) or error.code == NO_ROOM or space.free_bytes() >= START_BYTES:
             raise
         raise StoreFull(
-            f"the disk of {folder} is full, and the reserve is used up: free some space and start again"
+            f"the disk of {folder} is full, and the reserve is used up. Free some space and start again"
         ) from error
 
 
@@ -152,7 +152,8 @@ async def _check_large_file(folder: Path, writer: Writer) -> None:
     try:
         await readers.open()
         if finding := await readers.read(check_integrity):
-            writer.stop_accepting(StoreCorrupt(f"{folder / DATABASE_NAME} is damaged: {finding}; it was not changed"))
+            fault = f"{folder / DATABASE_NAME} is damaged: {finding}. esb has not changed it"
+            writer.stop_accepting(StoreCorrupt(fault))
         else:
             log.info("the database check found no damage")
     except StoreError as error:

@@ -134,7 +134,7 @@ def _time_limit(db: sqlite3.Connection, seconds: float) -> None:
 
 def _as_query_error(error: sqlite3.Error, file: Path) -> Exception:
     if primary_code(error) == sqlite3.SQLITE_INTERRUPT:
-        return Busy("the query took too long: limit it to a route, a state or a time", retry_after=60.0)
+        return Busy("the query took too long. Limit it to a route, a state or a time", retry_after=60.0)
     return as_store_error(error, file)
 
 

@@ -53,10 +53,10 @@ class CopyMark(Struct, frozen=True):
 
     def __str__(self) -> str:
         planned = f", and {self.messages} messages are not planned completely" if self.messages else ""
-        counters = f"; {self.counters} counters wait until you set or confirm them" if self.counters else ""
+        counters = f". {self.counters} counters wait until you set or confirm them" if self.counters else ""
         return (
-            f"restored from a copy of {self.taken}: {self.deliveries} deliveries wait and may be repeated{planned};"
-            f" messages accepted later are not in it{counters}"
+            f"restored from a copy of {self.taken}: {self.deliveries} deliveries wait and may be repeated{planned}."
+            f" Messages accepted later are not in the copy{counters}"
         )
 
 

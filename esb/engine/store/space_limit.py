@@ -44,12 +44,12 @@ REPORT_S = 86400.0
 
 BODIES_CUT = "the store has reached `retain.space`, so the oldest bodies are deleted before `retain.body` has passed"
 JOURNEYS_CUT = (
-    "the store is full, so the oldest message histories are deleted before `retain.journey` has passed:"
-    " raise `retain.space` in [defaults], or shorten `retain.journey`"
+    "the store is full, so the oldest message histories are deleted before `retain.journey` has passed."
+    " Raise `retain.space` in [defaults], or shorten `retain.journey`"
 )
 OVERFULL = (
     "the store is larger than it may be, because source message ids, idempotency keys and unfinished or dead messages"
-    " take over half of its space: raise `retain.space` in [defaults], shorten `once_for`, or clear the dead letters"
+    " take over half of its space. Raise `retain.space` in [defaults], shorten `once_for`, or clear the dead letters"
 )
 ON_HOLD = (
     "the store has reached `retain.space`, and the legal hold {} keeps messages: other messages are deleted early, and"

@@ -79,11 +79,11 @@ def begin_run(
         log.warning("esb was not shut down properly%s", "; checking the database" if small else "")
         finding = open_checks.check_integrity(db) if small else ""
         if finding:
-            raise StoreCorrupt(f"{file} is damaged: {finding}; it was not changed")
+            raise StoreCorrupt(f"{file} is damaged: {finding}. esb has not changed it")
     if lost := open_checks.find_lost_rows(db, journal.committed):
         raise StoreCorrupt(
             f"{file} is older than what was committed ({lost}): its -wal file is missing, or an older copy was put in"
-            f" its place. Put the newer file back; to continue without the lost data, remove {folder / 'inflight'}",
+            f" its place. Put the newer file back. To continue without the lost data, remove {folder / 'inflight'}",
             code="S531",
         )
     jump = _clock_jump(db, clock)

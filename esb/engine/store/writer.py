@@ -322,7 +322,7 @@ class Writer:
             # A failed fsync or read says nothing about what the next one would: this connection is not used again.
             await self._reopen(error)
         elif kind in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
-            self.stop_accepting(StoreCorrupt(f"the store is damaged ({error}); it was not changed"))
+            self.stop_accepting(StoreCorrupt(f"the store is damaged ({error}). esb has not changed it"))
         elif kind == sqlite3.SQLITE_BUSY:
             self._handle_locked_file(batch)
             return
@@ -404,7 +404,7 @@ class Writer:
             are_stored = await self._connection.run(_are_stored, batch.drafts)
         except sqlite3.Error as error:
             self._fail_batch(
-                batch, OutcomeUnknown(f"the commit failed: {unknown}; the store cannot be read either: {error}")
+                batch, OutcomeUnknown(f"the commit failed: {unknown}. The store cannot be read either: {error}")
             )
             return
         lost = StoreFull("the disk is full") if full else OutcomeUnknown(f"the commit failed: {unknown}")

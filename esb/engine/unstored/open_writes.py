@@ -50,8 +50,8 @@ class OpenWrite(Struct, frozen=True):
         """
         sent_id = delivery_id(self.sent_uid, self.target, 1, 0)
         reason = (
-            f"outcome unknown: {self.line} is not stored and cannot be released; check the target, then discard; "
-            f"its ID for the target is {sent_id}"
+            f"outcome unknown: {self.line} is not stored and cannot be released. "
+            f"Check whether the target has it, then discard it. Its ID for the target is {sent_id}"
         )
         message = NewMessage(
             uid=self.uid,

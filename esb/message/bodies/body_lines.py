@@ -34,7 +34,7 @@ _ZERO_BYTES: Final[dict[tuple[bool, ...], str]] = {
 _HEADER: Final = re.compile(r'((?:sep=.\r?\n)?(?:(?<![^,;\t|\n])(?:"[^"]*")+|[^\r\n])+)(\r\n?|\n|)')
 _UNTYPED: Final = ("", "application/octet-stream", "application/x-www-form-urlencoded")
 """The media types that say nothing about a body. The last one is the default of curl."""
-_EACH: Final = 'write header = "each" in a write of CSV if each message needs its own'
+_EACH: Final = 'write header = "each" in a write of CSV if each message needs its own header'
 
 
 class BodyLines(Struct, frozen=True):
@@ -104,7 +104,7 @@ class BodyLines(Struct, frozen=True):
             remedy = f"give the write its columns and move the file away, or {_EACH}"
             note_guess("messages repeat their header in a file that may have different columns", remedy, is_notice=True)
         elif self.header < len(self.data) and _find_header(begin)[1] == _find_header(self.data)[1]:
-            remedy = f"read the body as CSV, and leave header = true out of its write; {_EACH}"
+            remedy = f"read the body as CSV, and leave header = true out of its write. Or {_EACH}"
             note_guess("the first line of a CSV file is repeated with each message", remedy, is_notice=True)
 
 

@@ -34,7 +34,7 @@ def bulk_lines(delivery_id: str, body: bytes) -> bytes:
         if name == "update" and "script" in msgspec.json.decode(documents[0], type=dict[str, msgspec.Raw]):
             raise Rejected("an update with a script is refused: a repeated batch would run it again", code="D640")
     except (msgspec.DecodeError, ValueError) as error:
-        reason = f"a body of the batch is no JSON object, and no list of an action and its document: {error}"
+        reason = f"a body of the batch is neither a JSON object nor a list of an action and its document: {error}"
         raise Rejected(reason, code="D640") from error
     return b"\n".join([msgspec.json.encode({name: {"_id": delivery_id, **fields}}), *documents, b""])
 

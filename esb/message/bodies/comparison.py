@@ -66,7 +66,7 @@ class ContentDifference(Struct, frozen=True):
         got = "it is missing" if self.got is UNSET else f"it was {format_value(self.got)}"
         are_texts = isinstance(self.wanted, str) and isinstance(self.got, str)
         is_equivalent = are_texts and _composed(self.wanted) == _composed(self.got)
-        hint = "; one of them has its accents as separate characters" if is_equivalent else ""
+        hint = ". One of them has its accents as separate characters" if is_equivalent else ""
         return f"{place}: expected {format_value(self.wanted)}, {got}{hint}"
 
 

@@ -52,7 +52,7 @@ class Decompressor:
     def end(self) -> None:
         """Raises ValueError when the packed data is incomplete. Even an empty content has packed bytes."""
         if self._stream is None:
-            raise ValueError("it has zero bytes, which is no packed data; the sender must pack an empty content too")
+            raise ValueError("it has zero bytes, which is no packed data. The sender must pack an empty content too")
         if not self._stream.eof:
             raise ValueError("the packed data ends too early")
 

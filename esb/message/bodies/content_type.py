@@ -132,6 +132,6 @@ def _convert(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
             line += text.count("\n")
     except UnicodeError as error:
         line += error.object.count(b"\n", 0, error.start) if isinstance(error, UnicodeDecodeError) else 0
-        advice = "correct the Content-Type, or write encoding in the read step"
-        message = f"line {line} is not {encoding}, the charset of the message; {advice}"
+        advice = "Correct the Content-Type, or write encoding in the read step"
+        message = f"line {line} is not {encoding}, the charset of the message. {advice}"
         raise DecodeError(message, code="M213", line=line) from None

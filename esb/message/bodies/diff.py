@@ -39,7 +39,7 @@ def describe_changes(
         ]
     else:
         lines = list(_diff_lines(before, after, mask))
-    lines = lines or [f"written otherwise: {len(after)} bytes, was {len(before)}"]
+    lines = lines or [f"written differently: {len(after)} bytes, was {len(before)}"]
     more = [f"and {len(lines) - MAX_LINES} more"] if len(lines) > MAX_LINES else []
     return (*lines[:MAX_LINES], *more)
 

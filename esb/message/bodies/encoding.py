@@ -9,7 +9,7 @@ from functools import lru_cache
 from itertools import chain
 from typing import Final
 
-from esb.errors import DecodeError
+from esb.errors import DecodeError, with_hint
 from esb.message.bodies.encoding_advice import advise_encoding, is_plausible
 
 SIGNATURE_BYTES: Final = 64
@@ -26,6 +26,7 @@ _KINDS: Final = (
 )
 _SIGNATURE: Final = re.compile(b"|".join(b"(%b)" % pattern for pattern, _ in _KINDS), re.DOTALL)
 
+_MIXED: Final = "Other characters are UTF-8, so the file mixes two encodings. Save it as UTF-8"
 _WRONG_BYTE: Final = re.compile("[\udc80-\udcff]")
 """The error handler "surrogateescape" keeps a byte that is not in the encoding as such a character."""
 
@@ -119,11 +120,11 @@ class LineEncoding:
             return "" if self._is_utf8 else find_misread_line(text, self._encoding, line)
         fault = f"line {line} is not {self._encoding} (character {found.start() + 1} of the line)"
         if self._has_utf8_letters:
-            return f"{fault}; other characters are: the file mixes two encodings, save it as UTF-8"
+            return f"{fault}. {_MIXED}"
         if not self._is_utf8:
             return fault
         self._advice = self._advice or advise_encoding(text.encode("utf-8", "surrogateescape") + b" " + self._chunk)
-        return f"{fault}; correct the character, or {self._advice}"
+        return f"{fault}. Correct the character, or {self._advice}"
 
 
 def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False) -> Iterator[bytes]:
@@ -146,7 +147,7 @@ def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False
     if mark:
         decoded_mark = mark.decode(encoding, "replace")
         if decoded_mark not in ("", "\ufeff"):
-            raise _wrong_encoding(_BYTE_ORDER_MARKS[mark], encoding, 1, "so says its byte order mark")
+            raise _wrong_encoding(_BYTE_ORDER_MARKS[mark], encoding, 1, "the byte order mark shows this")
         while decoded_mark and start.startswith(mark):
             start = start.removeprefix(mark)
     elif start and b"\0" not in start and encoding.startswith(_WIDE_ENCODINGS):
@@ -175,13 +176,13 @@ def decoding_error(error: UnicodeError, encoding: str, line: int, offset: int, *
         line += error.object.count(b"\n", 0, start)
         if encoding == "utf-8":
             if b"\0" in error.object:
-                hint = '; from Windows? then write encoding = "utf-16-le"'
+                hint = '. If the file comes from Windows, write encoding = "utf-16-le"'
             elif is_ascii and error.object.decode("utf-8", "ignore").isascii():
-                hint = '; from Windows? then write encoding = "windows-1252"'
+                hint = '. If the file comes from Windows, write encoding = "windows-1252"'
             else:
-                hint = "; other characters are: the file mixes two encodings, save it as UTF-8"
+                hint = f". {_MIXED}"
     elif encoding == "utf-16":
-        hint = '; it has no byte order mark: write encoding = "utf-16-le", or "utf-8"'
+        hint = '. The file has no byte order mark, so write encoding = "utf-16-le", or "utf-8"'
     message = f"not {encoding} on line {line} (byte {offset + start}){hint}"
     return DecodeError(message, code="M213", line=line, offset=offset + start)
 
@@ -222,7 +223,7 @@ def _reject_single_byte(chunks: Iterable[bytes]) -> Iterator[bytes]:
             before = error.object[: error.start]
             if before.isascii() and b"\0" not in chunk and not is_plausible(chunk, "cp1252"):
                 line += before.count(b"\n")
-                message = f"line {line} is not utf-8; {advise_encoding(chunk)}"
+                message = with_hint(f"line {line} is not utf-8", advise_encoding(chunk))
                 raise DecodeError(message, code="M213", line=line) from None
             is_ascii = False
         yield chunk
@@ -261,7 +262,8 @@ def _reject_utf8(chunks: Iterable[bytes], encoding: str, by_line: bool) -> Itera
         except UnicodeDecodeError as error:
             if encoding == "cp1252" and not is_plausible(chunk, encoding):
                 line += error.object.count(b"\n", 0, error.start)
-                message = f"line {line} is not {encoding}, its characters would be wrong; {advise_encoding(chunk)}"
+                fault = f"line {line} is not {encoding}, so its characters would be wrong"
+                message = with_hint(fault, advise_encoding(chunk))
                 raise DecodeError(message, code="M213", line=line) from None
             yield chunk
             break
@@ -289,7 +291,7 @@ def _is_fault_of_lines(chunk: bytes, encoding: str, *, is_first: bool) -> bool:
 def find_misread_line(text: str, encoding: str, line: int) -> str:
     """The fault of a line that was decoded without an error, but is in another encoding; else ""."""
     if reason := _find_misread_utf8(text, encoding):
-        return f"line {line} is utf-8, and {encoding} is declared: {reason}; save the whole file in one encoding"
+        return f"line {line} is utf-8, and {encoding} is declared: {reason}. Save the whole file in one encoding"
     found = _CONTROL_CHARACTER.search(text) if encoding in _WINDOWS_ENCODINGS else None
     if found:
         return str(_invisible_letter(found[0].encode(encoding), encoding, line))
@@ -325,7 +327,7 @@ def _is_single_byte(encoding: str) -> bool:
 
 
 def _wrong_encoding(actual: str, encoding: str, line: int, reason: str) -> DecodeError:
-    text = f'line {line} is {actual}, and {encoding} is declared: {reason}; write encoding = "{actual}"'
+    text = with_hint(f"line {line} is {actual}, and {encoding} is declared: {reason}", f'write encoding = "{actual}"')
     return DecodeError(text, code="M213", line=line)
 
 

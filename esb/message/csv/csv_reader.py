@@ -328,13 +328,13 @@ class CsvReader:
             if comment and not lines and line.startswith(comment):
                 continue
             if "\0" in line and not (self._by_line and self.width and self.line > 1):
-                message = f'a NUL character (line {self.line}); is it UTF-16? then declare encoding = "utf-16"'
+                message = f'a NUL character (line {self.line}). If the file is UTF-16, declare encoding = "utf-16"'
                 raise DecodeError(message, code="M213", line=self.line)
             length = length + len(line) if lines else len(line)
             if length > max_length:
                 start = self.line - len(lines)
                 message = f"the record that begins on line {start} is over {max_length} characters long"
-                message += " (option max_row); is a quote never closed?"
+                message += " (option max_row). Check that its quotes are closed, or raise max_row"
                 lines.append(line)
                 raise _RecordTooLong(message, code="M215", line=start)
             lines.append(line)

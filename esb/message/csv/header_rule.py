@@ -101,7 +101,7 @@ class HeaderRule:
 
         A row that looks like data is only information too: `Customer`, `4711` is a usual title of a workbook.
         """
-        remedy = f"write {setting} if each file has this title; if the line is data, move it below the header"
+        remedy = f"write {setting} if each file has this title. If the line is data, move it below the header"
         if all(HeaderRule.is_title(_filled(cells), width) for cells in rows):
             note_guess("a title above the header is passed over", remedy, is_information=True)
         else:

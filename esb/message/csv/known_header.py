@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from itertools import count
 from typing import Final
 
-from esb.errors import DecodeError
+from esb.errors import DecodeError, with_hint
 from esb.message.csv.column_names import SetName, UsedColumns, spell_columns
 from esb.message.guesses import WORK, GuessedRows, note_guess
 
@@ -102,15 +102,17 @@ class KnownHeader:
         is_harmless = self._may_be_row(cells) or self._keeps_used_columns(cells)
         if has_moved_names and (WORK.get().is_strict or not is_harmless):
             message = f"line {line} is a second header, with the columns in other places"
-            raise DecodeError(f"{message}; put it and its rows into a file of their own", code="M218", line=line)
+            raise DecodeError(f"{message}. Put it and its rows into a file of their own", code="M218", line=line)
         if has_moved_names:
             meaning = "a line has names of the header in other places, and is read as a row"
-            remedy = "if it is a second header, the values below it are swapped; strict = true refuses such a file"
+            remedy = (
+                "if it is a second header, the values below it are swapped. With strict = true such a file is refused"
+            )
             note_guess(meaning, remedy, is_information=True)
         elif number and list(map(_fold, cells)) == self._folded and list(cells) != list(self._names):
             meaning = "a line repeats the header in another spelling, and is read as a row"
             rows = GuessedRows((number,))
-            note_guess(meaning, "leave the line out by a keep", is_information="unless strict", rows=rows)
+            note_guess(meaning, "leave the line out with a keep step", is_information="unless strict", rows=rows)
 
     def note_skipped(self, cells: Sequence[str]) -> None:
         """Notes a skipped header that contradicts the declared names. They may be meant to correct it, so only
@@ -120,7 +122,7 @@ class KnownHeader:
             meaning = "a skipped header has the declared names in another order, and they are read by position"
             remedy = "read that line with header = true, or use names in columns that it does not have"
             if WORK.get().is_strict:  # a doubt would hold only the first row of a split
-                raise DecodeError(f"{meaning}; {remedy}", code="M218")
+                raise DecodeError(with_hint(meaning, remedy), code="M218")
             note_guess(meaning, remedy, is_information=True)
 
     def is_reordered_in(self, cells: Sequence[str]) -> bool:

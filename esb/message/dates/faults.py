@@ -25,7 +25,7 @@ _NEEDS_MONTH: Final = frozenset(("D", "DD", "d", "ddd"))
 """Without a month, some products take these for the day of the year or of the week."""
 _PATTERN_WORD: Final = re.compile(r"(?<![A-Za-z])(?:yyyy|YYYY|MM|dd|DD|HH|mm|ss|SSS)(?![A-Za-z])")
 _NEAREST: Final = {"%i": "%M", "%Q": "%s%3f", "%.": ".%", "%": "%%"}
-_GENERAL_HINT: Final = 'a format looks like "%d.%m.%Y"; esb docs days-and-times lists the directives'
+_GENERAL_HINT: Final = 'a format looks like "%d.%m.%Y". For all directives, see esb docs days-and-times'
 
 
 class Fault(NamedTuple):
@@ -106,7 +106,10 @@ def _mistakes(form: ParsedFormat, is_read: bool) -> Iterator[tuple[str, str]]:
                 continue
             right = _OTHER_PRODUCTS[word[0]]
             if right[-1] not in letters:
-                yield f"{word[0]} stands for these letters", _with(form, part, part.text.replace(word[0], right, 1))
+                yield (
+                    f"{word[0]} is no directive, and stands for these very letters",
+                    _with(form, part, part.text.replace(word[0], right, 1)),
+                )
         elif not _exists(part, is_read):
             reason = "cannot be read" if _exists(part, False) else "is no directive"
             yield f"{part.text:.20} {reason}", _with(form, part, _NEAREST.get(part.text, ""))

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from esb.errors import MessageError
+from esb.errors import MessageError, with_hint
 from esb.message.trees.missing_names import refuse_other_case
 from esb.message.trees.path_choice import PathChoice
 from esb.message.trees.positions import is_position, numbered_parts
@@ -138,13 +138,14 @@ class TreeEdit(Struct, frozen=True):
         else:
             found = "a single value"
             hint = "use a map for what is inside it"
-        return MessageError(f"{self.text} cannot be reached: {place} is {found}; {hint}", code="M282", place=place)
+        fault = f"{self.text} cannot be reached: {place} is {found}"
+        return MessageError(with_hint(fault, hint), code="M282", place=place)
 
     def _nothing_chosen(self, choice: PathChoice, count: int, depth: int) -> MessageError:
         place = self._place(depth)
         found = f"has {count} item{'s' * (count != 1)}, and [{choice.text}] fits none" if count else "is missing"
-        hint = "give the step an if, when such messages are expected"
-        return MessageError(f"{self.text} reaches nothing: {place} {found}; {hint}", code="M750", place=place)
+        hint = "if such messages are expected, give the step an if"
+        return MessageError(with_hint(f"{self.text} reaches nothing: {place} {found}", hint), code="M750", place=place)
 
 
 def spell_steps(steps: tuple[str | PathChoice, ...]) -> str:

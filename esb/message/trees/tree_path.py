@@ -34,7 +34,7 @@ class TreePath(Struct, frozen=True, cache_hash=True):
         spelling."""
         found = _ROOT.match(text)
         if found is None or found[0] not in roots:
-            raise ValueError(f'"{text}" is not a path; begin with {" or ".join(roots)}, as in "{roots[0]}.Order.Total"')
+            raise ValueError(f'"{text}" is not a path. Begin with {" or ".join(roots)}, as in "{roots[0]}.Order.Total"')
         steps: list[str | PathChoice] = []
         offset = found.end()
         while offset < len(text):
@@ -48,8 +48,8 @@ class TreePath(Struct, frozen=True, cache_hash=True):
             if not step or not choice:
                 items = ", and items as [0], [*] or [type=ship]" if choices else ""
                 raise ValueError(
-                    f'"{text}" is not a path at "{text[offset:]}"; '
-                    f"""write names with dots, other names as {roots[0]}.Order['@id']{items}"""
+                    f'"{text}" is not a path at "{text[offset:]}". '
+                    f"""Write names with dots, other names as {roots[0]}.Order['@id']{items}"""
                 )
             steps.append(choice)
             offset = step.end()
@@ -64,7 +64,7 @@ class TreePath(Struct, frozen=True, cache_hash=True):
             raise OptionError(option, str(error), code="E231") from error
         if not path.keys:
             hint = f'write {option} = "body.erp"'
-            raise OptionError(option, f"{option} names a field of the body", hint, code="E231")
+            raise OptionError(option, f"{option} must name a field of the body", hint, code="E231")
         return path
 
     @property

@@ -58,7 +58,7 @@ class DatabaseZones(Struct, frozen=True):
             return time
         moment = time.replace(tzinfo=UTC if time.year in _NO_TIME else self.bus)
         if self.bus is not UTC and _is_ambiguous(moment):
-            raise ValueError(f"it occurs twice or never in {self.bus}, because the clocks change; give it its offset")
+            raise ValueError(f"it occurs twice or never in {self.bus}, because the clocks change. Give it its offset")
         return moment
 
     def clock(self, time: datetime) -> datetime:
@@ -81,7 +81,7 @@ class DatabaseZones(Struct, frozen=True):
         differ.
         """
         if self.is_in_doubt and rows and any(map(_lacks_offset, rows[0])):
-            meaning = "a time of the database is taken for one of the bus, though it may be in UTC"
+            meaning = "a time of the database is read in the time zone of the bus, though it may be in UTC"
             note_guess(meaning, "write the zone of the database in time_zone", is_information=True)
         return rows if self.bus is self.database else [list(map(self._with_offset, row)) for row in rows]
 

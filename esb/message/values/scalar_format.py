@@ -55,5 +55,5 @@ def read_moment(text: str) -> datetime:
     """A date, or a date with a time, by ISO 8601. It has an offset only if the text has one. Raises ValueError."""
     written = f"{text[:8]}T{text[8:]}" if _TIME_WITHOUT_T.match(text) else text
     if _MISREAD_TIME.match(written):
-        raise ValueError(f"{text!r:.40} is not a time; write for example 2026-03-01T19:30:00+01:00")
+        raise ValueError(f"{text!r:.40} is not a time. Write for example 2026-03-01T19:30:00+01:00")
     return datetime.fromisoformat(written)

@@ -7,7 +7,7 @@ from collections.abc import Container, Mapping
 from decimal import Decimal
 from typing import Any, Final, Literal, TypeVar
 
-from esb.errors import ExpressionError
+from esb.errors import ExpressionError, with_hint
 from esb.message.guesses import note_guess
 from esb.message.values.typed_values import TimeText
 from esb.message.values.value_rules import key_of
@@ -53,7 +53,8 @@ def choose_key(own: K, others: list[K], rows: Mapping[K, Any], typed_from: Typed
     if twins := [key for key in (own, *others) if key in rows and rows[key] != rows[others[0]]]:
         one, other = (", ".join(key) if isinstance(key, tuple) else key for key in (twins[0], others[0]))
         hint = 'give the field the type "text" in types of the read, or write string(x) for a computed value'
-        raise ExpressionError(f'a value with a type can be the key "{one}" or "{other}"; {hint}', code="M351")
+        fault = f'a value with a type can be the key "{one}" or "{other}"'
+        raise ExpressionError(with_hint(fault, hint), code="M351")
     return own if own in rows else others[0]
 
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 from datetime import UTC, date, tzinfo
 from typing import Any, Final, TypeVar
 
-from esb.errors import ExpressionError
+from esb.errors import ExpressionError, with_hint
 from esb.message.guesses import note_guess, without_guesses
 from esb.message.values import readings
 from esb.message.values.days import as_day_or_time, moment_in
@@ -30,7 +30,7 @@ class UnclearValue(ExpressionError):
     """The error for a comparison with a text that resembles the other value, but may mean something else."""
 
     def __init__(self, subject: str, meaning: str, hint: str) -> None:
-        super().__init__(f"{subject} resembles {meaning}, but may mean something else; {hint}", code="M770")
+        super().__init__(with_hint(f"{subject} resembles {meaning}, but may mean something else", hint), code="M770")
 
 
 def are_equal(left: Any, right: Any, zone: tzinfo = UTC) -> bool:

@@ -10,7 +10,7 @@ from decimal import Decimal
 from itertools import pairwise
 from typing import Any, Final
 
-from esb.errors import ExpressionError
+from esb.errors import ExpressionError, with_hint
 from esb.message.guesses import is_noting_guesses, note_guess, without_guesses
 from esb.message.values import readings
 from esb.message.values.days import as_day_or_time, moment_in
@@ -219,4 +219,4 @@ def _is_order_of_letters(numbers: dict[str, Any]) -> bool:
 
 
 def _no_order(operator: str, found: str, hint: str) -> ExpressionError:
-    return ExpressionError(f"{operator} got {found}; {hint}", code="M770")
+    return ExpressionError(with_hint(f"{operator} got {found}", hint), code="M770")

@@ -39,9 +39,9 @@ def misread_number(place: str, mark: str = ",") -> EncodeError:
     own, other = ("comma", "point") if mark == "," else ("point", "comma")
     column = next(reversed(_NAMES.findall(place)), "NAME")
     return EncodeError(
-        f"{place} has the {other} of thousands of a file with a decimal {own}, and would be read as a fraction;"
-        f' give its column a type at the read, as in types = {{ {column} = "decimal" }}, or "text" for a code;'
-        " or write decimal(x) or string(x)",
+        f"{place} has the {other} of thousands of a file with a decimal {own}, and would be read as a fraction."
+        f' Give its column a type at the read, as in types = {{ {column} = "decimal" }}, or "text" for a code.'
+        " Or write decimal(x) or string(x)",
         code="M226",
         place=place,
     )

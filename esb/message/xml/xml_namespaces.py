@@ -148,7 +148,7 @@ class Renamer:
         if given not in ("", parent.given, self._open[1].given) or given in map(_namespace_of, tags):
             return given
         if len(tags) > 1:
-            message = f'the schema has "{name:.80}" in several namespaces here; give it a prefix of [namespaces]'
+            message = f'the schema has "{name:.80}" in several namespaces here. Give it a prefix of [namespaces]'
             raise EncodeError(f"{message}, or read the document with prefixes = true", code="M420", place="body")
         if tags:
             return _namespace_of(tags[0])

@@ -119,7 +119,7 @@ class Sorter:
             place = ".".join(["body", *(local_name(parent.tag) for parent in self._open)])
             names = ", ".join(map(local_name, unclear.args))
             message = f"{place} repeats a sequence of {names}, and their numbers do not show which belong together"
-            raise EncodeError(f'{message}; write the document with mode = "jsonml"', code="M420", place=place) from None
+            raise EncodeError(f'{message}. Write the document with mode = "jsonml"', code="M420", place=place) from None
         if order == sorted(order):
             self._valid.add(shape)
         else:

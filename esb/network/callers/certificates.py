@@ -35,9 +35,8 @@ class ClientCertificates:
         claims, names, ends = _read_certificate(credentials.certificate)
         callers = [caller for caller, name in self._names.items() if name in names]
         if len(callers) != 1:
-            raise Unauthorized(
-                f"the certificate of {claims['subject']} is that of {len(callers) or 'no'} known callers"
-            )
+            owners = f"{len(callers)} known callers, and must match only one" if callers else "no known caller"
+            raise Unauthorized(f"the certificate of {claims['subject']} matches {owners}")
         if ends < self._clock.now():
             raise Unauthorized(f"the certificate of {callers[0]} has expired")
         return Caller(callers[0], (), claims)

@@ -51,7 +51,7 @@ class ClaimRules(Struct, frozen=True, kw_only=True):
         Returns the seconds for which the token stays valid: infinite without `exp`.
         """
         if self.issuer and all(claims.get("iss") != issuer for issuer in self.issuer):
-            raise Unauthorized("the token is of another issuer")
+            raise Unauthorized("the token is from another issuer")
         named = claims.get("aud")
         if self.audience and not any(one in self.audience for one in (named if isinstance(named, list) else [named])):
             raise Unauthorized("the token is for another audience")

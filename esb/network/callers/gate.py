@@ -229,7 +229,7 @@ class Gate:
         long.
         """
         if (wait := self._slowdown.wait_of(address)) >= MAX_WAIT_S:
-            self._record(component, address, TooManyRefusals.code, f"too many refused logins; this one: {reason}")
+            self._record(component, address, TooManyRefusals.code, f"too many refused logins. This one: {reason}")
             raise TooManyRefusals(_TOO_MANY, retry_after=MAX_WAIT_S) from None
         self._slowdown.charge(address)
         self._record(component, address, code, reason)
@@ -253,7 +253,7 @@ class Gate:
         since, lines = self._logged.get(route, (now, 0))
         self._logged[route] = since, lines = (since, lines + 1) if now - since < LOG_PERIOD_S else (now, 1)
         if lines <= MAX_LOG_LINES:
-            more = "; more refusals within these seconds are only counted" if lines == MAX_LOG_LINES else ""
+            more = ". Further refusals in this period are only counted" if lines == MAX_LOG_LINES else ""
             log.warning(
                 "route %s: login from %s refused: %s %s%s",
                 route,

@@ -105,14 +105,14 @@ class KeySet:
         except ProviderUnavailable:
             return False
         if not isinstance(published, list):
-            self._endpoint.fail('its response has no list "keys"; the URL must be the jwks_uri of the provider')
+            self._endpoint.fail('its response has no list "keys". The URL must be the jwks_uri of the provider')
             return False
         if published != self._published:
             self.keys = tuple(_signing_keys(published))
             self._published = published
         if not self.keys:
             self._fetched_at = -math.inf
-            self._endpoint.fail("it has no public key for signatures; an RSA key needs 2048 bits")
+            self._endpoint.fail("it has no public key for signatures. An RSA key needs at least 2048 bits")
             return False
         self._fetched_at = self._asked_at
         self._answered = self.requests
@@ -209,7 +209,7 @@ class JwtVerifier:
         remaining = self._rules.check(claims, self._clock)
         self._rules.check_kind(claims, signed.protected.get("typ"))
         if remaining == math.inf:
-            raise Unauthorized("the token has no exp")
+            raise Unauthorized("the token has no exp, the claim for its expiry")
         return claims, remaining
 
     def _parse(self, token: str) -> CompactSignature:

@@ -55,7 +55,8 @@ class Entry(Struct, frozen=True):
         """
         names = next((self.values[key] for key in map(str.lower, attributes) if self.values.get(key)), [""])
         if not is_caller_id(min(names)):
-            raise Unavailable(f"an entry has no name in {' or '.join(attributes)}; caller_claim names the attribute")
+            fault = f"an entry has no name in {' or '.join(attributes)}"
+            raise Unavailable(f"{fault}. Set caller_claim to the attribute that has the name")
         return min(names).lower()
 
 

@@ -108,7 +108,7 @@ class OpenIdClient:
         if token.count(".") != 2:
             raise Unauthorized("the token is no signed JWT")
         if not self._settings.audience:
-            raise Unauthorized(f"[auth.{self._settings.name}] has no audience, so that it takes no tokens")
+            raise Unauthorized(f"[auth.{self._settings.name}] has no audience, so it takes no tokens")
         claims = await (await self._discover(DISCOVERY_S)).access_tokens.verify(token)
         caller = self._to_caller(claims)
         check_binding(caller, credentials)
@@ -140,14 +140,14 @@ class OpenIdClient:
         client = self._resolve(self._settings.id)
         discovery = provider.discovery
         if issuer != discovery.issuer and (issuer or discovery.authorization_response_iss_parameter_supported):
-            raise Unauthorized("the response is of another issuer")
+            raise Unauthorized("the response is from another issuer")
         tokens = await self._redeem(provider, attempt, code)
         claims = await provider.id_tokens.verify(tokens["id_token"])
         audience = claims["aud"] if isinstance(claims["aud"], list) else [claims["aud"]]
         if claims.get("azp", client if len(audience) == 1 else None) != client:
             raise Unauthorized("the token was issued to another client")
         if claims.get("nonce") != attempt.nonce or not claims.get("sub"):
-            raise Unauthorized("the token is not that of this sign-in")
+            raise Unauthorized("the token does not belong to this sign-in")
         if self._read_groups(claims) is None and tokens.get("access_token"):
             more = await self._ask_userinfo(provider, tokens["access_token"], claims["sub"])
             claims = {**more, **{name: value for name, value in claims.items() if value is not None}}

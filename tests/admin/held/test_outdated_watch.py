@@ -329,7 +329,7 @@ async def test_a_release_must_insist_also_after_the_newer_delivery_was_pruned(tm
         await reload(bus)
         refused = await release_held(shop.control, {"kind": "held", "all": True})
         assert (refused["released"], len(refused["outdated"])) == (0, 1)
-        assert ".db; to keep the newer value" in refused["warnings"][0]
+        assert ".db. Hint: to keep the newer value" in refused["warnings"][0]
         assert "outdated" not in await release_held(shop.control, {"kind": "held", "all": True, "keep_newer": False})
 
 

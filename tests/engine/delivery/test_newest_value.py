@@ -192,11 +192,11 @@ async def test_the_view_and_the_release_of_a_dead_letter_warn_of_a_newer_value(e
         await send(bus, NEW)
         old, _, new = (item.id for item in bus.targets["x"].received)
         warning = f"sending {old} overwrites a newer value of its key, that of {new}"
-        warning += f"; to keep the newer value, discard {old}"
+        warning += f". Hint: to keep the newer value, discard {old}"
         assert [item["warning"] for item in (await show_held(control, request))["letters"]] == [warning, ""]
         assert (await release_held(control, {"kind": "held", "ids": [old]}))["outdated"] == [old]
         response = await release_held(control, request)  # a script that was written for 0.5
-        assert (response["released"], response["warnings"]) == (2, [warning.partition(";")[0]])
+        assert (response["released"], response["warnings"]) == (2, [warning.partition(". Hint")[0]])
 
 
 async def test_a_discarded_newer_value_that_may_have_arrived_is_no_reason_to_discard_the_older() -> None:
@@ -207,7 +207,7 @@ async def test_a_discarded_newer_value_that_may_have_arrived_is_no_reason_to_dis
         (old, new, _), control = (item.id for item in bus.targets["x"].received), create_control_bus(bus.bus)
         await discard_held(control, {"kind": "dead", "ids": [new], "reason": "wrong price"})
         response = await release_held(control, {"kind": "held", "ids": [old]})
-        doubt = f"{new} was given up, but may have arrived; check the target"
+        doubt = f"{new} was given up, but may have arrived. Check the target"
         assert response["warnings"] == [f"sending {old} may overwrite a newer value: {doubt}"]
         assert response["outdated"] == [old]
 

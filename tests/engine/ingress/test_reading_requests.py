@@ -137,7 +137,7 @@ async def test_a_refused_request_gives_502_and_leaves_nothing_to_release(tmp_pat
         harness.targets["price"].answer("422")
         reply, _ = await request(harness)
         assert (reply.status, json.loads(reply.body)["state"], await count_left(harness)) == (502, "expired", 0)
-        assert caplog.messages[-1].endswith("it has expired, and nothing waits for an operator")
+        assert caplog.messages[-1].endswith("It has expired, and nothing waits for an operator")
 
 
 @pytest.mark.soak(ci_step=2)

@@ -185,7 +185,7 @@ async def test_a_library_that_was_upgraded_under_the_bus_gives_no_answer(pool, t
     os.utime(library, (0, 0))
     with pytest.raises(NoAnswer):
         await pool.ask("a", partial(import_from, library))
-    await until(lambda: "restart the bus" in caplog.text)
+    await until(lambda: "Restart the bus" in caplog.text)
 
 
 async def test_a_hard_link_from_another_environment_is_no_upgrade_but_one_into_ours_is(pool, monkeypatch, tmp_path):
@@ -205,7 +205,7 @@ async def test_a_hard_link_from_another_environment_is_no_upgrade_but_one_into_o
 async def test_no_process_works_with_newer_files_of_esb_or_in_another_installation(pool, monkeypatch, version):
     monkeypatch.setattr(process, "CODE_VERSION", version)
     await pool.wait_until_ready("a")
-    assert "restart the bus" in pool.failure
+    assert "Restart the bus" in pool.failure
     assert not pool.is_ready("a")
 
 

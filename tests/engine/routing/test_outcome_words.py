@@ -171,7 +171,7 @@ async def test_a_refusal_that_no_sender_waits_for_is_quarantined() -> None:
         await bus.advance(600)
         state, reason = await fate(bus, body["id"])
         assert (status, state) == (202, "quarantined")
-        assert reason.endswith("its sender no longer waits")
+        assert reason.endswith("Its sender no longer waits")
 
 
 async def test_a_duplicate_gets_the_same_refusal() -> None:

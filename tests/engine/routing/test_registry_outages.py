@@ -88,8 +88,8 @@ async def test_a_new_schema_is_fetched_once_while_other_records_go_on(registry: 
     [
         (DOWN, "backend data store"),
         ((401, b""), "login is refused"),
-        ((404, b"<html>"), "check the path"),
-        ((404, {"error_code": 404}), "check the path"),
+        ((404, b"<html>"), "Check the path"),
+        ((404, {"error_code": 404}), "Check the path"),
         ((200, b"<html>"), "not that of a schema registry"),
     ],
 )

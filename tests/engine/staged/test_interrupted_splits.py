@@ -83,7 +83,7 @@ async def test_a_file_that_crashed_the_process_names_the_parts_that_are_sent() -
             await release(bus)
         [letter] = await held_items.found(bus.bus.store, "quarantine")
         assert letter.reason.startswith("poison")
-        assert f"{MAX_CHUNK_PARTS} rows are passed on already: release it" in letter.reason
+        assert f"{MAX_CHUNK_PARTS} rows are passed on already. Release it" in letter.reason
         await release(bus)
         assert sent(bus) == IDS
 

@@ -281,7 +281,7 @@ async def test_a_store_is_migrated_step_by_step(
     async with opened(tmp_path) as store:
         assert await store.read(message_state, rows_of(tmp_path, "SELECT uid FROM message")[0][0])
     assert rows_of(tmp_path, "SELECT colour FROM message") == [("red",)]
-    assert "esb.db is converted for this version of esb; older versions cannot open it" in caplog.text
+    assert "esb.db is converted for this version of esb. Older versions cannot open it" in caplog.text
     assert rows_of(tmp_path, "PRAGMA user_version") == [(len(STEPS) + 3,)]
 
 

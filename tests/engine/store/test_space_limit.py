@@ -162,7 +162,7 @@ async def test_runs_that_end_during_a_measurement_keep_the_share_of_bodies_and_r
         [(messages, bodies)] = rows_of(tmp_path, "SELECT count(*), count(body) FROM message")
         assert bodies + 50 >= SPACE / 3 / 4 / (len(BODY) + 400)
         assert messages < 800
-        with pytest.raises(EsbError, match="raise `retain.space`"):
+        with pytest.raises(EsbError, match="Raise `retain.space`"):
             await store.maintenance.check_space()
 
 

@@ -25,5 +25,5 @@ async def test_a_dry_run_warns_once_a_newer_value_has_arrived() -> None:
             )
         old, _, new = (item.id for item in bus.targets["x"].received)
         warning = f"sending {old} overwrites a newer value of its key, that of {new}"
-        warning += f"; to keep the newer value, discard {old}"
+        warning += f". Hint: to keep the newer value, discard {old}"
         assert warnings == [[], [], [warning]]

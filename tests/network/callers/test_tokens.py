@@ -401,7 +401,7 @@ async def test_a_header_can_name_the_kind_and_id_tokens_can_be_allowed(
 async def test_a_token_has_one_of_several_issuers(provider: IdentityProvider, clock: SkippingClock) -> None:
     check = introspection(provider, clock, issuer=("https://a/", "https://b/"))
     assert (await log_in(check, provider.token(iss="https://b/", sub=None, appid="shop"))).id == "shop"
-    assert await refusal(check, provider.token(iss="https://b")) == "the token is of another issuer"
+    assert await refusal(check, provider.token(iss="https://b")) == "the token is from another issuer"
 
 
 async def test_the_error_of_an_introspection_is_logged_without_the_token(

@@ -104,7 +104,7 @@ async def _release(world: World, items: Sequence[Item], **options: object) -> No
 
 async def _decide_outdated(world: World, item: Item, warnings: Sequence[str]) -> None:
     """The operator looks into the target only where esb asks for it."""
-    is_asked = any(text.startswith(f"sending {item.id} ") and "check the target" in text for text in warnings)
+    is_asked = any(text.startswith(f"sending {item.id} ") and "Check the target" in text for text in warnings)
     written = [write.id for write in world.system.writes() if write.target in PLACES]
     if is_asked and not world.judge.has_newer(item.row, written):
         await _overwrite(world, item)
@@ -258,7 +258,7 @@ async def _send_correction(world: World, rows: Sequence[Row]) -> None:
             await _release(world, [item])
         elif is_doubt or item.reason.startswith(("duplicate", "corrected by", "bad rows of")):
             await discard_item(world, item)
-        elif item.reason.endswith("seems to correct it; compare the two files"):
+        elif item.reason.endswith("seems to correct it. Compare the two files"):
             assert item.row in {row.id for row in rows}, f"the later file does not have the row of {item}"
             await discard_item(world, item)
 

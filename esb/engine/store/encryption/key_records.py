@@ -58,10 +58,10 @@ def check_keys(keys: StoreKeys, cipher: Cipher, file: Path, cause: str = "") -> 
         return
     needed = f"{file} is encrypted with the key {' and the key '.join(missing)}"
     if not cipher.is_on:
-        raise StoreKeyMissing(f"{needed}, but {cause or '[bus] encrypt is not set'}; nothing was changed")
+        raise StoreKeyMissing(f"{needed}, but {cause or '[bus] encrypt is not set'}. Nothing was changed")
     given = ", ".join(key.id for key in cipher.keys.all)
     raise StoreKeyMissing(
-        f"{needed}, but the secret of [bus] encrypt has only {given}; nothing was changed."
+        f"{needed}, but the secret of [bus] encrypt has only {given}. Nothing was changed."
         " Add the missing key to the secret, on a line behind the new one"
     )
 

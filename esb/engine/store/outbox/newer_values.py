@@ -36,6 +36,7 @@ from esb.engine.store.outbox.value_index import NEWER, ValueIndex, Verdict
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.staged import inherited
+from esb.errors import with_hint
 from esb.message.csv.joined_rows import ANY_KEY
 from esb.message.delivery_marks import UNATTENDED_KEY
 from esb.message.guesses import Guess, Listener, ignore_guess
@@ -91,12 +92,12 @@ class Outdated(NamedTuple):
     @property
     def warning(self) -> str:
         if self.doubt == UNCORRECTED:
-            return f"{self.id} lacks the correction of {self.newer}, its caller: correct it too"
+            return f"{self.id} lacks the correction of {self.newer}, its caller. Correct it too"
         if self.doubt:
             return f"sending {self.id} may overwrite a newer value: {self.doubt}"
-        advice = f"; to keep the newer value, discard {self.id}" if self.is_needless and self.has_arrived else ""
+        advice = f"to keep the newer value, discard {self.id}" if self.is_needless and self.has_arrived else ""
         origin = f", that of {self.newer}" if self.newer else ""
-        return f"sending {self.id} overwrites a newer value of its key{origin}{advice}"
+        return with_hint(f"sending {self.id} overwrites a newer value of its key{origin}", advice)
 
     @classmethod
     def of_mark(cls, name: str) -> Outdated:

@@ -432,7 +432,7 @@ def _edit_delivery(transaction: Transaction, edit: Edit, act: OperatorAction) ->
         raise StoreError(f"{name} is neither dead nor parked, so it cannot be edited")
     params = read_params(delivery.params)
     if has_joined_rows(params.values):
-        raise StoreError(f"{delivery.id} has many rows; release it, and edit those that the target refuses")
+        raise StoreError(f"{delivery.id} has many rows, so it cannot be edited. Release it, and edit the refused rows")
     if UNEDITED_KEY in params.values:
         params = replace(params, values={key: value for key, value in params.values.items() if key != UNEDITED_KEY})
         transaction.db.execute("UPDATE delivery SET params = ? WHERE id = ?", (pack(params), edit.row))

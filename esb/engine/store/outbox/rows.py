@@ -463,7 +463,7 @@ def unreadable(name: str, error: Exception) -> dict[str, str]:
 
     Raising that error would stop all rows that are read together with its row.
     """
-    return {UNREADABLE_KEY: f"damaged row: its {name} cannot be read ({error}); discard it, and send the message again"}
+    return {UNREADABLE_KEY: f"damaged row: its {name} cannot be read ({error}). Discard it, and send the message again"}
 
 
 def marking_damage(

@@ -317,7 +317,7 @@ class _TargetValues:
                 continue
             doubt = _UNKNOWN_KEYS if key == ANY_KEY else f"{entry.name} came later, and may be for the same record"
             if fate == "unsure":
-                doubt = f"{entry.name} was given up, but may have arrived; check the target"
+                doubt = f"{entry.name} was given up, but may have arrived. Check the target"
             elif effect != "maybe":
                 left = left.difference(entry.fields.split("\n"))
                 has_arrived = has_arrived and fate == "arrived"

@@ -121,7 +121,7 @@ class BodyFile(Struct, frozen=True):
 
     def damaged(self) -> BodyDamaged:
         return BodyDamaged(
-            f"damaged body: {self.folder.name}/{self.name} has changed since it was accepted; restore it from a backup"
+            f"damaged body: {self.folder.name}/{self.name} has changed since it was accepted. Restore it from a backup"
         )
 
     async def stream(self, sha256: bytes | None = None) -> AsyncGenerator[bytes, None]:

@@ -218,12 +218,14 @@ class BodyFiles:
             except OSError as error:
                 # Its row is gone: the next start deletes the file.
                 log.warning("the body %s cannot be removed: %s", self.folder / name, error)
-                self._removal_error = f"the body {name} cannot be removed ({error.strerror}); the next start removes it"
+                self._removal_error = f"the body {name} cannot be removed ({error.strerror}). The next start removes it"
 
     @property
     def removal_problem(self) -> str:
         """The reason why files without a row are still there; "" when all are removed."""
-        return "a backup is copying the large bodies; they go when it ends" if self._to_remove else self._removal_error
+        if self._to_remove:
+            return "a backup is copying the large bodies, so they are removed when it ends"
+        return self._removal_error
 
     @contextmanager
     def locked(self) -> Iterator[None]:

@@ -99,7 +99,7 @@ class Connection:
         configure(db, durable=self._durable)
         if migrations.needs_migration(db):
             require_room(self._file.parent, migration_bytes(db), "converting the store")
-            log.warning("%s is converted for this version of esb; older versions cannot open it afterwards", self._file)
+            log.warning("%s is converted for this version of esb. Older versions cannot open it afterwards", self._file)
             migrations.migrate(db, self._cipher)
             log.info("the store is converted")
         if self._numbers is not None:  # opened again, perhaps after the commit of a rotation has failed

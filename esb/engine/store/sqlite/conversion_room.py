@@ -44,6 +44,6 @@ def require_room(folder: Path, needed: int, work: str) -> None:
     if (free := shutil.disk_usage(folder).free) < needed:
         raise StoreFull(
             f"{work} needs {math.ceil(needed / MB)} MB of free disk space in {folder}, but only {free // MB} MB are"
-            " free: free some space",
+            " free. Free some space",
             code=NO_ROOM,
         )

@@ -87,6 +87,6 @@ class DiskReserve:
         self._checked_at = time.monotonic()
         with contextlib.suppress(FileNotFoundError):
             self._file.unlink()
-            log.critical("the disk of the store is full: the reserved space is released; outcomes are still saved")
+            log.critical("the disk of the store is full. The reserved space is released, so outcomes are still saved")
             return True
         return False

@@ -63,7 +63,7 @@ def _find_old_sqlite(folder: Path) -> str:
     return f"SQLite {sqlite3.sqlite_version} is too old: the store needs {'.'.join(map(str, MIN_SQLITE_VERSION))}"
 
 
-LOCAL_DISK: Final = Need(name="file system", find_lack=_find_network_disk, cure="Set [bus] data to a folder on one")
+LOCAL_DISK: Final = Need(name="file system", find_lack=_find_network_disk, cure="Set [bus] data to a local folder")
 NEW_SQLITE: Final = Need(
     name="SQLite",
     find_lack=_find_old_sqlite,

@@ -225,12 +225,12 @@ def check_version(db: sqlite3.Connection, file: Path) -> None:
     """Raises StoreCorrupt for the file of another program, StoreError for one that a newer esb wrote."""
     mark = db.execute("PRAGMA application_id").fetchone()[0]
     if mark != APPLICATION_ID:
-        raise StoreCorrupt(f"{file} is a database of another program: move it away")
+        raise StoreCorrupt(f"{file} is a database of another program. Move it away")
     found = read_version(db)
     if found > schema_version():
         raise StoreError(
-            f"{file} was written by a newer esb (schema {found}; this one knows {schema_version()}):"
-            " start the newer esb",
+            f"{file} was written by a newer esb (schema {found}, and this one knows {schema_version()})."
+            " Start the newer esb",
             code="S550",
         )
 

@@ -43,7 +43,7 @@ def lock_folder(folder: Path, make_room: Callable[[], None] = lambda: None) -> I
     except OSError as error:
         holder = _read_holder(descriptor)
         os.close(descriptor)
-        raise StoreLocked(f"the store in {folder} is open in process {holder}; stop that process first") from error
+        raise StoreLocked(f"the store in {folder} is open in process {holder}. Stop that process first") from error
     try:
         make_room()
         os.ftruncate(descriptor, 0)
@@ -92,7 +92,7 @@ def create_database(folder: Path, node: str) -> bool:
         return False
     if (folder / f"{DATABASE_NAME}-wal").exists():
         raise StoreCorrupt(
-            f"{file} is missing, but its -wal file exists: put {DATABASE_NAME} back, or move {DATABASE_NAME}-wal away"
+            f"{file} is missing, but its -wal file exists. Put {DATABASE_NAME} back, or move {DATABASE_NAME}-wal away"
         )
     new_file = folder / f"{DATABASE_NAME}.new"
     for name in ("home", new_file.name, f"{new_file.name}-wal", f"{new_file.name}-shm"):
@@ -127,9 +127,9 @@ def check_header(file: Path) -> None:
     """Checks that a file begins like a database, without changing it or its -wal file. Raises StoreCorrupt."""
     size = file.stat().st_size
     if not size:
-        raise StoreCorrupt(f"{file} is empty: put the right file back, or move this one away")
+        raise StoreCorrupt(f"{file} is empty. Put the right file back, or move this one away")
     if size < _HEADER_BYTES or _has_foreign_header(file):
-        raise StoreCorrupt(f"{file} is not a database: put the right file back, or move this one away")
+        raise StoreCorrupt(f"{file} is not a database. Put the right file back, or move this one away")
 
 
 def _has_foreign_header(file: Path) -> bool:
@@ -154,7 +154,7 @@ def configure(db: sqlite3.Connection, *, durable: bool) -> None:
     db.execute(f"PRAGMA journal_size_limit = {4 * WAL_PAGES * PAGE_BYTES}")
     vacuum, mode = (db.execute(f"PRAGMA {name}").fetchone()[0] for name in ("auto_vacuum", "journal_mode"))
     if (vacuum, mode) != (2, "wal"):
-        raise StoreError(f"the store's file has auto_vacuum {vacuum} and journal_mode {mode}: not made by esb")
+        raise StoreError(f"the store's file was not made by esb: it has auto_vacuum {vacuum} and journal_mode {mode}")
 
 
 def check_integrity(db: sqlite3.Connection) -> str:
@@ -244,11 +244,11 @@ def as_store_error(error: sqlite3.Error, file: Path | str = "the store") -> Stor
         case sqlite3.SQLITE_FULL:
             return StoreFull(f"{file}: the disk is full")
         case sqlite3.SQLITE_CORRUPT | sqlite3.SQLITE_NOTADB:
-            return StoreCorrupt(f"{file} is damaged ({error}); it was not changed")
+            return StoreCorrupt(f"{file} is damaged ({error}). esb has not changed it")
         case sqlite3.SQLITE_BUSY | sqlite3.SQLITE_LOCKED:
             return StoreLocked(f"{file} is locked by another program")
         case sqlite3.SQLITE_READONLY | sqlite3.SQLITE_CANTOPEN | sqlite3.SQLITE_PERM:
-            return StoreError(f"{file} cannot be written: {error}; are the folder and the disk writable?")
+            return StoreError(f"{file} cannot be written: {error}. Check that the folder and the disk are writable")
         case sqlite3.SQLITE_IOERR if error.sqlite_errorcode == sqlite3.SQLITE_IOERR_GETTEMPPATH:
             lack = NoTemporaryFolder("SQLite can write neither to TMPDIR nor to /var/tmp or /tmp")
             return StoreError(str(lack), code=lack.code)

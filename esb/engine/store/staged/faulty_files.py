@@ -252,7 +252,7 @@ def _park_as_corrected(transaction: Transaction, row: int, file: SplitFile) -> N
 
 def describe_correction(name: str) -> str:
     """Returns the reason for parking a bad row that the later file of this name seems to correct."""
-    return f"the later file {name!r} seems to correct it; compare the two files"
+    return f"the later file {name!r} seems to correct it. Compare the two files"
 
 
 def is_same_name(earlier: str, later: str) -> bool:

@@ -64,7 +64,7 @@ def take_out(transaction: Transaction, item: Settlement) -> tuple[Settlement, li
     db.execute("UPDATE delivery SET params = ? WHERE id = ?", (pack(params), stored.row))
     joined_counts.count_made(transaction, part.route, part.accepted_at, -len(left))
     if len(gone) == len(rows.index_steps):
-        item = replace(item, state="superseded", reason="all rows failed, and went on alone")
+        item = replace(item, state="superseded", reason="all rows failed, and each is now a delivery of its own")
     return item, [] if due is None else transaction.read_deliveries([row.row for row in draft.rows])
 
 

@@ -42,8 +42,8 @@ from esb.message.values.value_rules import SharedKey
 
 HELD_SCOPE = "held repeat"
 """The scope of the uids of messages that are held for their key. Their release is the decision to send them."""
-_PRUNED_WRITES = """message {} had this key, and has made writes whose answers are no longer stored; \
-a release makes them again"""
+_PRUNED_WRITES = """message {} had this key, and has made writes whose answers are no longer stored. \
+A release makes these writes again"""
 UNSENT_STATES = (*HELD_STATES, "dropped")
 _IS_UNSENT = f"m.state IN {UNSENT_STATES} AND m.cause <> 'duplicate' AND NOT {HAS_RECIPIENTS}"
 _IS_REFUSED = f"""m.state IN ('dead', 'dropped') AND {HAS_RECIPIENTS}
@@ -280,7 +280,9 @@ class PartKeys:
             if holder.is_free:
                 query = "SELECT parent FROM message WHERE id = ?"
                 (broken,) = self._transaction.db.execute(query, (holder.row,)).fetchone()
-                reason = f"it broke off, and parts of it came again in message {whole}; a release sends them twice"
+                reason = (
+                    f"its split broke off, and some parts came again in message {whole}. A release sends them twice"
+                )
                 change_held(self._transaction, broken, "quarantined", reason)
 
     def _end_repeat(self, key: PartKey, uid: str, holder: Holder) -> tuple[MessageState, str, Cause]:

@@ -95,5 +95,5 @@ def _end_repeat(transaction: Transaction, progress: Progress, claim: KeyClaim, h
         return replace(progress, state=state, reason=f"duplicate of message {holder.uid}", cause="duplicate")
     if (first := find_row(transaction.db, holder.uid)) is not None:
         transaction.originals.append((progress.message.row, Original(first, is_conflict=True)))
-    reason = f"conflict: message {holder.uid} has the same once key with another body; a release sends this one too"
+    reason = f"conflict: message {holder.uid} has the same once key with another body. A release sends this one too"
     return replace(progress, state="quarantined", reason=reason, cause="conflict")

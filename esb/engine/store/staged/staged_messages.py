@@ -150,7 +150,9 @@ class StagedMessages:
         if originals in ([], [returned_files.BEFORE_ALL]):
             remedy = "send the newest file again if it has the same keys"
             note_guess(
-                "returned rows count as older than all files, because theirs is gone", remedy, is_information=True
+                "returned rows count as older than all files, because their own file is gone",
+                remedy,
+                is_information=True,
             )
         file = replace(file, trace=pack({**trace, ORIGINALS_KEY: originals}))
         number = await self._writer.enqueue_transaction(lambda it: returned_files.save_originals(it, file))

@@ -118,7 +118,7 @@ async def test_a_split_that_a_time_limit_ends_asks_for_its_release(both: tuple[N
         await one.send(CORRECTED)
         await settle(one)
     [letter] = await held_items.found(one.bus.store, "quarantine")
-    assert "release it, do not discard it" in letter.reason
+    assert "Release it, and do not discard it" in letter.reason
     await two.send(CORRECTED)
     await settle(two)
     await release(one, CORRECTED.encode())

@@ -198,7 +198,7 @@ async def test_a_rotated_certificate_is_served_without_a_restart(authority: Auth
         assert await serial(port, authority) == after
         clock.advance(3600)
         await until(lambda: services.healths[-1][1] == "degraded")
-        assert "expires on" in services.healths[-1][2] or "old one goes on" in services.healths[-1][2]
+        assert "expires on" in services.healths[-1][2] or "old one stays in use" in services.healths[-1][2]
         ours = ssl.create_default_context(cafile=str(authority.cert))
         url = f"https://127.0.0.1:{port}/orders"
         async with aiohttp.ClientSession() as client, client.post(url, data=b"1", ssl=ours) as output:

@@ -340,8 +340,8 @@ def quarantine_if_reused(transaction: Transaction, draft: Draft) -> bool:
     draft.acceptance = _with_digest_in_id(acceptance)
     uid = draft.acceptance.message.uid
     set_uid(draft, position=0, uid=uid)
-    remedy = "release it if it is new; a plugin whose repeats differ must set may_differ"
-    reason = f"conflict with another body: message {first.uid} had the same id at the source; {remedy}"
+    remedy = "Release it if it is new. A plugin whose repeats differ must set may_differ"
+    reason = f"conflict with another body: message {first.uid} had the same id at the source. {remedy}"
     end_message(transaction, draft, position=0, state="quarantined", reason=reason, cause="conflict")
     draft.outcome = Stored(uid=uid, is_own_message=True, state="quarantined", message=draft.messages[0][ID_CELL])
     return True
