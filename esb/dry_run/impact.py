@@ -100,7 +100,9 @@ class Impact(Struct):
     bare: int = 0
     """Messages whose body was pruned."""
     untried: int = 0
-    """Messages whose route one of the configurations does not run here, or that need a failing schema registry."""
+    """Messages that could not be planned."""
+    untried_causes: dict[str, int] = {}
+    """The same messages by their cause, which has no value of a message."""
     cut: int = 0
     """Messages of which only the first parts were compared."""
     unknown: int = 0
@@ -112,6 +114,25 @@ class Impact(Struct):
     targets: list[TargetImpact] = []
     left_out: list[str] = []
     """The changed parts of the configuration whose effect was not compared, each with the reason."""
+
+    def add_untried(self, error: Exception) -> None:
+        """Counts a message whose planning has raised this error."""
+        cause = _name_untried_cause(error)
+        self.untried += 1
+        self.untried_causes[cause] = self.untried_causes.get(cause, 0) + 1
+
+
+def _name_untried_cause(error: Exception) -> str:
+    match error:
+        case NotReady():
+            return "a schema registry or Saxon was not ready. Repeat the test when it works"
+        case BodyDamaged():
+            return "the stored body is damaged"
+        case OSError():
+            return "the file with the stored body cannot be read"
+        case KeyError(args=("split" | "gather" as step,)):
+            return f"one of the compared configurations does not {step} in the route"
+    return "one of the compared configurations does not run the route here"
 
 
 class RepliesMissing(Exception):
@@ -176,8 +197,8 @@ class ImpactComparison:
                 before, old_steps = plan_to_compare(self._before, row, seen)
                 between = thread_time()
                 after, new_steps = plan_to_compare(self._after, row, seen)
-        except (KeyError, OSError, BodyDamaged, NotReady):
-            self.impact.untried += 1
+        except (KeyError, OSError, BodyDamaged, NotReady) as error:
+            self.impact.add_untried(error)
             return None
         planning_s = between - began, thread_time() - between
         for side, result in ((self._before, before), (self._after, after)):

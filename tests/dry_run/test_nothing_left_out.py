@@ -106,6 +106,13 @@ def has(lines: list[str], *words: str) -> bool:
     return any(all(word in line for word in words) for line in lines)
 
 
+async def test_untested_messages_are_counted_by_their_cause() -> None:
+    impact, lines = await plan(route("r", WRITE), "[route.r]", "[route.other]")
+    assert list(impact["untried_causes"].values()) == [impact["untried"]] == [2]
+    assert has(lines, "2 messages were not tested", "does not run the route"), lines
+    assert not has(lines, "schema registry")
+
+
 @pytest.mark.parametrize("edge", get_args(Edge))
 async def test_a_change_behind_each_kind_of_edge_is_found_with_its_values(edge: Edge) -> None:
     impact, lines = await plan(BY_EDGE[edge])

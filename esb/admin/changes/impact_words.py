@@ -61,16 +61,21 @@ def describe_impact(impact: ImpactJson) -> Iterator[str]:
         yield f"{parts} rows of split messages would change"
     for count, why in (
         (impact.get("bare", 0), "not tested: the body is deleted"),
-        (
-            impact.get("untried", 0),
-            "not tested: a configuration does not run the route here, or its schema registry fails",
-        ),
+        *_list_untried(impact),
         (impact.get("cut", 0), f"tested in part: only the first rows were compared, {MAX_CHUNK_PARTS} at most"),
-        (impact.get("unknown", 0), "not tested behind a request: its reply is not known"),
+        (impact.get("unknown", 0), "not tested behind a request: no reply is known, because a test sends nothing"),
     ):
         if count:
             yield f"{counted(count, 'message was', 'messages were')} {why}"
     yield from describe_left_out(impact)
+
+
+def _list_untried(impact: ImpactJson) -> list[tuple[int, str]]:
+    """The number of untested messages for each cause. An earlier release has recorded no causes."""
+    causes = impact.get("untried_causes", {})
+    without_cause = impact.get("untried", 0) - sum(causes.values())
+    named = [(count, f"not tested: {cause}") for cause, count in causes.items()]
+    return [*named, (without_cause, "not tested: an earlier release of esb has not recorded why")]
 
 
 def describe_left_out(impact: ImpactJson) -> Iterator[str]:

@@ -76,7 +76,7 @@ class UpgradeComparison:
                         if row.made == "source" or is_successor(row):
                             reader.query(self._add, row)
             if was_closed and not is_closed(store / DATABASE_NAME):  # a closed store is read without locks
-                raise StoreError(f"the store in {store} was opened during the comparison; repeat the command")
+                raise StoreError(f"the store in {store} was opened during the comparison. Repeat the command")
         self._comparison.impact.left_out = [*NEVER_COMPARED, *self._describe_left_out()]
         return self._comparison.impact
 
@@ -92,8 +92,8 @@ class UpgradeComparison:
             old, new = stored.pair(row)
             differs = old and new and self._comparison.plans.compare(old, new)[0]
             why = self._find_other_cause(row) if differs else ""
-        except (KeyError, OSError, BodyDamaged, NotReady):
-            impact.untried += 1
+        except (KeyError, OSError, BodyDamaged, NotReady) as error:
+            impact.add_untried(error)
             return
         self._left_out.update((row.route, reason) for reason in ([why] if why else set(stored.left_out)))
         if why or old is None or new is None or (stored.left_out and not (differs or _has_results(old))):
@@ -157,7 +157,7 @@ def find_last_hash(config: Config) -> str:
     changes = [change for store in stores for change in query_store(store, read_history, 1)]
     if not changes:
         raise NothingToCompare(
-            f"no configuration has run with the store in {config.data_folder}; there is nothing to compare"
+            f"no configuration has run with the store in {config.data_folder}, so there is nothing to compare"
         )
     return max(changes, key=lambda change: change.at).plan.after
 
