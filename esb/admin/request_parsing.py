@@ -120,7 +120,7 @@ def parse_past_time(value: Any, now: float | None = None) -> float | None:
     try:
         return parse_time(value)
     except BadRequest as error:
-        raise BadRequest(f"{error}; or a duration such as 24h or 7d") from None
+        raise BadRequest(f"{error}, or a duration such as 24h or 7d") from None
 
 
 def parse_selection(request: Mapping[str, Any]) -> Selection:
@@ -142,7 +142,7 @@ def parse_required_selection(request: SelectingAll) -> Selection:
     selection = parse_selection(request)
     ranged = selection.since is not None or selection.until is not None
     if not (selection.ids or selection.fingerprint or ranged or request.get("all")):
-        raise BadRequest("select items: ids, a group, a time range, or all")
+        raise BadRequest("nothing is selected. Select items by ids, a group, a time range, or all")
     return selection
 
 

@@ -32,7 +32,7 @@ def check_unicode(request: Mapping[str, Any]) -> None:
         try:
             msgspec.json.encode(value, enc_hook=str)
         except UnicodeEncodeError:
-            raise BadRequest(f"{name} is not UTF-8; check the encoding of the terminal or the script") from None
+            raise BadRequest(f"{name} is not UTF-8. Check the encoding of the terminal or the script") from None
 
 
 def parse_time(value: Any) -> float | None:
@@ -50,5 +50,5 @@ def parse_time(value: Any) -> float | None:
         return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
     except (ValueError, OverflowError):
         raise BadRequest(
-            f'{value!r:.40} is not a time; write 2026-03-01, "2026-03-01 02:10" or 2026-03-01T02:10:00+01:00'
+            f'{value!r:.40} is not a time. Write 2026-03-01, "2026-03-01 02:10" or 2026-03-01T02:10:00+01:00'
         ) from None

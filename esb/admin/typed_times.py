@@ -28,6 +28,6 @@ def place_in_zone(wall: datetime, zone: tzinfo) -> datetime:
         return first
     fault = "occurs twice" if first.timestamp() < second.timestamp() else "does not exist"
     raise BadRequest(
-        f"{wall:%Y-%m-%d %H:%M} {fault} in {zone}, because the clocks change; "
-        f"give another time, or write {first.isoformat()} or {second.isoformat()}"
+        f"{wall:%Y-%m-%d %H:%M} {fault} in {zone}, because the clocks change. "
+        f"Give another time, or write {first.isoformat()} or {second.isoformat()}"
     )

@@ -73,7 +73,7 @@ async def test_a_bus_restored_from_a_backup_starts_paused_and_then_delivers_all_
             assert (await json_of(tmp_path, "backup", "copy"))["bytes"] > 100_000
             assert await typed(tmp_path, "backup", "copy") == (
                 1,
-                f"S562 {tmp_path}/copy already exists: a backup needs a new folder\n",
+                f"S562 {tmp_path}/copy already exists. A backup needs a new folder\n",
             )
             code, output = await typed(tmp_path, "restore", "copy")
             assert (code, output.split()[0]) == (3, "S540")

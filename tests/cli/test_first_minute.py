@@ -109,7 +109,7 @@ async def test_without_a_page_the_command_says_how_to_switch_it_on(shop: Path) -
     edit(shop, 'admin = "local"', "")
     async with running(shop):
         output = await typed(shop, "page")
-    assert (output.exit_code, 'write admin = "local"' in output.stderr) == (2, True)
+    assert (output.exit_code, 'Write admin = "local"' in output.stderr) == (2, True)
 
 
 def test_the_page_keeps_its_port_unless_another_program_has_it(shop: Path) -> None:

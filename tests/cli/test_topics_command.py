@@ -42,7 +42,7 @@ def test_an_operator_sees_which_subscriber_lags_and_replays_its_events(tmp_path:
         assert (behind["name"], behind["lag"]) == ("billing", 1)
         assert "billing has 1 unread event" in made.call("status").output
         (tmp_path / "routes.toml").write_text(CONFIG.replace("[route.billing]", "[route.invoices]"))
-        output = '! subscription billing is removed and has 1 unread event; if it was renamed, name = "billing" keeps its position'
+        output = '! subscription billing is removed and has 1 unread event. If it was renamed, name = "billing" keeps its position'
         assert output in made.call("plan").output
         (tmp_path / "routes.toml").write_text(CONFIG)
     assert "order.created\t2\t" in made.call("topics").output

@@ -37,7 +37,7 @@ def test_a_time_is_the_one_that_was_typed(text: str | float, moment: datetime) -
      "2026-12-24x19:30", "yesterday"],
 )  # fmt: skip
 def test_a_text_that_is_no_time_is_refused(text: str) -> None:
-    with pytest.raises(BadRequest, match="is not a time; write 2026-03-01"):
+    with pytest.raises(BadRequest, match="is not a time. Write 2026-03-01"):
         parse_time(text)
 
 
@@ -45,7 +45,7 @@ def test_a_replay_refuses_a_text_that_is_no_time(tmp_path: Path) -> None:
     (tmp_path / "routes.toml").write_text(HEAD + '[route.a]\nfrom = { file = "in" }\nto = ["out"]\n')
     words = ("messages", "replay", "--route", "a", "--target", "out", "--since", "18.30", "--diff")
     code, output = run_command(*words, "-f", str(tmp_path / "routes.toml"))
-    assert (code, "is not a time; write 2026-03-01" in output) == (2, True), output
+    assert (code, "is not a time. Write 2026-03-01" in output) == (2, True), output
 
 
 @pytest.mark.parametrize(

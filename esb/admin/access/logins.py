@@ -81,7 +81,7 @@ class ProviderDown(Busy):
     code = "C830"
 
     def __init__(self, provider: str) -> None:
-        super().__init__(f"the provider {provider} cannot be reached or used, so that it signs nobody in; see the log")
+        super().__init__(f"the provider {provider} cannot be reached or used, so it signs nobody in. See the log")
 
 
 class NoGroup(EsbError):
@@ -154,7 +154,7 @@ class LoginCheck:
         is_password = credentials.basic is not None
         if (wait := self._slowdown.wait_of(address)) >= MAX_WAIT_S:
             self._count_refusal()
-            raise Busy("too many wrong keys from this address; try again in a few seconds")
+            raise Busy("too many wrong keys from this address. Try again in a few seconds")
         if is_password:
             self._slowdown.charge(address)
         try:

@@ -171,27 +171,27 @@ async def of_change(limit: Limit, request: Fields) -> Collection[str]:
     if any(request.get(name) for name in ("moved", "move", "break_glass")):
         raise Forbidden("only an admin applies without signatures, or moves deliveries")
     if bus.config.bus.canary is not None:
-        raise Forbidden("each change restarts the canary from its file; this needs the role admin")
+        raise Forbidden("each change restarts the canary from its file. This needs the role admin")
     config = await _load_change(bus, request)
     _check_renamed_routes(bus, config)
     before = bus.config.written
     after = config.written
     routes = await asyncio.to_thread(changed_routes, before, after)
     if routes is None or await _differs_in_files(bus, config):
-        raise Forbidden("the change on disk concerns more than routes and their targets; it needs the role admin")
+        raise Forbidden("the change on disk concerns more than routes and their targets. It needs the role admin")
     for old in find_renames("target", bus.config, config).values():
         routes.update(limit.senders.get(old, ()))  # they lose its memory, even if a new target has its name
     if not limit.covers(routes):
         raise limit.refuse("every route that the change on disk affects")
     if await asyncio.to_thread(_connects_to_others, limit, before, after):
-        raise Forbidden("the change on disk connects to another route, its target or a topic; it needs the role admin")
+        raise Forbidden("the change on disk connects to another route, its target or a topic. It needs the role admin")
     await _check_changed_targets(limit, changed_targets(bus.config, config))
     try:
         if config.hash != bus.config.hash:
             await require_no_new_breach(bus, config)
     except RulesBroken:  # its texts may be about any route
         files = ", ".join(rules.file_name for rules in find_rules(config) if rules.file_name)
-        raise Forbidden(f"the configuration on disk does not pass {files}; esb check shows why") from None
+        raise Forbidden(f"the configuration on disk does not pass {files}. Run esb check to see why") from None
     return routes
 
 
@@ -204,7 +204,7 @@ def _check_renamed_routes(bus: Bus, config: Config) -> None:
         old = bus.config.names.shown("route", stored)
         new = config.names.shown("route", stored)
         if old != new and gives_more_rights(config, old, new):
-            raise Forbidden("the change on disk renames a route so that somebody gains rights; it needs the role admin")
+            raise Forbidden("the change on disk renames a route so that somebody gains rights. It needs the role admin")
 
 
 def _connects_to_others(limit: Limit, before: Config, after: Config) -> bool:
@@ -238,13 +238,13 @@ async def _load_change(bus: Bus, request: Fields) -> Config:
     configuration of that plan, so that the handler cannot load another one.
     """
     if not await asyncio.to_thread(is_unchanged, bus.registry, plugins_folder(bus.config.file)):
-        raise Forbidden("the plugins on disk have changed; this needs the role admin")
+        raise Forbidden("the plugins on disk have changed. This needs the role admin")
     try:
         if "plan" in request:
             return (await config_versions.load_planned(bus, request["plan"], {}))[0]
         return (await config_versions.load_config(bus))[0]
     except ConfigError:
-        raise Forbidden("the configuration on disk has errors; esb check shows them") from None
+        raise Forbidden("the configuration on disk has errors. Run esb check to see them") from None
 
 
 async def _differs_in_files(bus: Bus, config: Config) -> bool:

@@ -284,7 +284,7 @@ async def in_plan(limit: Limit, request: Fields, response: Fields) -> Fields:
     are replaced, because an error, such as a broken house rule, may be about any route.
     """
     if "errors" in response:
-        return {"errors": ["the configuration on disk has errors; esb check shows them"]}
+        return {"errors": ["the configuration on disk has errors. Run esb check to see them"]}
     notes = [
         item
         if "target" not in item or limit.shows_target(item["target"])

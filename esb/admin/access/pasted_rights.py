@@ -36,7 +36,7 @@ async def require_tables(control: ControlBus, caller: OnBehalf, routes: Collecti
         return
     closed = await rights.list_closed(control, caller, routes)
     if closed:
-        raise Forbidden(f"the result would show rows of {closed[0]}; this needs an editor or an approver of that table")
+        raise Forbidden(f"the result would show rows of {closed[0]}. This needs an editor or an approver of that table")
 
 
 def list_held_secrets(config: Config, routes: Collection[str]) -> set[str]:
@@ -55,9 +55,9 @@ def require_payloads_for(used: Collection[str], request: Mapping[str, Any], rout
         return
     patterns = request.get(PAYLOADS_WITHIN, "").split(",") if WITHIN in request else [ALL_ROUTES]
     if STORED_BODY in used and (request.get("withhold") or ALL_ROUTES not in patterns):
-        raise Forbidden("the result would show a stored body; this needs the right to see the payloads of all routes")
+        raise Forbidden("the result would show a stored body. This needs the right to see the payloads of all routes")
     if request.get("withhold") or not all(matches(route, patterns) for route in routes):
         raise Forbidden(
-            f"the result is made with {min(used)}; this needs the right to see the payloads of each route that the "
+            f"the result is made with {min(used)}. This needs the right to see the payloads of each route that the "
             "message may enter"
         )

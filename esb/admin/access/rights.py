@@ -96,13 +96,13 @@ def principal_of(request: web.Request) -> Principal:
 def require_role(principal: Principal, role: Role) -> None:
     """Raises Forbidden for a caller with a lower role."""
     if not principal.has_role(role):
-        raise Forbidden(f"this needs the role {role}; {principal.name} has the role {principal.role}")
+        raise Forbidden(f"this needs the role {role}, but {principal.name} has the role {principal.role}")
 
 
 def require_payloads(principal: Principal) -> None:
     """Raises Forbidden for a caller who may not see the content of messages."""
     if not principal.sees_payloads:
-        where = "" if "@" in principal.name else f": payloads = true in [user.{principal.name}]"
+        where = "" if "@" in principal.name else f". An admin grants it with payloads = true in [user.{principal.name}]"
         raise Forbidden(f"this needs the right to see payloads{where}")
 
 

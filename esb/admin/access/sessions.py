@@ -33,7 +33,7 @@ class SignInLinks:
     def issue(self, account: str) -> str:
         """A new link for an account of the operating system. Raises BadRequest when there is no page."""
         if not self.page_url:
-            raise BadRequest('the page is switched off; write admin = "local" under [bus], and restart esb')
+            raise BadRequest('the page is switched off. Write admin = "local" under [bus], and restart esb')
         now = self._clock.now()
         token = secrets.token_hex(16)
         self._unused = {name: link for name, link in self._unused.items() if link[1] > now}
@@ -51,7 +51,7 @@ class SignInLinks:
 
 async def refuse_link(request: web.Request) -> web.Response:
     """Refuses a request for a sign-in link over TCP. With a link, a user could act under another name."""
-    raise Forbidden("only the account that runs the bus gets a link; sign in on the page with your key or password")
+    raise Forbidden("only the account that runs the bus gets a link. Sign in on the page with your key or password")
 
 
 LINKS: Final = web.AppKey("sign_in_links", SignInLinks)

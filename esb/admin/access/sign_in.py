@@ -241,7 +241,7 @@ async def _refuse_forgery(request: web.Request, principal: Principal) -> None:
         sent = None
     is_right = isinstance(sent, str) and hmac.compare_digest(hash_key(sent), hash_key(principal.csrf_token))
     if not is_right or is_from_other_site(request):
-        raise Forbidden("the request lacks the token of this session; load the page again")
+        raise Forbidden("the request lacks the token of this session. Load the page again")
 
 
 def _is_link(request: web.Request) -> bool:

@@ -125,10 +125,10 @@ class Members:
         except Exception:
             log.exception("a request of another node failed: %s", path)
             status = 500
-            response = problem(500, "C500", "the admin API failed; see its log")
+            response = problem(500, "C500", "the admin API failed. See its log")
         body = msgspec.json.encode(response, enc_hook=str)
         if len(body) > MAX_BODY_BYTES:
-            reason = f"its reply has {len(body)} bytes, too many for the broker: run the command on that node"
+            reason = f"its reply has {len(body)} bytes, too many for the broker. Run the command on that node"
             return 413, msgspec.json.encode(problem(413, "C413", reason))
         return status, body
 

@@ -55,7 +55,7 @@ def merge_responses(
     responses: Sequence[MemberResponse] = [*own, *others.found]
     if forbidden := next((item for item in responses if _is_forbidden(item)), None):
         done = ", ".join(item.name for item in responses if item.status == 200)
-        detail = f"refused by {forbidden.name}; not refused, and so carried out for their own items, by {done}"
+        detail = f"refused by {forbidden.name}. The request was carried out for their own items by {done}"
         return 403, {**forbidden.answer, **({"detail": detail} if done else {})}
     responses = endpoint.merge(responses)
     successful = [item.answer for item in responses if 200 <= item.status < 300]

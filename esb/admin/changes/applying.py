@@ -67,7 +67,7 @@ TESTED_MESSAGES: Final = 500
 _DATED_LINE: Final = re.compile(rb"^[^#\n\d]*\d", re.MULTILINE)
 
 
-ROLLED_BACK = "the configuration on disk is not the running one: it was rolled back; change the file, then esb plan"
+ROLLED_BACK = "the configuration on disk is not the running one: it was rolled back. Change the file, then run esb plan"
 ADMIN_STAYS = "the admin API keeps its address and key until the next start"
 
 RELOAD_BY_BUS = OperatorAction(what="reload", actor="bus", why="written to disk")
@@ -182,13 +182,11 @@ async def load_planned(bus: Bus, name: str, moved: Mapping[str, str]) -> tuple[C
     config, registry = await load_config(bus)
     if len(name) < 8 or not requested_plan(bus.config, config, moved).hash.startswith(name):
         same = (
-            "the configuration on disk is already running"
-            if bus.config.hash == config.hash
-            else "make a new one: esb plan"
+            "The configuration on disk is already running" if bus.config.hash == config.hash else "Run esb plan again"
         )
         where = f" (the bus runs with the environment {config.environment})" if config.environment else ""
         raise PlanOutdated(
-            f"this plan does not match the configuration on disk, the running one or the --move options{where}; {same}"
+            f"this plan does not match the configuration on disk, the running one or the --move options{where}. {same}"
         )
     return config, registry
 
@@ -250,7 +248,9 @@ async def reload(bus: Bus, act: OperatorAction = RELOAD_BY_BUS, *, dry: bool = F
         if not risks:
             await apply_config(bus, config, registry, plan, act, dry=dry)
             return plan
-    problem = Problem("S573", f"the change on disk is held back: {'; '.join(risks)}", "if it is right: esb apply")
+    problem = Problem(
+        "S573", f"the change on disk is held back: {'; '.join(risks)}", "if the change is right, run esb apply"
+    )
     await asyncio.to_thread(_hold_back, bus, files, str(problem))
     raise ConfigError(problem)
 
@@ -279,7 +279,7 @@ async def apply_lookup_rows(bus: Bus, name: str, *, dry: bool = False) -> Plan:
     files = {file for file in (*before, *now) if file.endswith(QUERY_RESULT_SUFFIX)}
     others = {file for file in (*before, *now) if before.get(file) != now.get(file)} - files
     if others or registry is not bus.registry or config.file_texts != bus.config.file_texts:
-        raise PlanOutdated("the configuration on disk has other changes too; esb plan, esb apply")
+        raise PlanOutdated("the configuration on disk has other changes too. Run esb plan, then esb apply")
     action = OperatorAction(what=LOOKUP_CHANGE, actor="bus", why=f"lookup {name} was read")
     await apply_config(bus, config, registry, plan, action, dry=dry)
     return plan
@@ -292,7 +292,7 @@ async def find_earlier(bus: Bus, name: str) -> tuple[str, bytes]:
     definition = None if wanted is None else await bus.store.read(engine_queries.definition, wanted)
     if wanted is None or definition is None:
         which = f"no configuration {name} has run here" if name else "no previous configuration is known"
-        raise UnknownConfig(f"{which}; esb rollback HASH applies any configuration from esb history")
+        raise UnknownConfig(f"{which}. Choose a hash from esb history, then run esb rollback HASH")
     return wanted, definition
 
 
@@ -357,7 +357,7 @@ async def roll_back(
     notice = await _compare_with_disk(bus, config)
     await apply_config(bus, config, registry, plan, act, notice=notice, dry=dry)
     if config.bus != earlier and not dry:
-        set_files_notice(bus, "; ".join(filter(None, (ADMIN_STAYS, notice))))
+        set_files_notice(bus, f"{notice}. {ADMIN_STAYS[:1].upper()}{ADMIN_STAYS[1:]}" if notice else ADMIN_STAYS)
     if not dry:
         await bus.parts[ChangeState].trials.on_rolled_back(config, plan, act)
     return Rollback(plan, kept, warnings, config.shared_hash)
@@ -374,7 +374,7 @@ def _for_rollback(running: Config, earlier: Config, name: str) -> Config:
     restart."""
     config = with_open_admin(running, earlier)
     if problems := find_restart_problems(running, config, {}):
-        hint = f"put its earlier value back into the file, restart the bus, then esb rollback {name[:12]}"
+        hint = f"put its earlier value back into the file, restart the bus, then run esb rollback {name[:12]}"
         raise ConfigError([replace(problem, hint=hint) for problem in problems])
     return config
 
@@ -424,7 +424,7 @@ async def apply_config(
     async def sealed() -> None:
         """From here on a killed bus starts again with this configuration."""
         if bus.config.hash != plan.before:
-            raise PlanOutdated("another configuration was applied in the meantime; make a new plan: esb plan")
+            raise PlanOutdated("another configuration was applied in the meantime. Run esb plan again")
         check()
         await bus.store.write(partial(config_history.save_intent, plan=plan, act=act))
         await asyncio.to_thread(save_last_good, config)

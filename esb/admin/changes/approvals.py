@@ -70,7 +70,7 @@ async def sign(bus: Bus, plan: Plan, key: str, why: str) -> Collection[str]:
     and NotApproved when the running configuration needs no signatures."""
     keys = bus.services.auths.get(bus.config.bus.approvers)
     if keys is None:
-        raise NotApproved("the running configuration requires no signatures: [bus] approve")
+        raise NotApproved("the running configuration requires no signatures, because [bus] approve is not set")
     signer = keys.caller({"x-api-key": key})
     await bus.store.write(
         partial(config_history.save_plan, plan=plan, act=OperatorAction(what="approve", actor=signer, why=why))
@@ -97,7 +97,9 @@ async def check_approved(bus: Bus, plan: Plan, act: OperatorAction) -> None:
     if len(signed) >= needed or act.what == BREAK_GLASS:
         return
     by = f" (by {', '.join(signed)})" if signed else ""
-    raise NotApproved(f"the plan has {len(signed)} of {needed} signatures{by}: esb approve {plan.hash[:12]}")
+    raise NotApproved(
+        f"the plan has {len(signed)} of {needed} signatures{by}. To sign it, run esb approve {plan.hash[:12]}"
+    )
 
 
 def set_approval_warning(bus: Bus, plan: Plan, act: OperatorAction) -> None:

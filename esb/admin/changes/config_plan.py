@@ -130,12 +130,15 @@ def parse_moves(moves: Sequence[str], before: Config, after: Config) -> dict[str
     for move in moves:
         old, _, new = move.partition("=")
         if not new:
-            raise BadMove("C431", f"--move {move}: write --move {old}=NAME; choose one of {', '.join(after.targets)}")
+            raise BadMove(
+                "C431",
+                f"--move {move} names no new target. Write --move {old}=NAME with one of {', '.join(after.targets)}",
+            )
         if old not in before.targets or old in after.targets:
             gone = ", ".join(name for name in before.targets if name not in after.targets) or "none"
-            raise BadMove("C430", f"--move {move}: {old} is not a removed target; removed targets: {gone}")
+            raise BadMove("C430", f"--move {move}: {old} is not a removed target. Removed targets: {gone}")
         if new not in after.targets:
-            raise BadMove("C431", f"--move {move}: there is no target {new}; choose one of {', '.join(after.targets)}")
+            raise BadMove("C431", f"--move {move}: there is no target {new}. Choose one of {', '.join(after.targets)}")
         targets[old] = new
     return targets
 
@@ -175,7 +178,7 @@ def build_plan(
     can_apply = running.running and not refused
     if moves and not can_apply:
         why = "this change needs a restart" if running.running else "the bus is stopped"
-        raise BadMove("C455", f"--move: {why}; a start parks the waiting deliveries, only esb apply can move them")
+        raise BadMove("C455", f"--move: {why}. Only esb apply can move waiting deliveries. A start parks them")
     name = requested_plan(before, after, moves).hash
     memory = describe_memory(before, after, register, SystemClock().now(), moved)
     return {
@@ -309,7 +312,7 @@ def describe_warnings(response: PlanJson) -> Iterator[str]:
         destination = (
             f"they are sent to {item['to']}"
             if item["to"]
-            else (f"they are parked; --move {item['target']}=NAME sends them to another target")
+            else (f"they are parked. To send them to another target, add --move {item['target']}=NAME")
         )
         waiting = counted(item["waiting"], "delivery waits", "deliveries wait")
         yield f"{waiting} for {item['target']}, which is removed: {destination}"
@@ -321,7 +324,7 @@ def describe_warnings(response: PlanJson) -> Iterator[str]:
     for unread in response["events"]:
         name = unread["subscription"]
         text = f"! subscription {name} is removed and has {counted(unread['events'], 'unread event')}"
-        yield f'{text}; if it was renamed, name = "{name}" keeps its position'
+        yield f'{text}. If it was renamed, name = "{name}" keeps its position'
     yield from (f"! {line}" for line in response.get("leftovers", ()))  # an older bus has none
     if not response["exact"]:
         yield "! plugins have changed since esb was started: the effect of their code is not shown"

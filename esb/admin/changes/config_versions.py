@@ -148,7 +148,7 @@ async def reload_config(control: ControlBus, request: ReloadRequest) -> Applied:
         return await _describe_change(bus, before, await config_versions.apply_lookup_rows(bus, lookup, dry=dry))
     if bus.config.bus.reload != "watch":
         raise BadRequest(
-            'a changed configuration needs a plan: esb plan; with [bus] reload = "watch" it is '
+            'a changed configuration needs a plan. Run esb plan. Only with [bus] reload = "watch" is it '
             "applied when the file changes"
         )
     action = parse_action(request, "reload") if request.get("actor") else config_versions.RELOAD_BY_BUS

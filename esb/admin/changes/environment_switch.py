@@ -60,8 +60,8 @@ def refuse_other_addresses(config: Config, registry: Registry) -> None:
                         Problem(
                             "S574",
                             message,
-                            f"{suggest_environment(last)}, or give each environment its own [bus] data; "
-                            "--switch-env sends them to the new addresses",
+                            f"{suggest_environment(last)}, or give each environment its own [bus] data. "
+                            "To send it to the new addresses, add --switch-env",
                         )
                     )
 

@@ -59,7 +59,7 @@ def _describe_group(config: Config, group: RouteGroup, claims: dict[str, Claim],
         problem = Problem("E265", message, f'choose one, with node = "{homes[0]}" in one of their sources')
         raise ConfigError([config.locate(config.routes[group.routes[0]].place, problem)])
     if was_chosen and group.node is None and homes:
-        yield f'the home of {routes} stays at node {homes[0]}: to move it, write node = "NAME"'
+        yield f'the home of {routes} stays at node {homes[0]}. To move it, write node = "NAME"'
     for home in (home for home in homes if group.node not in (None, home)):
         left = [resource for resource, claim in claims.items() if claim.name == home and claim.obeyed != group.node]
         shown = map(config.names.in_text, left)

@@ -188,7 +188,7 @@ def _check_remote(config: Config, remote: Remote) -> tuple[str, bool]:
     is_local = remote.host in _LOOPBACK and remote.port and str(remote.port) not in _own_ports(config)
     if is_local and try_bind(_LOOPBACK[remote.host], remote.port) is None:
         return f"connects to {remote}, where no program listens", True
-    return f"connects to {remote}; the plan does not test whether it responds", False
+    return f"connects to {remote}. The plan does not test whether it responds", False
 
 
 def try_bind(host: str, port: int) -> OSError | None:

@@ -49,7 +49,7 @@ def list_planned(response: NodeChanges, left_out: Collection[str]) -> list[NodeC
 
 def _describe_absent(member: AbsentJson) -> NodeChange:
     reasons = {"stopped": "it is stopped", "silent": "no reply"}
-    reason = reasons.get(member["state"], f"{member['reason']}; it may run an older esb")
+    reason = reasons.get(member["state"], f"{member['reason']}. It may run an older esb")
     return {"name": without_worker(member["name"].removeprefix("node ")), "state": "absent", "reason": reason}
 
 
@@ -69,12 +69,12 @@ def find_obstacle(nodes: Sequence[NodeChange], *, is_rollback: bool) -> str:
     if refused := names_in(nodes, "refused"):
         return f"the check failed on {refused}"
     if absent := names_in(nodes, "absent"):
-        return f"{absent} cannot take part; --without NODE leaves a node out"
+        return f"{absent} cannot take part. To leave a node out, add --without NODE"
     if len({node["wanted"] for node in nodes if "wanted" in node}) < 2:
         return ""
     if is_rollback:
-        return "the nodes would return to different configurations; name a hash from esb history"
-    return "the nodes have different files; only http, admin and data in [bus] may differ"
+        return "the nodes would return to different configurations. Name a hash from esb history"
+    return "the nodes have different files. Only http, admin and data in [bus] may differ"
 
 
 def group_hash(nodes: Sequence[NodeChange]) -> str | None:

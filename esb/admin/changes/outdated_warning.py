@@ -37,6 +37,6 @@ async def _warn(control: ControlBus, target: str) -> None:
         log.info("the waiting deliveries for %s were not compared with the configuration: %s", shown, error)
         return
     if count_updatable(report):
-        advice = f"to update them before the pause ends: {update_command(shown)}"
+        advice = f"To update them before the pause ends, run {update_command(shown)}"
         total = describe_total({**report, "target": shown})
-        log.warning("%s; %s", total, advice, extra={"component": f"target.{target}"})
+        log.warning("%s. %s", total, advice, extra={"component": f"target.{target}"})

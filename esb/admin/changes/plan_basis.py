@@ -81,7 +81,7 @@ def _load_from_other_file(wanted: Config) -> tuple[Config, Registry]:
         if names
         else f"no configuration has run with the store in {data} yet"
     )
-    raise NothingToCompare(f"{reason}, so there is nothing to compare with; esb run")
+    raise NothingToCompare(f"{reason}, so there is nothing to compare with. Start the bus with esb run")
 
 
 def load_previous_config(wanted: Config, registry: Registry) -> Config | None:

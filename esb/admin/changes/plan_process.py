@@ -71,7 +71,7 @@ async def _read_signers(bus: Bus, response: MadePlan) -> list[str]:
 async def _run_process(request: PlanJob) -> MadePlan | PlanErrors:
     output, code = await run_plan_job(request)
     if not output:
-        return {"errors": [f"the process that makes the plan ended with {code}; esb plan shows why"]}
+        return {"errors": [f"the process that makes the plan ended with {code}. Run esb plan to see why"]}
     response: MadePlan | PlanErrors = msgspec.json.decode(output)
     return response
 
@@ -91,7 +91,7 @@ async def run_plan_job(request: PlanJob) -> tuple[bytes, int | None]:
         async with asyncio.timeout(PLAN_TIMEOUT_S):
             output, _ = await process.communicate(msgspec.json.encode(request))
     except TimeoutError:
-        raise Busy(f"the plan took more than {PLAN_TIMEOUT_S:.0f} s: test fewer messages, or use esb plan") from None
+        raise Busy(f"the plan took more than {PLAN_TIMEOUT_S:.0f} s. Test fewer messages, or use esb plan") from None
     finally:
         if process.returncode is None:
             with suppress(ProcessLookupError):

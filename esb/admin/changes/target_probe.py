@@ -85,7 +85,7 @@ async def diagnose_target(
         return True, detail
     return (
         is_proof,
-        f"{detail}; a waiting delivery failed with {last_code} {last_error}; esb now {spec.place[1]} retries it",
+        f"{detail}. A waiting delivery failed with {last_code} {last_error}. To retry it, run esb now {spec.place[1]}",
     )
 
 
@@ -129,7 +129,7 @@ def _check_folders(config: Config, specs: Sequence[ComponentSpec]) -> str:
         if not (found.is_dir() and os.access(found, os.W_OK if is_target else os.R_OK)):
             raise OSError(f"{found} is not a folder that esb can {'write to' if is_target else 'read'}")
         if found != folder:
-            missing = f"; {folder} does not exist yet"
+            missing = f", but {folder} does not exist yet"
     return f"esb has access to its folders{missing}"
 
 
@@ -162,5 +162,5 @@ async def probe_new_targets(bus: Bus, config: Config, registry: Registry) -> Non
     silent = [f"{name} ({detail})" for (name, *_), (good, detail) in zip(fresh, answers, strict=True) if good is False]
     if silent:
         raise TargetsUnreachable(
-            f"not applied, the previous configuration continues; targets that cannot be reached: {', '.join(silent)}"
+            f"not applied, the previous configuration continues. These targets cannot be reached: {', '.join(silent)}"
         )

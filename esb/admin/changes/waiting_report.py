@@ -141,7 +141,7 @@ def describe_report(report: UpdateReport) -> list[str]:
         names = "; ".join(item.get("name") or item["id"] for item in named)
         lines.append(f"  {words}: {names}{f' and {more:,} more' if more else ''}")
     if report["after"] and not lines:
-        lines.append(f"only the oldest deliveries that wait for {report['target']} were compared; others may differ")
+        lines.append(f"only the oldest deliveries that wait for {report['target']} were compared. Others may differ")
     if unreached := list_unreached(report):
         verb = "updated" if report["is_update"] else "compared"
         lines.append(f"deliveries for {report['target']} that wait at {', '.join(unreached)} were not {verb}")

@@ -16,7 +16,7 @@ from esb.admin.serializers import BodyJson, WithNext, body_json
 from esb.config.sections.tests import KEYS_BY_TARGET, stand_in_conflicts
 from esb.config.specs.checks import ScenarioSpec
 from esb.engine.store.journal_chain import OperatorAction
-from esb.errors import EsbError, MessageError, describe
+from esb.errors import EsbError, MessageError, describe, with_hint
 from esb.plugin.sources import Incoming
 from esb.redaction import hide_quoted
 
@@ -43,7 +43,7 @@ async def run_test(control: ControlBus, request: TryRequest) -> TestResult:
         for known in (name, to):
             check_name("target", known, bus.config.targets, control.names)
         for problem, hint in stand_in_conflicts(name, to, stand_ins, bus.config.targets):
-            raise InvalidStandIn(f"{problem}; {hint}")
+            raise InvalidStandIn(with_hint(problem, hint))
     given = _parse_object(request["given"])
     expect = _parse_object(request["expect"])
     for key in expect.keys() & KEYS_BY_TARGET:

@@ -183,7 +183,7 @@ def single_hit(response: Mapping[str, Any]) -> str | None:
 
 CHOICE_EFFECTS: Final = {
     "keep-answers": "the other system keeps the old values, and later steps use the corrected message",
-    "send-changed": "the new request is sent too, under a new ID; the old write is not undone",
+    "send-changed": "the new request is sent too, under a new ID, and the old write is not undone",
 }
 """The meaning of each choice for a changed write."""
 
@@ -207,8 +207,8 @@ def describe_held_again(reason: str, kept: Sequence[WriteJson]) -> str:
     """The reason why a released message has failed again, with the answers that it has kept."""
     targets = ", ".join(dict.fromkeys(item["target"] for item in kept))
     return (
-        f"{reason}; the release has kept the old answer of {targets}. If that is a search, write only_reads = true in "
-        "its target and release again; --from-start sends all requests again, also the writes"
+        f"{reason}. The release has kept the old answer of {targets}. If that is a search, write only_reads = true in "
+        "its target and release again. With --from-start, all requests are sent again, also the writes"
     )
 
 

@@ -46,7 +46,7 @@ async def explain_with(control: ControlBus, config: Config, request: PlaygroundR
     body = base64.b64decode(request["body"])
     if len(body) > MAX_PASTED_BYTES:
         command = f"esb explain {config.names.shown('route', route)} FILE --steps"
-        raise BadRequest(f"the message has more than {MAX_PASTED_BYTES:,} bytes: {command}")
+        raise BadRequest(f"the message has more than {MAX_PASTED_BYTES:,} bytes. Run {command}")
     headers = {name.lower(): value for name, value in request.get("headers", {}).items()}
     row = example_message(route, body, headers, control.current_time, request.get("name", ""))
     redactor = Redactor(control.config).with_pasted(body, config)

@@ -220,7 +220,7 @@ async def _parse_filters(control: ControlBus, request: SearchRequest) -> Search:
     since = parse_past_time(request.get("since"))
     until = parse_past_time(request.get("until"))
     if since is not None and until is not None and since >= until:
-        raise BadRequest("since must be before until; a date means the beginning of that day")
+        raise BadRequest("since must be before until. A date means the beginning of that day")
     before = _parse_position(request.get("before", ""))
     routes = parse_only_routes(request)
     return Search(route=route, routes=routes, target=target, state=state, since=since, until=until, before=before)

@@ -79,12 +79,12 @@ _RESUME = "esb resume target {name}"
 _HALTS: Mapping[str, tuple[str, str, str]] = {
     "absent": (
         "the target cannot run: {reason}",
-        "fix the cause, then restart esb; esb plugin list shows details",
+        "fix the cause, then restart esb. For details, run esb plugin list",
         "esb plugin list",
     ),
     "off": (
         "the target is off in the configuration: {reason}",
-        "remove off from [target.{name}], then esb plan",
+        'remove "off" from [target.{name}], then run esb plan',
         "esb plan",
     ),
     "gone": (
@@ -95,41 +95,41 @@ _HALTS: Mapping[str, tuple[str, str, str]] = {
     "table": ("paused in the configuration: {reason}", _RESUME, _RESUME),
     "probed": (
         "paused by the bus: {reason}",
-        f"fix the target; esb probes it and resumes it by itself, or use {_RESUME}",
+        f"fix the target. Then esb resumes it by itself. To resume it sooner, run {_RESUME}",
         "esb probe {name}",
     ),
     "bus": (
         "paused by the bus: {reason}",
-        f"fix the target, then {_RESUME}; esb does not resume it by itself",
+        f"fix the target, then run {_RESUME}. It does not resume by itself",
         _RESUME,
     ),
     "rejected": (
         "paused by the bus: {reason}",
-        f"fix the target, then {_RESUME}; or fix the configuration and run esb waiting replay {{name}} --through now "
-        "first; without a fix the waiting deliveries are rejected too",
+        f"fix the target, then run {_RESUME}. If the configuration is at fault, fix it and run "
+        "esb waiting replay {name} --through now first. Without a fix the waiting deliveries are rejected too",
         "esb held list --target {name}",
     ),
-    "restore": ("paused: {reason}", f"esb resume bus; {_RESUME} resumes only this target", "esb resume bus"),
+    "restore": ("paused: {reason}", f"esb resume bus. For this target alone, run {_RESUME}", "esb resume bus"),
     "person": ("paused: {reason}", _RESUME, _RESUME),
     "connection": ("paused: {reason}", "esb resume connection {connection}", "esb resume connection {connection}"),
     "window": (
         "{reason}",
-        "nothing to do until the window opens; to send sooner, change window of [target.{name}], then esb plan",
+        "nothing to do until the window opens. To send sooner, change window of [target.{name}], then run esb plan",
         "esb waiting --target {name}",
     ),
     "down": (
         "the target is down: {reason}",
-        "nothing to do: esb connects again; esb probe {name} tests the target",
+        "nothing to do: esb connects again. To test the target, run esb probe {name}",
         "esb probe {name}",
     ),
     "queue": (
         "the target's queue cannot be used: {reason}",
-        "fix the queue at the broker; the delivery is then sent",
+        "fix the queue at the broker. The delivery is then sent",
         "esb status",
     ),
     "broker": (
         "the broker is not available: {reason}",
-        "fix the broker; then the delivery is sent; esb doctor tests it",
+        "fix the broker. The delivery is then sent. To test the broker, run esb doctor",
         "esb doctor",
     ),
     "stopped": ("the bus is not running", "esb run", "esb run"),
@@ -138,12 +138,12 @@ _HALTS: Mapping[str, tuple[str, str, str]] = {
 _BROKER_HALTS = ("queue", "broker")
 """Halts that affect only deliveries which go through the broker."""
 _RETRY_ADVICE: Mapping[str, str] = {
-    "auth": "correct the login of {name}, then esb waiting now {name}",
-    "throttled": "the target is unavailable or overloaded; esb waiting now {name} retries at once",
-    "unknown": "esb retries with the same id; esb waiting now {name} retries at once",
-    "fault": "fix the plugin of {name}; the log has its traceback",
+    "auth": "correct the login of {name}, then run esb waiting now {name}",
+    "throttled": "the target is unavailable or overloaded. To retry at once, run esb waiting now {name}",
+    "unknown": "esb retries with the same id. To retry at once, run esb waiting now {name}",
+    "fault": "fix the plugin of {name}. The log has its traceback",
 }
-_DEFAULT_ADVICE = "esb waiting now {name} retries at once; esb probe {name} tests the target"
+_DEFAULT_ADVICE = "esb waiting now {name} retries at once. To test the target, run esb probe {name}"
 _CLOCK_SET_BACK = "the clock was set back in the meantime"
 _WAIT_FOR_TURN = "nothing to do: it is sent as soon as the target is free"
 
@@ -154,7 +154,7 @@ def explain_halt(name: str, halt: Halt, accepted: float) -> WaitReason:
     why, do, command = (halt.fill(text, name) for text in _HALTS[kind])
     since = accepted if halt.since is None else halt.since
     if halt.stopped:
-        do, command = f"esb run; then {do}", "esb run"
+        do, command = f"start the bus with esb run. Then: {do}", "esb run"
     return WaitReason(why, since, halt.until, do, command)
 
 
@@ -222,10 +222,10 @@ def explain_unplanned(stage: str, accepted: float, stopped: str, halt: Halt | No
             return WaitReason(
                 f"{why}, and {_HALTS['broker'][0].format(reason=halt.reason)}", accepted, None, *_HALTS["broker"][1:]
             )
-        do = "nothing to do: esb asks again every few seconds; esb nodes lists the nodes"
+        do = "nothing to do: esb asks again every few seconds. To list the nodes, run esb nodes"
         return WaitReason(why, accepted, None, do, "esb nodes")
     if stopped:
-        do = "fix the cause, then restart esb; esb plugin list shows details"
+        do = "fix the cause, then restart esb. For details, run esb plugin list"
         return WaitReason(f"the route is stopped: {stopped}", accepted, None, do, "esb plugin list")
     if kind == "parts":
         do = "nothing to do: the rows are gathered when the last one is planned"
@@ -276,7 +276,7 @@ def _explain_broker(row: DeliveryRow, halt: Halt | None) -> WaitReason:
     why = "in the broker, or at the node that delivers it"
     if halt is None:
         do = "nothing to do while a delivering node runs (esb nodes)"
-        lost = f"; if the queue was emptied: esb reclaim {row.target}"
+        lost = f". If the queue was emptied, run esb reclaim {row.target}"
         return WaitReason(why, row.accepted_at, None, do + lost, "esb nodes")
     halted, do, command = (halt.fill(text, row.target) for text in _HALTS[halt.kind])
     return WaitReason(f"{why}; {halted}", row.accepted_at, None, do, command)
@@ -300,7 +300,7 @@ def _explain_retry(row: DeliveryRow, now: float, *, stopped: bool) -> WaitReason
     if stopped:
         return WaitReason(f"{why}; the bus is not running", first.at, None, "esb run", "esb run")
     if row.due is None or row.due <= now:
-        do = f"nothing to do: the next attempt starts soon; esb probe {row.target} tests the target"
+        do = f"nothing to do: the next attempt starts soon. To test the target, run esb probe {row.target}"
         return WaitReason(why, first.at, None, do, f"esb probe {row.target}")
     if last.at > now:
         why = f"{why}; {_CLOCK_SET_BACK}"

@@ -79,7 +79,7 @@ def backup_problems(control: ControlBus) -> list[ProblemJson]:
         "component": "backup",
         "state": "degraded",
         "title": "The last backup failed",
-        "reason": f"{reason}; the next successful esb backup ends this",
+        "reason": f"{reason}. The next successful esb backup ends this problem",
         "command": "esb docs backup-and-restore",
     }
     return [problem] if reason else []

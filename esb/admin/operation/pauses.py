@@ -46,7 +46,7 @@ async def pause(control: ControlBus, request: PauseRequest) -> Paused:
     if not request.get("reason"):
         raise BadRequest("a pause needs a reason")
     if scope == "route" and not control.config.routes[name].sources:
-        raise BadRequest(f"{shown} has no source: pause the routes that send to it")
+        raise BadRequest(f"{shown} has no source, so it cannot be paused. Pause the routes that send to it")
     until = parse_time(request.get("until"))
     await bus.pauses.pause(scope, name, request["reason"], until=until, by=request.get("actor", ""))
     return {"paused": shown, "next": f"esb resume {shown}"}
@@ -61,11 +61,11 @@ async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
     shown = f"{scope} {show_scoped(control.names, name, scope)}"
     off = _find_spec(control, scope, name).off if scope in ("target", "route") else None
     if off:
-        raise BadRequest(f"{shown} is off in the configuration ({off}): remove off, then esb plan")
+        raise BadRequest(f'{shown} is off in the configuration ({off}). Remove "off", then run esb plan')
     pause = bus.outbound.lanes[name].flow.pause if scope == "target" and name in bus.outbound.lanes else None
     if pause is not None and pause.by == BY_OPENING_HOURS:
-        hint = "it resumes when the window opens; to send sooner change the window, then esb plan"
-        raise BadRequest(f"{shown} is {pause.reason}: {hint}")
+        hint = "It resumes when the window opens. To send sooner, change the window, then run esb plan"
+        raise BadRequest(f"{shown} is {pause.reason}. {hint}")
     outdated = await _warn_of_outdated(control, name) if scope == "target" else None
     if scope == "connection":
         for place in map(control.names.stored_place, control.config.connections[name].uses):
@@ -88,10 +88,10 @@ async def _acknowledge(control: ControlBus, request: ResumeRequest) -> Resumed:
     was_stored = await control.access.commit(partial(acknowledge_notice, name=name, action=action))
     effect = ""
     if not was_stored:
-        effect = ": from the next poll on, pages of this form count as empty; other pages are still reported"
+        effect = ": from the next poll on, pages of this form count as empty. Other pages are still reported"
         was_stored = await control.access.commit(partial(acknowledge_problem, name=name, action=action))
     if not was_stored:
-        raise NotFound(f"there is no notice {name!r:.60}; esb status --all shows the names")
+        raise NotFound(f"there is no notice {name!r:.60}. Run esb status --all to see the names")
     if control.bus is not None:
         control.bus.notices.forget(name)
     return {"resumed": f"notice {name}{effect}", "outdated": None, "next": "esb status"}
@@ -109,7 +109,7 @@ async def _warn_of_outdated(control: ControlBus, target: str) -> UpdateReport | 
         return None
     if report["counts"]:
         total = describe_total(translate_names(report, UpdateReport, control.names))
-        log.warning("%s; they are sent as they are", total, extra={"component": f"target.{target}"})
+        log.warning("%s. They are sent as they are", total, extra={"component": f"target.{target}"})
     return report if report["counts"] or report["after"] else None
 
 

@@ -55,13 +55,13 @@ async def seek_source(control: ControlBus, request: SeekSourceRequest) -> Source
     route, spec = known[name]
     route = control.names.shown("route", route)
     if spec.component.seek is None:
-        hint = "; a position is set with --set NAME=VALUE" if spec.component.position else ""
+        hint = ". Set its position with --set NAME=VALUE" if spec.component.position else ""
         source = show_source(control.names, name)
         raise BadRequest(f"source {source} ({spec.component.name}) cannot be set to an offset or a time{hint}")
     seek = _parse_seek(request)
     if reason := await _release_everywhere(control, name, ()):
         hint = f"esb pause route {route} --reason TEXT" if reason == _STILL_OPEN else "esb nodes"
-        raise SourceNotClosed(f"nothing is changed: {reason}; see {hint}")
+        raise SourceNotClosed(f"nothing is changed: {reason}. Run {hint}")
     offsets = await _seek_at_broker(control, f"route.{name}", spec, seek)
     try:
         reason = await _release_everywhere(control, name, list(offsets))
@@ -70,7 +70,9 @@ async def seek_source(control: ControlBus, request: SeekSourceRequest) -> Source
     except StoreError as error:
         reason = str(error)
     if reason:
-        raise SourceNotClosed(f"the broker has the new position, but a store may keep the old one; repeat it: {reason}")
+        raise SourceNotClosed(
+            f"the broker has the new position, but a store may keep the old one: {reason}. Repeat the command"
+        )
     is_running = control.bus is not None
     return {"reset": name, "offsets": offsets, "next": f"esb resume route {route}" if is_running else "esb run"}
 
@@ -119,7 +121,7 @@ def _parse_seek(request: SeekSourceRequest) -> Seek:
     if offset in ("earliest", "latest"):
         return Seek(partition=partition, offset="earliest" if offset == "earliest" else "latest")
     if not (offset.isascii() and offset.isdecimal() and len(offset) < 20 and int(offset) <= MAX_OFFSET):
-        raise BadRequest(f'{offset!r:.40} is not an offset; write a number from 0, "earliest" or "latest"')
+        raise BadRequest(f'{offset!r:.40} is not an offset. Write a number from 0, "earliest" or "latest"')
     return Seek(partition=partition, offset=int(offset))
 
 
@@ -134,7 +136,7 @@ async def _seek_at_broker(control: ControlBus, source: str, spec: SourceSpec, se
             raise BadRequest(with_hint(f"{error.option}: {problem.message}", problem.hint)) from error
         except TimeoutError as error:
             reason = f"the broker has not answered within {SEEK_TIMEOUT_S:.0f} s, and may have the new position"
-            raise Unavailable(f"{reason}; repeat the command") from error
+            raise Unavailable(f"{reason}. Repeat the command") from error
         except (EsbError, OSError) as error:
             reason = describe(error) if services.mask is None else services.mask.text(describe(error))
             raise Unavailable(reason, code=error.code if isinstance(error, EsbError) else None) from error

@@ -84,7 +84,7 @@ async def _read_position(control: ControlBus, name: str, spec: SourceSpec) -> st
     try:
         return await _describe(control, name, spec, reset)
     except BadRequest as error:
-        return f"its reset does not fit any more: {error}"
+        return f"the position of its last reset no longer fits its options: {error}"
 
 
 async def reset_source(control: ControlBus, request: ResetSourceRequest) -> SourceReset:

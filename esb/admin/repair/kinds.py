@@ -22,10 +22,10 @@ class Cause(Enum):
     HELD = "it is held, and needs a release: esb held"
     RESENT = "it is held, and a later file may have corrected it"
     ENDED_BY_OTHER = "it was ended because of another message"
-    EARLIER = "it arrived before the replaced rows came into force; select it by its time"
+    EARLIER = "it arrived before the replaced rows came into force. Select it by its time"
 
     # Its origins
-    PARTLY = "the steps that have made it of other messages cannot run again; only the later ones did"
+    PARTLY = "the steps that have made it of other messages cannot run again, so only the later steps ran"
     ORIGIN_GONE = "the message of which it was made is no longer stored"
     PART_GONE = "its part is no longer stored"
     ROW_GONE = "its row is no longer stored"
@@ -34,7 +34,7 @@ class Cause(Enum):
     MORE_ROWS = "its message has further rows now, which a repair does not send"
     OLD_ROW = "earlier steps give it other values now, and a release would use the stored ones"
     OLD_INPUT = "it has been repaired, and the steps that have corrected its input cannot run again"
-    OLD_REPLY = "a called route may give another reply now; its old one was used"
+    OLD_REPLY = "a called route may give another reply now, but its old one was used"
     OLD_EVENT = "its event is not published twice: only local subscribers get it"
     COPY = "it is a copy or a request that its route does not make again: send it as stored"
 
@@ -60,15 +60,15 @@ class Cause(Enum):
     PRUNED_WAY = "it may have gone this way already: messages of that time are deleted there"
     MAYBE_DUPLICATE = "the next route may have refused it as a duplicate"
     MAYBE_REACHED = "its old way may have reached the same target"
-    MAYBE_RENAMED = "{0} may have got it as {1}; if not, select it with --target {0}"
+    MAYBE_RENAMED = "{0} may have got it as {1}. If not, select it with --target {0}"
     OTHER_TARGETS = "it would also go to targets that have it, or that are not selected"
     ROW_IN_PART = "a row of a split with `size` cannot enter another route: send it again"
 
     # A delivery at a wrong target
     WRONG_ADDRESS = "its address or another placeholder was wrong"
     MOVED = "it belongs to {}"
-    MOVED_UNSENT = "it belongs to {}; it still waits here, or is held"
-    MOVED_MAYBE_SENT = "it belongs to {}; it may have arrived here"
+    MOVED_UNSENT = "it belongs to {}, but it still waits here, or is held"
+    MOVED_MAYBE_SENT = "it belongs to {}, but it may have arrived here"
 
     # Later messages
     OVERTAKEN = "a later message with the same {} is already at {}, or on its way"

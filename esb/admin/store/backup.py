@@ -60,7 +60,7 @@ def new_backup_folder(place: Path) -> Iterator[Path]:
     """A folder that gets the name `place` when the block is over, and is removed when it fails. Raises StoreError."""
     part = place.with_name(f"{place.name}.part")
     if place.exists():
-        raise StoreError(f"{place} already exists: a backup needs a new folder", code="S562")
+        raise StoreError(f"{place} already exists. A backup needs a new folder", code="S562")
     try:
         part.mkdir(parents=True, mode=0o700)
     except OSError as error:
@@ -111,7 +111,7 @@ def refuse_store(folder: Path) -> None:
         existing = ["bodies"]
     if existing:
         raise StoreError(
-            f"{folder} has a store already ({', '.join(existing)}): move {folder} aside first", code="S561"
+            f"{folder} has a store already ({', '.join(existing)}). Move {folder} aside first", code="S561"
         )
 
 
@@ -130,7 +130,7 @@ def _finish_copy(copy: Path, at: float) -> Restored:
     with closing(sqlite3.connect(copy, isolation_level=None)) as db:
         migrations.check_version(db, copy)
         if finding := open_checks.check_integrity(db):
-            raise StoreCorrupt(f"the backup is damaged: {finding}; use an earlier one")
+            raise StoreCorrupt(f"the backup is damaged: {finding}. Use an earlier one")
         restored_copy.mark_copy(db, at)
         found = restored_copy.read_copy_mark(db)
         assert found is not None
@@ -162,7 +162,7 @@ def copy_bodies(rows: Path, bodies: Path, place: Path) -> None:
             try:
                 BodyFile(bodies, name).copy_to(place, digest)
             except BodyDamaged:
-                raise StoreCorrupt(f"{bodies / name} is not the body that was accepted") from None
+                raise StoreCorrupt(f"{bodies / name} is damaged: it is not the body that was accepted") from None
     fsync_folder(place)
     fsync_folder(place.parent)
 
@@ -175,4 +175,4 @@ def _fsync(file: Path) -> None:
 def refuse_unfinished_restore(data: Path) -> None:
     """Raises StoreError when a restore was interrupted: some of its stores may be missing."""
     if (data / STAGING_FOLDER).exists():
-        raise StoreError(f"a restore into {data} was interrupted: move {data} aside, and restore again", code="S567")
+        raise StoreError(f"a restore into {data} was interrupted. Move {data} aside, and restore again", code="S567")

@@ -52,8 +52,8 @@ def make_room(data: Path, place: Path, *, is_dated: bool) -> list[Path]:
 def _require_room(data: Path, size: int, free: int) -> None:
     missing = size + MIN_FREE_BYTES - free
     if missing > 0:
-        hint = f"free {missing // 1_000_000 + 1} MB, or back up to another disk"
-        raise StoreError(f"the backup would take the room that the bus needs in {data}: {hint}", code="S562")
+        hint = f"Free {missing // 1_000_000 + 1} MB, or back up to another disk"
+        raise StoreError(f"the backup would take the room that the bus needs in {data}. {hint}", code="S562")
 
 
 def _list_spare(folder: Path) -> list[Path]:

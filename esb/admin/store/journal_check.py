@@ -53,7 +53,7 @@ def verify_step(db: sqlite3.Connection, progress: Progress, saved: Link | None, 
     try:
         with as_of_one_moment(db):
             if not chain.is_chained(db):
-                text = "the audit log has no chain: the store is of an earlier release; start esb once"
+                text = "the audit log has no chain: the store is of an earlier release. Start esb once"
                 raise _Broken(0, "unproven", text)
             _Step(db, progress, saved, now).run()
     except _Broken as broken:
@@ -165,7 +165,7 @@ class _Step:
             first = self._gaps[0].first if self._gaps else 1
             raise _Broken(first, "removed", f"from record {first} on, the gaps are not those that retention has left")
         if self._saved is not None and self._saved.number and not self._progress.passed_saved:
-            text = f"record {self._saved.number} of the signed head is gone; use a head newer than the retention"
+            text = f"record {self._saved.number} of the signed head is gone. Use a head newer than the retention"
             raise _Broken(self._saved.number, "unproven", text)
 
 

@@ -103,7 +103,7 @@ def restore_all(backup: Path, data: Path, at: float) -> Restored:
     """Restores a backup of several workers, as `restore` does. Raises the same errors."""
     folders = find_stores(backup)
     if (data / "workers").exists():
-        raise StoreError(f"{data} has stores of workers already: move {data} aside first", code="S561")
+        raise StoreError(f"{data} has stores of workers already. Move {data} aside first", code="S561")
     with open_checks.lock_folder(data), disk_errors(data):
         refuse_store(data)
         staging = data / STAGING_FOLDER

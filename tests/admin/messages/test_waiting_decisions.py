@@ -77,9 +77,9 @@ DOES = {
     "a probe": (row(), Halt("probed", "login refused", until=NOW + 9), "resumes it by itself", "esb probe erp"),
     "rejected": (row(), Halt("bus", "20 messages rejected in a row", cause="rejections"), "are rejected too",
                  "esb held list --target erp"),
-    "no probe": (row(), Halt("bus", "its plugin has a fault"), "esb does not resume it by itself", "esb resume target erp"),
+    "no probe": (row(), Halt("bus", "its plugin has a fault"), "It does not resume by itself", "esb resume target erp"),
     "a stopped bus": (
-        row(), Halt("person", "by hand", stopped=True), "esb run; then esb resume target erp", "esb run"
+        row(), Halt("person", "by hand", stopped=True), "start the bus with esb run. Then: esb resume target erp", "esb run"
     ),
     "a stopped bus, tried": (row(**tried("transient", "D411")), Halt("stopped", ""), "esb run", "esb run"),
     "a retry that is due": (

@@ -92,7 +92,7 @@ async def test_a_store_that_is_there_is_never_replaced(tmp_path: Path) -> None:
     await backed_up(tmp_path / "var", tmp_path / "copy")
     before = hashlib.sha256((tmp_path / "var" / "esb.db").read_bytes()).digest()
     for name in ("esb.db", None):
-        with pytest.raises(StoreError, match="move .* aside") as refused:
+        with pytest.raises(StoreError, match="Move .* aside") as refused:
             restore(tmp_path / "copy", tmp_path / "var", LATER)
         assert refused.value.code == "S561"
         if name is not None:

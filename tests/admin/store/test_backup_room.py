@@ -77,7 +77,7 @@ async def test_without_room_the_last_good_copy_stays_and_the_status_is_red_until
     with pytest.raises(StoreError, match="the room that the bus needs"):
         await back_up(control, 2)
     assert sorted(good.parent.iterdir()) == [good, damaged]
-    assert ["free 1 MB" in reason for reason in await failures(control)] == [True]
+    assert ["Free 1 MB" in reason for reason in await failures(control)] == [True]
     monkeypatch.undo()
     await back_up(control, 3)
     assert await failures(control) == []

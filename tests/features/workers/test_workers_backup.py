@@ -81,7 +81,7 @@ async def test_the_stores_of_workers_are_put_back_together_and_each_is_another_g
             (pause,) = await store.read(read_pauses)
             assert f"{waiting} deliveries wait and may be repeated" in pause.reason
             await check_books(store)
-    with pytest.raises(StoreError, match="move .* aside") as refused:
+    with pytest.raises(StoreError, match="Move .* aside") as refused:
         restore_all(tmp_path / "copy", tmp_path / "new", LATER)
     assert refused.value.code == "S561"
 
