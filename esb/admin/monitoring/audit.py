@@ -34,7 +34,7 @@ _NAME_SEPARATOR: Final = re.compile(", (?:approved by )?")
 
 
 class RecordJson(TypedDict):
-    """`time` is `at` as the hash has it."""
+    """One record of the audit log. `time` is `at` as the hash has it."""
 
     number: int
     at: str
@@ -49,7 +49,10 @@ class RecordJson(TypedDict):
 
 
 class StoreRecords(TypedDict):
-    """`position` continues the reading; it ends with `:end` after the last record."""
+    """One page of a store's audit log.
+
+    `position` continues the reading; it ends with `:end` after the last record.
+    """
 
     id: str
     host: str
@@ -68,7 +71,7 @@ class FaultJson(TypedDict):
 
 
 class VerifiedStore(TypedDict):
-    """`number` and `hash` are those of the last intact record."""
+    """The result of verifying one store's hash chain. `number` and `hash` are those of the last intact record."""
 
     id: str
     folder: str
@@ -91,7 +94,9 @@ class _Store(Struct, frozen=True):
 
 
 def name_both(authors: Sequence[str], approver: str) -> str:
-    """The actor of a change that several people have made. The filter `who` finds each of them."""
+    """Joins the authors and the approver of a change into one actor for the journal. The filter `who` finds each of
+    them.
+    """
     return ", ".join([*authors, *([f"approved by {approver}"] if approver else [])])
 
 
@@ -186,7 +191,9 @@ def _parse(pattern: re.Pattern[str], texts: Sequence[str], name: str) -> list[tu
 
 
 async def _find_stores(control: ControlBus) -> list[_Store]:
-    """This process's store. The first member of a machine also answers for the stores of former workers."""
+    """Returns the stores whose audit logs this process reads: its own, and for the first worker of a machine also those
+    of former workers.
+    """
     folder = control.config.data_folder
     data = bus_data_folder(folder)
     is_first = folder == data or folder.name == "1"

@@ -32,7 +32,10 @@ class PaceJson(TypedDict):
 
 
 class Forecast(Struct, frozen=True):
-    """`seconds` until the backlog is empty, None when that is unknown. With `is_earliest` it may take longer."""
+    """The estimated end of a backlog.
+
+    `seconds` until the backlog is empty, None when that is unknown. With `is_earliest` it may take longer.
+    """
 
     seconds: int | None
     basis: str
@@ -40,7 +43,9 @@ class Forecast(Struct, frozen=True):
 
 
 def list_breaks(window: OpeningHours | None, start: float, now: float, zone: tzinfo) -> list[list[float]]:
-    """The pause until `start`, and the next times in which the window is closed."""
+    """Returns the next periods in which nothing is sent: the pause until `start`, and the times in which the window is
+    closed.
+    """
     breaks = [[now, start]] if start > now else []
     at: float | None = max(start, now)
     while window is not None and at is not None and len(breaks) < MAX_BREAKS:
@@ -51,7 +56,9 @@ def list_breaks(window: OpeningHours | None, start: float, now: float, zone: tzi
 
 
 def forecast_end(waiting: int, pace: PaceJson) -> Forecast:
-    """The estimate for the sum of all workers and nodes."""
+    """Estimates when a backlog of `waiting` deliveries will be empty. Both arguments are sums over all workers and
+    nodes.
+    """
     now = pace["at"]
     measured = pace["shrinkage_per_s"]
     limit = pace["limit_per_s"]
@@ -82,7 +89,7 @@ def forecast_end(waiting: int, pace: PaceJson) -> Forecast:
 
 
 def _pass_breaks(now: float, work_s: float, breaks: Sequence[Sequence[float]]) -> float:
-    """The end of work that rests during the breaks."""
+    """Returns the time at which `work_s` seconds of work end, if the work rests during the breaks."""
     end = now + work_s
     for begins, ends in breaks:
         if begins <= end:

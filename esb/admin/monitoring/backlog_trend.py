@@ -25,7 +25,9 @@ def shrinkage_per_s(samples: Iterable[tuple[float, int]], now: float, count: int
 
 
 class BacklogTrend:
-    """A job of the maintenance. The rate is net of new deliveries, so that it predicts when the backlog is gone."""
+    """Samples the backlog of each target, as a job of the maintenance, and measures how fast it shrinks. The rate is
+    net of new deliveries, so that it predicts when the backlog is gone.
+    """
 
     def __init__(self, store: Store, clock: Clock, lanes: Callable[[], Mapping[str, Lane]]) -> None:
         self._lanes = lanes
@@ -59,6 +61,6 @@ class BacklogTrend:
         return self._clock.now() - times[-1] if times else 0.0
 
     def shrinkage_per_s(self, target: str) -> float:
-        """Deliveries a second since the largest backlog of the last minute."""
+        """How many deliveries a second the backlog of a target has lost since its peak in the last minute."""
         samples = [(at, counts.get(target, 0)) for at, counts in self._samples]
         return shrinkage_per_s(samples, self._clock.now(), self._store.backlog.count_waiting().get(target, 0))

@@ -15,6 +15,8 @@ from esb.admin.serializers import InformationJson, ProblemJson
 
 
 class CanaryFigures(TypedDict):
+    """The state of a canary, and its compared messages by outcome."""
+
     table: str
     state: str
     same: int
@@ -101,6 +103,8 @@ class ShownProblem(TypedDict):
 
 
 class BusStatus(TypedDict):
+    """The status of a bus, as `esb status --json` prints it."""
+
     bus: str
     running: bool
     started: Earliest[str | None]

@@ -55,7 +55,7 @@ def _names_certificate(spec: ComponentSpec, path: tuple[str | int, ...]) -> bool
 
 
 async def certificate_problems(control: ControlBus) -> list[ProblemJson]:
-    """The certificates that a person must renew. The bus stays ready."""
+    """Returns a problem for each client certificate whose renewal is due. The bus stays ready."""
     return [
         {
             "component": item["component"],
@@ -70,7 +70,7 @@ async def certificate_problems(control: ControlBus) -> list[ProblemJson]:
 
 
 async def certificate_information(control: ControlBus) -> list[InformationJson]:
-    """The certificates that may still be renewed in time."""
+    """Returns an entry for each client certificate that expires soon, but may still be renewed in time."""
     return [item for item, is_due in await _list_expiring(control) if not is_due]
 
 
@@ -81,7 +81,9 @@ async def _list_expiring(control: ControlBus) -> list[tuple[InformationJson, boo
 
 
 def _read_expiring(control: ControlBus, uses: Mapping[str, Sequence[str]]) -> Iterator[tuple[InformationJson, bool]]:
-    """Each warning, and whether the renewal is due. The user of a certificate reports that it cannot be read."""
+    """Yields a warning for each certificate that expires soon, and whether its renewal is due. An unreadable
+    certificate is skipped, because its user reports that.
+    """
     now = control.current_time
     last_part = LAST_PART_OF_LIFE if control.config.defaults.strict else 0.0
     for name, users in uses.items():

@@ -28,7 +28,10 @@ _SCHEDULER_TIMES: Final = Path("/proc/thread-self/schedstat")
 
 
 class Sample(Struct, frozen=True):
-    """`backlogs` has only the targets that were at their limit."""
+    """The backlogs and the busy time of this process at one moment.
+
+    `backlogs` has only the targets that were at their limit.
+    """
 
     at: float
     busy_s: float
@@ -43,7 +46,9 @@ def read_busy_s() -> float:
 
 
 class ConcurrencyLimits:
-    """A job of the maintenance. Each worker judges its own backlog, and the status joins equal entries."""
+    """Finds the targets whose backlog grows because of `concurrency` or `connections`, as a job of the maintenance.
+    Each worker judges its own backlog, and the status joins equal entries.
+    """
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus

@@ -18,7 +18,10 @@ from esb.engine.store.pause_table import read_pauses
 
 
 class ConnectionStatus(TypedDict):
-    """`parts` are the components that use it: `target.erp`, `lookup.prices`, or a source such as `route.orders`."""
+    """The state of one `[connection.NAME]`.
+
+    `parts` are the components that use it: `target.erp`, `lookup.prices`, or a source such as `route.orders`.
+    """
 
     name: Identity[str]
     kind: str
@@ -33,7 +36,7 @@ class ConnectionStatus(TypedDict):
 
 
 class PoolStatus(TypedDict):
-    """The numbers are sums over the workers and nodes."""
+    """The use of one pool of connections. The numbers are sums over the workers and nodes."""
 
     title: Identity[str]
     limit: int

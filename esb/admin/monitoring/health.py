@@ -87,7 +87,7 @@ def _component_problems(control: ControlBus) -> list[ProblemJson]:
 
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
-    """The problems of the status."""
+    """Collects all problems for the status of this process, also those of the features."""
     problems = [
         *(() if control.bus is None else [*_component_problems(control), *_peer_problems(control)]),
         *_login_problems(control),
@@ -108,7 +108,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
 
 
 async def list_information(control: ControlBus) -> list[InformationJson]:
-    """The information of the status."""
+    """Collects the entries of the status that need no action, also those of the features."""
     return [
         *await notice_information(control),
         *await list_source_information(control),

@@ -87,7 +87,7 @@ def find_incidents(status: BusStatus) -> list[Incident]:
 
 
 def _with_connection_pause(connection: ConnectionStatus, found: Sequence[Incident]) -> list[Incident]:
-    """One incident stands for the pauses that the connection gives its targets and routes."""
+    """Adds an incident for a paused connection, and marks the pauses of its targets and routes as repeats."""
     name = connection["name"]
     pause = Incident(
         "paused",
@@ -209,13 +209,18 @@ def _is_repeated(problem: Incident, incidents: Sequence[Incident]) -> bool:
 
 
 def _is_failure_of(parts: Collection[str], item: Incident) -> bool:
-    """A lookup that cannot be read only needs attention, because it keeps its rows."""
+    """Whether an incident is a failure of one of these parts. That includes an unreadable lookup, which only needs
+    attention because it keeps its rows.
+    """
     return item.component in parts and (item.severity == "failing" or item.component.startswith("lookup."))
 
 
 def _find_shared_failures(connection: ConnectionStatus, found: Sequence[Incident], status: BusStatus) -> list[Incident]:
-    """All failures if a part does not reach the server, or else those that are alike. A part that would stay
-    halted when the server is back keeps its own incident."""
+    """Returns the failures of a connection's parts that have a common cause.
+
+    These are all failures if a part does not reach the server, or else the largest group of similar ones. A part that
+    would stay halted when the server is back keeps its own incident.
+    """
     halted = {f"target.{item['name']}" for item in status["targets"] if halt_kind(item) not in ("", "down", "probed")}
     stopped = {item["name"] for item in status["routes"] if item["stopped"] or item.get("paused_by_bus")}
     parts = {part for part in connection["parts"] if part not in halted and route_of(part) not in stopped}
@@ -358,7 +363,9 @@ def _of_bus(status: BusStatus) -> Iterator[Incident]:
 
 
 def _of_group(status: BusStatus) -> Iterator[Incident]:
-    """A missing broker or member has no line here: every command names it."""
+    """Yields the incidents of the cluster: a missing broker or member, and nodes with different configurations. The
+    first two have no `line`, because every command names them.
+    """
     if status.get("alone"):
         yield Incident("failing", "broker", "The broker is not available", "Other nodes are not shown.", "esb nodes")
     for item in gaps_of(status).get("absent") or ():

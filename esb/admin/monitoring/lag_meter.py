@@ -50,8 +50,11 @@ class _Meter(Struct):
 
 @dataclass(eq=False, repr=False)
 class SourceLags:
-    """A job of the maintenance. Of the workers of a machine only the first asks. It asks for paused and closed sources
-    too, but not for those of a route that is off or of a paused connection."""
+    """Asks the brokers of sources for their lag, as a job of the maintenance.
+
+    Of the workers of a machine only the first asks. It asks for paused and closed sources too, but not for those of a
+    route that is off or of a paused connection.
+    """
 
     _running: RunningConfig
     _sources: Sequence[SourceState]
@@ -114,7 +117,10 @@ class SourceLags:
 
 
 def _checked(lag: object) -> Lag:
-    """The result of a plugin. Raises TypeError for one that status and metrics could not show."""
+    """Returns the lag that a plugin has reported.
+
+    Raises TypeError for a value that status and metrics could not show.
+    """
     if not isinstance(lag, Lag):
         raise TypeError(f"its lag is a {type(lag).__name__}, not a Lag")
     if not all(type(n) is int and n >= 0 for n in (lag.messages, *lag.partitions.values())):

@@ -20,7 +20,9 @@ from esb.redaction import printable
 
 
 def failed_logins_counter(registry: CollectorRegistry | None = None) -> Counter:
-    """The counter of the process that serves `[bus] admin`: a bus, or the supervisor of its workers."""
+    """Creates the counter of failed logins, for the process that serves `[bus] admin`: a bus, or the supervisor of its
+    workers.
+    """
     return Counter("esb_failed_logins", "Refused keys and passwords at the admin address", registry=registry)
 
 

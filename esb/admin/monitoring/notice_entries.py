@@ -41,7 +41,10 @@ class _Stored(Struct, frozen=True):
 
     @property
     def can_replay(self) -> bool:
-        """A replay does not change what a source has done, such as the order of its files."""
+        """Whether a replay can correct the messages of this notice.
+
+        A replay does not change what a source has done, such as the order of its files.
+        """
         return bool(self.uids) and self.made.within != ("route", self.made.route, "from")
 
 
@@ -140,7 +143,10 @@ def list_notices(
 
 
 def _describe(config: Config, made: MadeGuess, warning: Problem) -> InformationJson:
-    """Only title and command name the message, so that equal entries of several workers become one."""
+    """Builds the status entry for a notice.
+
+    Only title and command name the message, so that equal entries of several workers become one.
+    """
     return {
         "component": f"{'format' if made.guess.difference else 'guess'}.{made.route}".rstrip("."),
         "title": notice_title(replace(made, route=config.names.shown("route", made.route))),

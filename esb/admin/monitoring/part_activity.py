@@ -80,7 +80,9 @@ async def show_last_answer(control: ControlBus, request: LastAnswerRequest) -> L
 
 
 async def show_activity(control: ControlBus, request: ActivityRequest) -> Activity | TargetActivity:
-    """`hours` count by the hour in which each message was accepted, the oldest first."""
+    """Returns the counts by hour and the pause of one route or target. `hours` count by the hour in which each message
+    was accepted, the oldest first.
+    """
     scope = request["scope"]
     name = request["name"]
     await control.check_known(scope, name)
@@ -116,7 +118,10 @@ async def _read_pause(control: ControlBus, scope: str, name: str) -> PauseJson |
 
 
 async def _target_activity(control: ControlBus, name: str, activity: Activity) -> TargetActivity:
-    """`open_circuits` is the number of processes whose circuit for the target is open."""
+    """Adds the backlog, the circuit and the failed attempts of a target to its activity.
+
+    `open_circuits` is the number of processes whose circuit for the target is open.
+    """
     bus = control.bus
     redactor = await control.redactor({}, "")
     lane = None if bus is None else bus.outbound.lanes.get(name)

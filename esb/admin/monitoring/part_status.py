@@ -44,7 +44,9 @@ class RouteActivity(TypedDict):
 
 
 async def read_activity(config: Config, query: Query, bus: Bus | None, now: float) -> dict[str, RouteActivity]:
-    """The fields of each route. `last_hour` replaces `last` where only the accounting knows the last message."""
+    """Returns the last message, the next scheduled run and the review state of each route. `last_hour` replaces `last`
+    where only the accounting knows the last message.
+    """
     last = await query(read_last_messages, config.routes)
     exact = {name: format_time(item.at) for name, item in last.items() if item.is_exact}
     rough = {name: format_time(item.at) for name, item in last.items() if not item.is_exact}
@@ -111,8 +113,11 @@ class TargetCounts(TypedDict):
 
 
 class TargetFailures(TypedDict):
-    """`works` is true when nothing has failed, or the newest attempt has succeeded. `answered` and `failed` are the
-    times of the last attempts with and without an answer."""
+    """The recent failures of a target.
+
+    `works` is true when nothing has failed, or the newest attempt has succeeded. `answered` and `failed` are the times
+    of the last attempts with and without an answer.
+    """
 
     retrying: int
     failing: str
@@ -161,7 +166,7 @@ async def read_stored_figures(control: ControlBus) -> StoredFigures:
 async def _count_joined(
     control: ControlBus, targets: Sequence[message_queries.TargetFigures]
 ) -> dict[str, dict[str, int]]:
-    """The rows that the figures of each target lack."""
+    """Counts the rows beyond the first in the delivered, parked and dead deliveries of each target."""
     delivered = await control.query(message_queries.joined_rows, JOINED_DELIVERIES)
     parked = await control.backlog.count_joined({item.target: item.parked for item in targets}, "parked")
     dead = await control.backlog.count_joined({item.target: item.dead for item in targets}, "dead")
@@ -176,7 +181,10 @@ async def _count_joined(
 
 
 def _joined_states(entries: Mapping[str, int], has_open: bool) -> JoinedStates:
-    """Parts that an older release has made are counted only when they end."""
+    """Counts by state the rows beyond the first in the parts of a route.
+
+    Parts that an older release has made are counted only when they end.
+    """
     states = {state: n for state, n in entries.items() if n and state != "accepted"}
     still_open = max(0, entries.get("accepted", 0) - sum(states.values())) if has_open else 0
     return {"accepted": sum(states.values()) + still_open, "open": still_open, "states": states}

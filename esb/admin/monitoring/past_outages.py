@@ -13,7 +13,7 @@ from esb.admin.monitoring.part_status import TargetStatus
 
 
 def without_past_outages(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
-    """The responses to a request for the status."""
+    """Removes from the workers' status responses each outage of a target whose end another worker has seen."""
     answered: dict[str, str] = {}
     for item in filter(_is_of_worker, responses):
         for target in item.answer.get("targets", ()):
@@ -36,6 +36,9 @@ def _end_outages(item: MemberResponse, answered: Mapping[str, str]) -> MemberRes
 
 
 def _is_over(target: TargetStatus, answered: str) -> bool:
-    """A worker that has retries, or has halted the target, finds out by itself."""
+    """Whether another worker has had an answer since this worker's last failure at the target.
+
+    A worker that has retries, or has halted the target, finds out by itself.
+    """
     has_ended_elsewhere = target.get("answered", "") < target.get("failed", "") < answered
     return has_ended_elsewhere and not target["retrying"] and target["halt"] is None

@@ -8,7 +8,7 @@ from esb.errors import counted
 
 
 def list_planner_information(pool: ProcessPool) -> list[InformationJson]:
-    """Nothing while the bus needs no planners."""
+    """Returns the status entries about the planner processes. There are none while the bus needs no planners."""
     entries = []
     if pool.pids:
         processes = counted(len(pool.pids), "further process", "further processes")

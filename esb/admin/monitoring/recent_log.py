@@ -28,7 +28,7 @@ MAX_SHOWN_CHARS = 1000
 
 
 class LogLine(NamedTuple):
-    """`number` counts the lines of a process."""
+    """One line of the log. `number` counts the lines of a process."""
 
     number: int
     at: float
@@ -38,7 +38,7 @@ class LogLine(NamedTuple):
 
 
 class RecentLog(logging.Handler):
-    """A handler for the root logger."""
+    """A handler for the root logger that keeps the newest lines of each level in memory."""
 
     def __init__(self) -> None:
         super().__init__(logging.INFO)

@@ -15,8 +15,11 @@ from esb.groups import group_by
 
 
 class SourceLag(TypedDict):
-    """`lag` is None when it is unknown; `error` has the reason when the broker was asked in vain. `catch_up_s` is None
-    while the lag does not shrink. `partitions` has the lag of each partition, `offsets` its next offset."""
+    """The number of messages that wait for a source at its broker.
+
+    `lag` is None when it is unknown; `error` has the reason when the broker was asked in vain. `catch_up_s` is None
+    while the lag does not shrink. `partitions` has the lag of each partition, `offsets` its next offset.
+    """
 
     name: SourceName
     route: str
@@ -28,7 +31,7 @@ class SourceLag(TypedDict):
 
 
 def list_source_lags(control: ControlBus, *, by_partition: bool = False) -> list[SourceLag]:
-    """Each source that can know its lag, unless its route is off."""
+    """Returns the last measured lag of each source that can know it, unless its route is off."""
     lags: list[SourceLag] = []
     for name, route, spec in sources_of(control.config):
         if not spec.has_lag or route.off is not None:
@@ -49,7 +52,9 @@ def list_source_lags(control: ControlBus, *, by_partition: bool = False) -> list
 
 
 def merge_lags(lists: Sequence[Sequence[SourceLag]]) -> list[SourceLag]:
-    """Each node asks the same broker, so one entry counts for a source: the largest lag, or else an error."""
+    """Merges the lags of several nodes. Each node asks the same broker, so one entry counts for a source: the largest
+    lag, or else an error.
+    """
     by_name = group_by(chain(*lists), lambda item: item["name"])
     return [
         max(items, key=lambda item: (-1 if item["lag"] is None else item["lag"], item["error"]))

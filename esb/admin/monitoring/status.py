@@ -71,7 +71,10 @@ async def check_accounting(control: ControlBus, request: NoParameters) -> Accoun
 
 
 class Summary(TypedDict):
-    """Things that several workers or nodes have are listed by name, because numbers are added up."""
+    """The names of a bus's parts, and its numbers of held items.
+
+    Things that several workers or nodes have are listed by name, because numbers are added up.
+    """
 
     named: dict[str, list[str]]
     held: dict[str, int]

@@ -63,7 +63,10 @@ def _age_s(at: str | None) -> float:
 
 
 def _of_routes(routes: Sequence[RouteStatus], held: Sequence[Mapping[str, Any]]) -> Iterator[Metric]:
-    """Each route has its gauges from the start, so that an alert sees the first message as an increase."""
+    """Yields the gauges for the held, open and repaired messages of routes.
+
+    Each route has its gauges from the start, so that an alert sees the first message as an increase.
+    """
     counts = {**{route["name"]: {} for route in routes}, **{item["name"]: item for item in held}}
     for kind, (name, about) in _HELD.items():
         yield gauge(name, about, ["route"], [((route,), item.get(kind, 0)) for route, item in counts.items()])
@@ -75,7 +78,10 @@ def _of_routes(routes: Sequence[RouteStatus], held: Sequence[Mapping[str, Any]])
 
 
 def _of_sources(lags: Sequence[SourceLag]) -> Iterator[Metric]:
-    """A lag that is unknown has no sample. A worker that has not asked has none at all."""
+    """Yields the gauges for the lag of sources.
+
+    A lag that is unknown has no sample. A worker that has not asked has none at all.
+    """
     yield _by_name("esb_source_lag", "Messages that wait at the broker of a source", "source", lags, "lag")
     known = [item for item in lags if item["lag"] is not None]
     times = [((item["name"],), inf if item["catch_up_s"] is None else item["catch_up_s"]) for item in known]

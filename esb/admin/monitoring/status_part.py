@@ -26,7 +26,9 @@ async def _no_items(*arguments: object) -> tuple[()]:
 
 
 class StatusPart(Struct, frozen=True, kw_only=True):
-    """The result of the hook `esb_status`."""
+    """The functions by which a feature adds fields, problems and gauges to the status. The hook `esb_status` returns
+    it.
+    """
 
     fields: Callable[[ControlBus], Awaitable[Mapping[str, object]]] = _no_fields
     """Values for `BusStatus`, in the place of its empty ones."""

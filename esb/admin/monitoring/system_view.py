@@ -29,7 +29,7 @@ _VERSION: Final = version("esb")
 
 
 class DiskSampler:
-    """A job of the maintenance."""
+    """Records the size of the store and the free disk space each hour, as a job of the maintenance."""
 
     def __init__(self, store: Store, clock: Clock, folder: Path) -> None:
         self._store = store
@@ -82,7 +82,10 @@ def process_name(control: ControlBus) -> str:
 
 
 async def show_system(control: ControlBus, request: NoParameters) -> SystemJson:
-    """Sizes are bytes, `growth` and `shrinkage` bytes a day. Above `space` the oldest closed bodies are pruned."""
+    """Returns this process's store with its size and disk forecast, and the plugins.
+
+    Sizes are bytes, and `growth` and `shrinkage` are bytes a day. Above `space` the oldest closed bodies are pruned.
+    """
     bus = control.require_bus()
     folder = bus.config.data_folder
     found = await control.query(disk_usage.read_forecast, folder, control.current_time)
@@ -107,6 +110,9 @@ async def show_system(control: ControlBus, request: NoParameters) -> SystemJson:
 
 
 def _list_plugins(config: Config, registry: Registry) -> list[PluginJson]:
-    """The version of the API is a text here, because numbers are added when responses are merged."""
+    """Describes the loaded plugins.
+
+    The version of the API is a text here, because numbers are added when responses are merged.
+    """
     usage = find_plugin_usage(config, registry)
     return [{**describe_plugin(item, usage[item.name]), "api": str(item.api or "")} for item in registry.plugins]

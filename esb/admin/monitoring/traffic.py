@@ -36,6 +36,8 @@ from esb.plugin.registry import load_plugins
 
 
 class RatesJson(TypedDict):
+    """The recent traffic of one route, target or link."""
+
     # `attempts` and `failures` cover the last five minutes. The keys of `minutes` count the minutes since 1970.
     # `oldest` is the time of the oldest open message; `oldest_hour` replaces it where only its hour is known.
     last_minute: int
@@ -104,7 +106,7 @@ Figures = defaultdict[Any, RatesJson]
 
 
 async def read_traffic(control: ControlBus, request: NoParameters) -> Traffic:
-    """Routes, targets and the links between them. A figure that is absent is 0."""
+    """Returns the recent traffic of routes, targets and the links between them. A figure that is absent is 0."""
     now = control.current_time
     bus = control.bus
     midnight = datetime.fromtimestamp(now, bus_time_zone(control.config)).replace(

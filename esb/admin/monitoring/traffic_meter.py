@@ -22,9 +22,12 @@ Event = tuple[Literal["accepted", "delivered", "failed"], str, str]
 
 
 class TrafficMeter:
-    """Forwards every event to other counters. `failing_since` has the first failure of each target after its last
-    success, `failed_attempts` its failures since the start. `joined` gets the further rows of parts of many rows.
-    `succeeded` has the targets that took a delivery."""
+    """Counts recent messages and attempts in memory, and forwards every event to the metric counters.
+
+    `failing_since` has the first failure of each target after its last success, and `failed_attempts` its failures
+    since the start. `joined` gets the further rows of parts of many rows. `succeeded` has the targets that took a
+    delivery.
+    """
 
     def __init__(self, counters: Counters, clock: Clock, joined: TrafficMeter | None = None) -> None:
         self.joined = joined
