@@ -375,7 +375,7 @@ def describe_difference(name: str, place: str) -> str:
 
 
 class ConfigFormat:
-    """The format version of one configuration (`esb = 1` or `esb = 2`), which decides which rules apply.
+    """The value of the key `esb` in one configuration, which decides which rules apply.
 
     In format 1 it also collects the places at which format 2 would have given a message another result.
     """
