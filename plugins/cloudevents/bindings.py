@@ -51,7 +51,7 @@ def receive_event(headers: Mapping[str, str], media_type: str, body: bytes, *, e
     media = ContentType.parse(media_type)
     if media.name.startswith("application/cloudevents"):
         if not media.name.endswith("+json"):
-            raise invalid_event(f"its format is {quoted(media.name)}; only JSON can be read")
+            raise invalid_event(f"its format is {quoted(media.name)}, but only JSON can be read")
         return decode_event(media.to_utf_8(body))
     prefix = _prefix_of(headers)
     if prefix is None:
@@ -68,7 +68,10 @@ def to_binary(delivery: Delivery, body: bytes, binding: Binding) -> tuple[Delive
     try:
         event = decode_event(body)
     except MessageError as error:
-        raise Rejected(f"{error}; cloudevents of a target needs cloudevent_write before it", code="D970") from error
+        raise Rejected(
+            f"{error}. A target with cloudevents can send only events. Add the step cloudevent_write before it",
+            code="D970",
+        ) from error
     headers = {
         binding.prefix + name: quote(value, _UNESCAPED) if binding.escapes else value
         for name, value in event.attributes.items()

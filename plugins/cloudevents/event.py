@@ -55,7 +55,7 @@ def checked_attributes(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
         raise invalid_event(f"specversion is {quoted(attributes['specversion'])}, not {VERSION}", "specversion")
     for name, value in attributes.items():
         if not is_attribute_name(name):
-            raise invalid_event(f"{quoted(name)} is no name of an attribute, which has only a to z and digits")
+            raise invalid_event(f"{quoted(name)} is no name of an attribute. A name has only a to z and digits")
         if _FORBIDDEN.search(value):
             raise invalid_event(f"{name} has a control character or is not UTF-8", name)
     if "time" in attributes and not _is_time(attributes["time"]):

@@ -52,7 +52,9 @@ def encode_event(event: Event) -> bytes:
 def _members(body: bytes) -> dict[str, bytes]:
     """Returns the raw JSON of each member of the event's object. Raises MessageError for a batch or a repeated name."""
     if body.lstrip().startswith(b"["):
-        raise invalid_event('it is a batch; make its events messages with { read = "json" }, { split = "body" }')
+        raise invalid_event(
+            'it is a batch of events. Make a message of each event with { read = "json" }, { split = "body" }'
+        )
     try:
         members = {name: bytes(raw) for name, raw in _decode_members(body).items()}
         # msgspec takes the last of two members with one name, and other receivers the first.

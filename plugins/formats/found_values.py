@@ -43,18 +43,18 @@ class FoundValues:
             self._orders[column].add(column, cell, self.row)
         if form is None:
             if lacks_format:
-                problem += f"; name its format, such as {_suggest_dates(cell)}"
+                problem += f". Name its format, such as {_suggest_dates(cell)}"
             raise type_error(column, line, problem)
         option = form.describe()
         if kind == "date" or self._is_declared["decimal"]:  # else the problem names the mark
-            problem += f"; write {option} if all files have this form"
+            problem += f". Write {option} if all files have this form"
         if self._is_declared[form.option]:
             raise type_error(column, line, problem)
         if (column, option) not in self._noted:
             self._noted.add((column, option))
             meaning = f"{column} has no declared form, and is read by its only reading"
             note_guess(meaning, f"write {option} in the read to accept only this form", is_information=True)
-        problem += "; esb finds the form only for a route with a write step and no shape"
+        problem += ". Without that option, esb finds the form only for a route with a write step and no shape"
         self.refusal = self.refusal or type_error(column, line, problem)
         return form.value
 

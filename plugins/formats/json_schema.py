@@ -111,7 +111,9 @@ class JsonSchemaCodec:
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         if self._validator is None:
             raise EncodeError(
-                "a record of a registry is written by a schema (option schema)", code="M390", place="body"
+                "a record of a registry cannot be written without a schema. Add the option schema to the write",
+                code="M390",
+                place="body",
             )
         record = self._json.encode(tree)
         if (fault := _first_fault(self._validator, _read_json(record))) is not None:
@@ -128,7 +130,9 @@ class JsonSchemaCodec:
         return self.decode(raw)
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterable[Part]:
-        raise DecodeError("a record of a registry is read as a whole", code="M219", place="body")
+        raise DecodeError(
+            "a record of a registry is read as a whole, and cannot be split while it is read", code="M219", place="body"
+        )
 
 
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[Codec]:

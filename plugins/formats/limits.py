@@ -10,7 +10,7 @@ def check_size(
 ) -> None:
     """Raises DecodeError for a body over `max_size`. `line` or `offset` is the beginning, as the format counts."""
     if len(body) > max_size:
-        raise DecodeError(f"a {noun} of over {max_size} (option max_size)", code="M215", line=line, offset=offset)
+        raise DecodeError(f"the {noun} has over {max_size} (option max_size)", code="M215", line=line, offset=offset)
 
 
 def check_range(option: str, value: int, least: int, most: int) -> None:

@@ -119,14 +119,14 @@ def _text(value: Any, place: str) -> str:
     if isinstance(value, date):
         return spell_moment(value)
     if not isinstance(value, str):
-        raise EncodeError("a text is written from an object with one field, text; make it with a map", place=place)
+        raise EncodeError("a text is written from an object with one field, text. Make it with a map", place=place)
     return value
 
 
 def _line(value: Any, place: str) -> str:
     text = _text(value, place)
     if "\n" in text or "\r" in text:
-        raise EncodeError("a line break in a line", code="M225", place=place)
+        raise EncodeError("there is a line break in a line, which would make two rows of it", code="M225", place=place)
     return text
 
 

@@ -90,7 +90,7 @@ class Ask:
         }
         if len(found) < self._min_answers:
             reasons = ", ".join(f"{name}: {answers[name].missing}" for name in self.targets if name not in found)
-            self.apply_missing(f"{len(found)} of {self._min_answers} answered; {reasons}", *answers.values())
+            self.apply_missing(f"{len(found)} of {self._min_answers} answered ({reasons})", *answers.values())
         if self._missing == "null":
             found = {name: found.get(name) for name in self.targets}
         return self.with_result(message, found)
@@ -141,7 +141,9 @@ def _check(options: AskOptions) -> None:
         raise OptionError("targets", '"into" is missing', "add into = ...", code="E111")
     if isinstance(options.need, int) and not 0 < options.need <= len(options.names):
         text = f"need is {options.need}, but the number of targets is {len(options.names)}"
-        raise OptionError("need", text, 'write "all", "first", or a number up to that', code="E356")
+        raise OptionError(
+            "need", text, 'write "all", "first", or a number from 1 to the number of targets', code="E356"
+        )
 
 
 def _effect(options: AskOptions) -> StepEffect:

@@ -178,7 +178,7 @@ class CheckVersions(Check):
             self._warned.add((name, message.caller))
             sender = message.caller or "a sender"
             log.warning(
-                "route %s: %s still sends %s, taken until %s",
+                "route %s: %s still sends %s, which is accepted only until %s",
                 message.route,
                 sender,
                 name,

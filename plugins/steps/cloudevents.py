@@ -149,9 +149,11 @@ def _received_attributes(message: Message, given: Mapping[str, str]) -> Mapping[
     """
     attributes = message.source.get(SOURCE_KEY)
     if not isinstance(attributes, dict):
-        raise invalid_event("it lacks source, type; name them in cloudevent_write, or put cloudevent_read before it")
+        raise invalid_event("it lacks source, type. Set them in cloudevent_write, or put cloudevent_read before it")
     if message.part is not None and "id" not in given:
-        raise invalid_event("the parts of a split would share one id; name id, or type and source", "id")
+        raise invalid_event(
+            "the parts of a split would share one id. In cloudevent_write, set id, or set both type and source", "id"
+        )
     return attributes
 
 
@@ -163,7 +165,7 @@ def _check_read(options: ReadOptions) -> None:
 def _check_write(options: WriteOptions) -> None:
     for name in options.attributes:
         if name == "specversion" or not is_attribute_name(name):
-            hint = "a name has only a to z and digits; esb sets specversion and data"
+            hint = "use only a to z and digits. Leave out specversion and data, which esb sets"
             raise OptionError("attributes", f'"{name}" is not an attribute that can be set', hint)
     if ("type" in options.attributes) != ("source" in options.attributes):
         hint = "name both for a new event, or neither to send on the event that was read"

@@ -89,7 +89,9 @@ def parse_types(types: Mapping[str, str]) -> dict[str, tuple[str, Parameters]]:
         found = _TYPE.fullmatch(text)
         name = "" if found is None else _FULL_NAMES.get(found[1], found[1])
         if found is None or name not in CONNECT_TYPES:
-            raise OptionError("types", f'"{text}" is no type that needs reading', f"types are {', '.join(_FULL_NAMES)}")
+            raise OptionError(
+                "types", f'"{text}" is no type that this step converts', f"types are {', '.join(_FULL_NAMES)}"
+            )
         if name == DECIMAL and found[2] is None:
             raise OptionError("types", f"{column} lacks the scale of its column", 'write "Decimal(2)"')
         parsed[column] = name, {"scale": found[2] or 0, "length": found[2] or 0}
@@ -123,7 +125,7 @@ class Debezium:
                 raise Dropped("a tombstone, which follows the event of a delete")
             return (message,)
         if type(message.body) is bytes:
-            raise MessageError("debezium: the body has not been read; add a read before it", code="M280", place="body")
+            raise MessageError("debezium: the body has not been read. Add a read before it", code="M280", place="body")
         body = self._read_values(message)
         source = message.source
         if wants_row:
@@ -144,8 +146,8 @@ class Debezium:
             return body
         if self._options.types is None and not getattr(message.codec, "names_connect_types", False):
             text = "the record does not name the types of its columns, so a date would stay a number"
-            advice = "list them in types, or write types = {}; for Avro write connect_types = true in the read"
-            raise MessageError(f"{text}; {advice}", code="M582", place="body")
+            advice = "List them in types, or write types = {}. For Avro, write connect_types = true in the read"
+            raise MessageError(f"{text}. {advice}", code="M582", place="body")
         if not _is_envelope(body):
             return self._read_columns(body, "body")
         rows = (key for key in ("before", "after") if isinstance(body.get(key), dict))
@@ -172,12 +174,17 @@ class Debezium:
         if not _is_envelope(event):
             if reason := isinstance(event, dict) and _reason_to_drop(event):
                 raise Dropped(reason)
-            raise _no_row('the record is no change event: it lacks op or source; for other records write "event"')
+            raise _no_row(
+                "the record is no change event: it lacks op or source. "
+                'To pass on such records, write debezium = "event"'
+            )
         operation = event["op"]
         change = {**event["source"], "op": operation, "unavailable": []}
         if operation == "t":
             if not self._options.truncate:
-                raise _no_row("the table was truncated; truncate = true passes such an event on")
+                raise _no_row(
+                    "the table was truncated, so the event has no row. To pass such events on, write truncate = true"
+                )
             return {}, change
         side = _ROW_OF_OPERATION.get(operation)
         row = None if side is None else event.get(side)

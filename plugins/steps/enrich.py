@@ -171,11 +171,15 @@ def _check(options: EnrichOptions) -> None:
     check_miss(options)
     check_paging(options)
     if options.items is None and (options.next is not None or options.end is not None):
-        raise OptionError("next" if options.next else "end", "pages need items", "write items = 'body.data'")
+        raise OptionError(
+            "next" if options.next else "end",
+            "pages need items, which names the list in each page",
+            "write items = 'body.data'",
+        )
     if options.items is not None and (options.cache is not None or options.negative is not None):
         raise OptionError("items", "a list of pages is not cached", "remove cache and negative")
     if options.items is not None and options.arrays is not None:
-        raise OptionError("arrays", "arrays is not for pages", "end the path in items with [*]")
+        raise OptionError("arrays", "arrays cannot be combined with items", "end the path in items with [*]")
     for name, text in (("items", options.items), ("next", options.next), ("cursor", options.cursor)):
         found = _MESSAGE_VARIABLE.search(text or "")
         if found and not re.search(rf"\( ?{found[1]} ?,", text or ""):

@@ -111,7 +111,12 @@ class PagedEnrich:
             return None
         body = self._key.fill(message)
         if self._field is not None and not isinstance(body, Mapping):
-            raise MessageError(f"page is {self._paging.page}, but with gives no object", code="M541", place="enrich")
+            raise MessageError(
+                f"page is {self._paging.page}, but with gives no object to put that field into. "
+                "Make the value of with an object",
+                code="M541",
+                place="enrich",
+            )
         if self._field is not None and position is not None:
             body = self._field.put(body, position)
         request = Question.about(self._target, message, body, self._json)
@@ -171,7 +176,7 @@ class PagedEnrich:
             found += self._advance(course, self._answer(message, answers, course.count + 1))
         # Counted pages end only with a page that has no new items, so that page does not count.
         if (course.pages if self._numbers else course.count + (not course.is_over)) > self._most:
-            raise self._cut(f"it has more than {self._most} pages; raise pages, then release the message")
+            raise self._cut(f"it has more than {self._most} pages. Raise the option pages, then release the message")
         if course.size > MAX_LIST_BYTES:
             raise self._cut(f"its pages have more than {MAX_LIST_BYTES // 10**6} MB")
         return found
@@ -182,8 +187,8 @@ class PagedEnrich:
         number = course.count + 1
         if not is_first and answer.status in (204, *self._end):
             if course.further and answer.status != 204 and self._paging.end is None:
-                advice = f"if that is its end, write end = [{answer.status}]"
-                raise self._cut(f"page {number} was announced, and is answered with {answer.status}; {advice}")
+                advice = f"If that is the end of the list, write end = [{answer.status}]"
+                raise self._cut(f"page {number} was announced, and is answered with {answer.status}. {advice}")
             course.is_over = True
             return ()
         if not answer.found:
@@ -223,8 +228,11 @@ class PagedEnrich:
             raise self._cut(str(error)) from error
         is_repeat = following is None and bool(items) and digests == course.digests
         if is_repeat and len(items) >= course.longest and not (self._repeats or answer.further):
-            advice = f'check page = "{self._paging.page}"; if the API repeats its last page, write repeats = true'
-            raise self._cut(f"page {course.count + 1} equals the one before; {advice}")
+            advice = (
+                f'Check that the API knows page = "{self._paging.page}". '
+                "If the API repeats its last page, write repeats = true"
+            )
+            raise self._cut(f"page {course.count + 1} equals the one before. {advice}")
         course.digests, course.longest = digests, max(course.longest, len(items))
         return is_new, following
 
@@ -244,7 +252,7 @@ class PagedEnrich:
         link = next_link(answer.headers.get("link", ""))
         scope = {"status": answer.status, "header": CaselessHeaders(answer.headers), "body": body, "Link": link}
         if reports_errors(body):
-            raise self._cut("a page reports errors; `ok` or `later` of the target can have it requested again")
+            raise self._cut("a page reports errors. To request such a page again, set `ok` or `later` in the target")
         try:
             value = [] if body is None else evaluate_items(self._items, scope)
         except MissingField as error:

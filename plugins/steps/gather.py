@@ -148,7 +148,7 @@ class Gather(Fold):
 
 def _check_body(body: Any, into: str) -> None:
     if type(body) is bytes:
-        raise MessageError("gather: the body has not been read; add a read before it", code="M280", place="body")
+        raise MessageError("gather: the body has not been read. Add a read before it", code="M280", place="body")
     if into == "merge" and not isinstance(body, Mapping):
         raise MessageError("gather: only bodies with fields can be merged", code="M343", place="body")
 
@@ -178,7 +178,7 @@ def _warnings(options: GatherOptions) -> Iterable[OptionError]:
     until = options.until
     if options.key != SPLIT_PARTS and until.idle is None and until.max_age is None and (until.count or until.when):
         text = "if a message is missing, its group never completes"
-        yield OptionError("until", text, 'write max_age = "1d" beside it', code="W340")
+        yield OptionError("until", text, 'add max_age = "1d" to until', code="W340")
     if options.late == "new" and options.late_for != GatherOptions(options.key).late_for:
         text = "late_for has no effect: a late message starts a new group"
         yield OptionError("late_for", text, 'remove it, or write late = "park" or "drop"', code="W309")

@@ -19,7 +19,12 @@ def idle_option_warnings(format: str, given: Mapping[str, Any], *, is_read: bool
     idle_options = _idle_in_read(format, given) if is_read else _idle_in_write(format, given)
     for name, reason in idle_options:
         if name in given:
-            yield OptionError(name, f"it has no effect {reason}", "change that, or leave it out", code="W309")
+            yield OptionError(
+                name,
+                f"it has no effect {reason}",
+                f"remove {name}, or change the options that it depends on",
+                code="W309",
+            )
 
 
 def _idle_in_read(format: str, given: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

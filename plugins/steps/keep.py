@@ -43,7 +43,7 @@ class Keep:
         if result is False:
             raise Dropped(self._reason)
         raise Invalid(
-            f"keep gave a {type(result).__name__}, not true or false; compare it with something",
+            f"keep gave a {type(result).__name__}, not true or false. Write a condition, such as a comparison",
             code="M253",
             place="keep",
         )

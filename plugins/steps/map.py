@@ -103,7 +103,7 @@ def _effect(options: MapOptions) -> StepEffect:
 def _open(options: MapOptions, context: Context) -> AbstractAsyncContextManager[Map]:
     into = None if options.into is None else TreePath.field(options.into, "into")
     if options.by and options.each is None:
-        raise OptionError("by", "by groups the items of each", "add each = 'body.rows'", code="E111")
+        raise OptionError("by", "by needs each, which names the items to group", "add each = 'body.rows'", code="E111")
     mapping = context.mapping(options.name, options.each, options.by)
     return nullcontext(Map(mapping, into, attributes=options.attributes))
 

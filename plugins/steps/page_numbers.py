@@ -45,7 +45,7 @@ class PageNumbers(Struct, frozen=True):
         if list(items) == list(before):
             return False, None
         if self.step == 1 and _is_shifted(items, before):
-            raise Rejected(f'"{self.parameter}" counts items, not pages: write step = "items" beside page', code="D446")
+            raise Rejected(f'"{self.parameter}" counts items, not pages. Write step = "items" beside page', code="D446")
         return True, following
 
 

@@ -70,7 +70,7 @@ class PageRequest(Struct, frozen=True, omit_defaults=True):
 def check_paging(options: PagingOptions) -> None:
     """Raises OptionError for options that do not fit together."""
     if options.next is not None and options.page is not None:
-        raise OptionError("page", "next and page cannot be combined", "keep one")
+        raise OptionError("page", "next and page cannot be combined", "remove one of them")
     if options.cursor is not None and options.page is None:
         hint = 'write page = "after" for a query parameter, or page = "body.variables.after" for a field of the request'
         raise OptionError("cursor", "cursor needs page, which names its place in the next request", hint)
@@ -82,11 +82,11 @@ def check_paging(options: PagingOptions) -> None:
         if value is not None and options.page is None:
             raise OptionError(name, f"{name} needs page", 'write page = "page"')
         if value is not None and options.cursor is not None:
-            raise OptionError(name, f"{name} is for page numbers, and a cursor is none", "leave it out")
+            raise OptionError(name, f"{name} is for page numbers, and has no effect with cursor", "leave it out")
         if isinstance(value, int) and value < least:
             raise OptionError(name, f"{name} must be {least} or more")
     if any(not 400 <= status <= 599 for status in options.end or ()):
-        raise OptionError("end", "end lists statuses from 400 to 599", "write end = [404]")
+        raise OptionError("end", "end may list only statuses from 400 to 599", "write end = [404]")
     page_field(options)
 
 

@@ -77,8 +77,8 @@ class Read:
         body = message.body
         if type(body) is not bytes:
             raise MessageError(
-                f"read {self.format}: the body has already been read (read as {message.format or 'made by a map'}); "
-                "put a write before this read, or leave it out",
+                f"read {self.format}: the body has already been read (read as {message.format or 'made by a map'}). "
+                "Put a write before this read, or leave it out",
                 code="M281",
                 place="body",
             )
@@ -137,7 +137,7 @@ def _typed_value(mark_of_codec: str, value: Any, kind: FieldType, dates: Sequenc
 
 def _advise_function(text: str, kind: FieldType) -> str:
     form = find_cell_form(text, kind)
-    return "" if form is None else f"; remove its type, and convert it with {form.describe_call()}"
+    return "" if form is None else f". Remove its type, and convert it with {form.describe_call()}"
 
 
 def _path_in_tree(path: str, rules: TreeRules, key: str = "types") -> str:

@@ -43,7 +43,7 @@ class Remove:
             return (message,), ()
         if type(message.body) is bytes:
             raise MessageError(
-                "remove: the body has not been read; add a read before it", code="M280", place=self._body[0].text
+                "remove: the body has not been read. Add a read before it", code="M280", place=self._body[0].text
             )
         body, missed = self._edit(message)
         self.misses.count(message, missed)

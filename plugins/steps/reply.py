@@ -72,7 +72,10 @@ class Reply:
         if has_format and value is not None and (value is message.body or value is message.tree):
             body = message.raw if message.has_found_form() else message.written()  # a sender knows its own form
             if self._context.lacks_numbers(body, message.media_type):
-                text = "reply: the body has no control number; counters serve only targets, so give it a reference"
+                text = (
+                    "reply: the body has no control number, because counters serve only targets. "
+                    "Set the reference in the body"
+                )
                 raise MessageError(text, code="M389", place="reply")
             return message.with_(body=body)
         if isinstance(value, str) and media is not None and "json" not in media.name:

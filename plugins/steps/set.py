@@ -104,7 +104,7 @@ class Set:
                 values = [_NewValue(path, program, message)]
                 body = rules.with_value(body, path, values[0])
             elif len(originals) != len(messages):
-                text = f"{path.text}: another path of this set changes the number of messages; use two steps"
+                text = f"{path.text}: another path of this set changes the number of messages. Use two steps"
                 raise MessageError(text, code="M282", place=path.text)
             else:
                 values = [_NewValue(path, program, message.with_(body=one)) for one in originals]
@@ -154,7 +154,7 @@ def header_text(name: str, value: Any) -> str:
     if not isinstance(value, str):
         type_name = "null" if value is None else f"a {type(value).__name__}"
         raise MessageError(
-            f"{place} must be a string, and this is {type_name}; write string(...)", code="M285", place=place
+            f"{place} must be a string, and this is {type_name}. Write string(...)", code="M285", place=place
         )
     refuse_misread_numbers(value, place)
     if any(mark in value for mark in "\r\n\0"):  # it would inject another header

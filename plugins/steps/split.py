@@ -70,7 +70,7 @@ class Split:
         Raises MessageError when another name of the path is missing, or the value is not a list.
         """
         if type(tree) is bytes:
-            raise MessageError("split: the body has not been read; add a read before it", code="M280", place="body")
+            raise MessageError("split: the body has not been read. Add a read before it", code="M280", place="body")
         if format == "text" and not self._keys and isinstance(tree, dict) and "rows" not in tree:
             raise MessageError('split: a text has lines only with { read = "text", many = true }', code="M283")
         rules = TreeRules.of(format)
@@ -79,7 +79,10 @@ class Split:
         if keys[:1] == (rules.messages,) and rules.is_one_message(tree):
             tree = {rules.messages: [tree]}  # a file with one message has no list
         if self._keys and rules.messages_of(tree, self._keys[0]) is not None:
-            text = f'split: body.{self.path} is meant for one message; split "body.{rules.messages}" in a route before'
+            text = (
+                f"split: body.{self.path} is meant for one message, but the body has a list of them. "
+                f'Split "body.{rules.messages}" in an earlier route'
+            )
             raise MessageError(text, code="M751", place=f"body.{self.path}")
         if isinstance(tree, dict) and "rows" in tree:
             is_only_rows = not self.path and len(tree) == 1 and format != "xml"
@@ -106,8 +109,8 @@ def _items_at(tree: Any, keys: tuple[str, ...], rules: TreeRules) -> list[Any]:
             raise MessageError(f"split: {place} is missing", code="M283", place=place)
     values = [value for value in values if value is not None or (rules.xml and keys)]  # an element with xsi:nil
     if not may_be_single and not all(isinstance(value, list) for value in values):
-        hint = "for a list of one, name it in arrays of the read step"
-        raise MessageError(f"split: {place} is no list; {hint}", code="M283", place=place)
+        hint = "To read a single value as a list of one, name it in arrays of the read step"
+        raise MessageError(f"split: {place} is no list. {hint}", code="M283", place=place)
     return [item for value in values for item in (value if isinstance(value, list) else [value])]
 
 

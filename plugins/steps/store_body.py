@@ -69,7 +69,7 @@ def _encoded_body(message: Message) -> bytes:
     if not message.changed:
         return message.raw
     if message.codec is None:
-        raise MessageError("a mapped body has no format; add a write before this", code="M221", place="store_body_over")
+        raise MessageError("a mapped body has no format. Add a write before this", code="M221", place="store_body_over")
     data: bytes = message.codec.encode(tree_for(message.codec, message.untyped_body()), message.memory)
     return data
 
@@ -106,7 +106,7 @@ class FetchBody:
             return (message,)
         found = self._context.load_body(text)
         if found is None:
-            raise MessageError(f"the body {text:.60} is not kept here, or no longer", code="M662", place="fetch_body")
+            raise MessageError(f"the body {text:.60} is not in the store of this bus", code="M662", place="fetch_body")
         data, media = found
         whole = message.with_(body=data, changed=True, format="", codec=None, memory=None, tree=None)
         return (whole.with_(media_type=media),)

@@ -27,5 +27,8 @@ def missing_part(target: str, answer: Answer, format: ConfigFormat) -> str:
 def check_whole(target: str, answer: Answer, format: ConfigFormat) -> None:
     """Raises MessageError for a response that is only a part of a list."""
     if reason := missing_part(target, answer, format):
-        advice = "write items and next in an enrich step, or partial = true in the target"
-        raise MessageError(f"{target}: {reason}; {advice}", code="M540", place=target)
+        advice = (
+            "To read all pages, write items and next in an enrich step. "
+            "To use only this page, write partial = true in the target"
+        )
+        raise MessageError(f"{target}: {reason}. {advice}", code="M540", place=target)

@@ -82,7 +82,7 @@ class Write:
         if not name or message.format == self.format:
             return self.apply(message), ()
         note = (
-            f'"{name:.80}" is between other elements, and {self.format} loses that order; at the read write '
+            f'"{name:.80}" is between other elements, and {self.format} loses that order. At the read write '
             'mode = "jsonml" to keep it, or lossy = ["order"] if it does not matter'
         )
         if not self._has_warned:
@@ -94,7 +94,7 @@ class Write:
         tree = message.body
         if type(tree) is bytes:
             raise MessageError(
-                f"write {self.format}: the body has not been read; add a read before it",
+                f"write {self.format}: the body has not been read. Add a read before it",
                 code="M280",
                 place="body",
             )

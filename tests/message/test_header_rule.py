@@ -113,12 +113,12 @@ def test_thousands_stay_ambiguous_in_a_stored_and_in_a_returned_row(header: str)
     [part] = typed.parts([body], "rows")
     assert isinstance(part, BadPart)
     for read, raw in ((typed.decode, body), (typed.decode_part, part.raw), (typed.decode, returned(body))):
-        with pytest.raises(DecodeError, match="write decimal"):
+        with pytest.raises(DecodeError, match="Write decimal"):
             read(raw)
 
 
 def test_thousands_in_a_foot_are_refused_with_a_found_delimiter() -> None:
-    with pytest.raises(DecodeError, match="write decimal"):
+    with pytest.raises(DecodeError, match="Write decimal"):
         codec(foot=1).decode(b"sku;price\nA1;1250\nTotal;1.250\n")
 
 
@@ -227,7 +227,7 @@ def test_a_long_returned_file_gets_its_commas_back_and_late_thousands_are_refuse
     start = b"sku;price;line;reason\n" + b"A1;5;2;line 2: %b\n" % (b"x" * 1000) * 70
     reader = codec(columns=["sku", "price"])
     assert {part.raw for part in reader.parts([start], "rows")} == {b"sku,price\nA1,5\n"}
-    with pytest.raises(DecodeError, match="write delimiter"):
+    with pytest.raises(DecodeError, match="Write delimiter"):
         list(reader.parts([start, b"A2;1.250;3;line 3: x\n"], "rows"))
 
 

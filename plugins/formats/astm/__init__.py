@@ -92,7 +92,9 @@ class AstmCodec:
         try:
             return text.encode(encoding)
         except UnicodeEncodeError as error:
-            message = f"U+{ord(text[error.start]):04X} is not in {encoding}; write the encoding of the receiver"
+            message = (
+                f"U+{ord(text[error.start]):04X} is not in {encoding}. Set the option encoding to that of the receiver"
+            )
             raise EncodeError(message, code="M225") from None
 
     def keeps(self, codec: object) -> bool:
@@ -116,7 +118,7 @@ class AstmCodec:
             outer = {"H": decoded.tree["H"]}
             yield from (Part(item, msgspec.json.encode(item), item["at"] or None, outer) for item in decoded.tree[path])
         else:
-            message = f'there are "{MESSAGES}" to split, or "P" or "Q" of a single message, not "{path}"'
+            message = f'"{path}" cannot be split. Split "{MESSAGES}", or "P" or "Q" of a single message'
             raise DecodeError(message, code="M219", place=f"body.{path}")
 
 

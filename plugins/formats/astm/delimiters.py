@@ -26,7 +26,7 @@ class Delimiters:
     def __init__(self, marks: str, encoding: str) -> None:
         distinct = "".join(dict.fromkeys(marks))  # some analysers double the backslash
         if len(distinct) != 4 or not all("!" <= mark <= "~" and not mark.isalnum() for mark in distinct):
-            raise ValueError(f"the delimiters are wrong or missing; the usual beginning is H{STANDARD_MARKS}|")
+            raise ValueError(f"the delimiters are wrong or missing. The usual beginning is H{STANDARD_MARKS}|")
         self.marks = marks
         self._encoding = encoding
         self.field, self._repetition, self._component, self._escape = (distinct[at] for at in range(4))
@@ -81,7 +81,7 @@ def _text(value: Any, place: str) -> str:
             "this value does not fit: a field has repetitions of components, which are strings", place=place
         )
     if isinstance(value, datetime):
-        raise EncodeError('a time of ASTM has no zone; write it with formatDate(t, "%Y%m%d%H%M%S")', place=place)
+        raise EncodeError('a time of ASTM has no zone. Write it with formatDate(t, "%Y%m%d%H%M%S")', place=place)
     return text_of(value, place)
 
 

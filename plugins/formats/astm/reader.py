@@ -52,7 +52,7 @@ def read_messages(lines: Sequence[Line], encoding: str) -> list[dict[str, Any]]:
             messages.append(builder.tree)
             builder = None
     if builder is not None or not messages:
-        raise DecodeError("the message has no record L; it seems to be cut off", line=max(len(lines), 1))
+        raise DecodeError("the message has no record L. It seems to be cut off", line=max(len(lines), 1))
     return messages
 
 
@@ -65,7 +65,9 @@ class _Builder:
 
     def __init__(self, text: str, number: int, encoding: str) -> None:
         if text[:1] not in "Hh":
-            hint = '; frames are removed by a source with frame = "astm"' if text[0] in "\x02\x05" else ""
+            hint = (
+                '. This text still has its frames. Write frame = "astm" in the source' if text[0] in "\x02\x05" else ""
+            )
             raise DecodeError(f"line {number}: a message of ASTM begins with the record H{hint}", line=number)
         try:
             self._delimiters = header_delimiters(text, encoding)
@@ -80,7 +82,7 @@ class _Builder:
         """Parses one line, and adds its record to the tree. Returns the letter of the record."""
         name = text[0].upper()
         if not ("A" <= name <= "Z" and len(name) == 1 and text[1:2] in ("", self._delimiters.field)):
-            raise DecodeError(f"line {number} is not a record; a line break in a text is written &X0D&", line=number)
+            raise DecodeError(f"line {number} is not a record. A line break in a text is written &X0D&", line=number)
         if name == "H":
             raise DecodeError(f"line {number}: the message before has no record L", line=number)
         fields = self._fields(name, text, 2)

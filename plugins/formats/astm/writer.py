@@ -76,7 +76,7 @@ class Writer:
         letters = [key for key in record if isinstance(key, str) and len(key) == 1 and "A" <= key <= "Z"]
         children = () if name == "H" else CHILDREN.get(name, ())
         if wrong := [key for key in letters if key in _LEVELS and key not in children and record[key]]:
-            raise EncodeError(f"{wrong[0]} cannot be below {name}; write P[].O[].R[]", code="M224", place=place)
+            raise EncodeError(f"{wrong[0]} cannot be below {name}. Write P[].O[].R[]", code="M224", place=place)
         fields = {key: value for key, value in record.items() if key != POSITION and key not in letters}
         if fields or record.get(POSITION) != 0 or number is not None:
             yield self._line(name, fields if number is None else {**fields, "2": str(number)}, record, place)

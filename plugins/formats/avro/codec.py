@@ -55,13 +55,13 @@ class AvroCodec:
     def decode(self, body: bytes, /) -> Decoded:
         """Returns `{"rows": [...]}` for a file, else the record itself."""
         if len(body) > self._max_size:
-            raise DecodeError(f"a document of over {self._max_size} bytes (option max_size)", code="M215", offset=0)
+            raise DecodeError(f"the document has over {self._max_size} bytes (option max_size)", code="M215", offset=0)
         if self._framing == "file":
             return self._read_file(body)
         if self._framing == "registry":
             return self._read_registered(body) if body else read_empty_record(self._refuses_empty)
         if not body.startswith(self._prefix):
-            raise DecodeError("it names another schema than the step does", code="M390", offset=0)
+            raise DecodeError("the body names another schema than the step does", code="M390", offset=0)
         assert self._reading_schema is not None
         return self._read_one(body, len(self._prefix), self._reading_schema)
 
@@ -88,7 +88,7 @@ class AvroCodec:
         file.seek(start)
         decoded = self._read_record(file, schema, self._new_budget(len(body)), 0, "")
         if file.tell() != len(body):
-            raise DecodeError(f"bytes behind the record (byte {file.tell()})", offset=file.tell())
+            raise DecodeError(f"there are bytes behind the record (byte {file.tell()})", offset=file.tell())
         return decoded
 
     def _new_budget(self, size: int) -> ValueBudget:
@@ -104,7 +104,9 @@ class AvroCodec:
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         """Writes with the schema of the step. Raises EncodeError with the field path."""
         if self._converter is None:
-            raise EncodeError("Avro is written by a schema (option schema)", code="M390", place="body")
+            raise EncodeError(
+                "Avro cannot be written without a schema. Add the option schema to the write", code="M390", place="body"
+            )
         if self._framing == "file":
             rows = rows_of(tree, "an Avro file")
             if isinstance(memory, Memory) and len(memory.records) > 1:  # the rows may have moved
@@ -152,7 +154,7 @@ class AvroCodec:
             shared.extend(len(data))
             if is_whole and size > self._max_size:
                 text = f"the unpacked file has over {self._max_size:,} bytes (option max_size)"
-                raise DecodeError(f"{text}; split it directly after the read", code="M215", offset=offset)
+                raise DecodeError(f"{text}. Split it directly after the read", code="M215", offset=offset)
             for _ in range(count):
                 number += 1
                 start = file.tell()
@@ -161,7 +163,7 @@ class AvroCodec:
                 raw = b"" if is_whole else _file_of_one_record(container.schema, schema_json, data[start : file.tell()])
                 yield Part(tree=one.tree, raw=raw, outer=outer, about=one.about, memory=one.memory)
             if file.tell() != len(data):
-                raise DecodeError(f"bytes behind the records of a block (byte {offset})", offset=offset)
+                raise DecodeError(f"there are bytes behind the records of a block (byte {offset})", offset=offset)
 
     def _read_record(self, file: BytesIO, written: ReadingSchema, budget: ValueBudget, at: int, label: str) -> Decoded:
         """The next record, resolved to the step's schema by Avro's rules. Raises DecodeError with byte and field."""

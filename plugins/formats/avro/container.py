@@ -51,7 +51,7 @@ class Container:
     def read(self, size: int) -> bytes:
         """Returns exactly `size` bytes, so that fastavro can read the header of the file. Raises DecodeError."""
         if size > MAX_BLOCK_BYTES:
-            self._refuse("a head of over 64 MB", code="M215")
+            self._refuse("the head of the file has over 64 MB", code="M215")
         return self._read_exactly(size)
 
     def _read_exactly(self, size: int) -> bytes:
@@ -88,7 +88,7 @@ class Container:
             if byte < 128:
                 break
         else:
-            self._refuse("a number that does not end")
+            self._refuse("the file is damaged: a number does not end")
         return (value >> 1) ^ -(value & 1)
 
     def _unpack(self, data: bytes, offset: int) -> bytes:

@@ -86,7 +86,7 @@ def _read_local_nanos(ticks: int, *_: Any) -> str:
 
 def _read_decimal(raw: bytes, schema: Any, *_: Any) -> Decimal:
     if len(raw) > _MAX_DECIMAL_BYTES:
-        raise ValueError(f"a decimal of over {_MAX_DECIMAL_BYTES} bytes")
+        raise ValueError(f"a decimal has over {_MAX_DECIMAL_BYTES} bytes")
     return Decimal(f"{int.from_bytes(raw, 'big', signed=True)}e-{schema.get('scale', 0)}")
 
 
@@ -125,7 +125,7 @@ def _read_marked(value: Any, schema: Any, reader_schema: Any) -> Any:
     own = schema.get("name", schema["type"])
     keeps_type = own in wanted.get("esb.union", ())
     if keeps_type and wanted.get("name", own) != own and own not in wanted.get("esb.twins", ()):
-        raise SchemaResolutionError(f"{own} would be read as {wanted['name']}; read without schema")
+        raise SchemaResolutionError(f"{own} would be read as {wanted['name']}. Remove the option schema from the read")
     if "fields" in schema:
         _read_counted(value, schema, reader_schema)
     if reader := LOGICAL_READERS.get(f"{schema['type']}-{schema['esb.logical']}"):

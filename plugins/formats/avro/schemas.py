@@ -33,7 +33,7 @@ class InvalidSchema(ValueError):
 def parse_schema(text: bytes) -> Any:
     """Checks the size and the depth of an Avro schema, and parses it for fastavro. Raises InvalidSchema."""
     if len(text) > _MAX_SCHEMA_BYTES:
-        raise InvalidSchema(f"a schema of over {_MAX_SCHEMA_BYTES} bytes")
+        raise InvalidSchema(f"the schema has over {_MAX_SCHEMA_BYTES} bytes")
     try:
         schema = msgspec.json.decode(text)
         _SizeChecker().min_size(schema, "", MAX_SCHEMA_DEPTH)
@@ -180,7 +180,7 @@ class _SizeChecker:
     def min_size(self, schema: Any, namespace: str, depth: int) -> tuple[int, int]:
         """(bytes, values) of the smallest data of this type. Raises InvalidSchema for types that cannot be limited."""
         if not depth:
-            raise InvalidSchema(f"a schema of over {MAX_SCHEMA_DEPTH} levels")
+            raise InvalidSchema(f"the schema has over {MAX_SCHEMA_DEPTH} levels")
         if isinstance(schema, list):
             for one in schema:
                 self.min_size(one, namespace, depth - 1)
@@ -193,14 +193,14 @@ class _SizeChecker:
         if kind in ("array", "map"):
             size, _ = self.min_size(schema["items" if kind == "array" else "values"], namespace, depth - 1)
             if not size and kind == "array":
-                raise InvalidSchema("an array of what takes no bytes")
+                raise InvalidSchema("the items of an array take no bytes, so their number has no limit")
             return 1, 1
         if kind in _PRIMITIVES:
             return _MIN_BYTES.get(kind, 1), 1
         name = kind if "." in kind else f"{namespace}.{kind}".lstrip(".")
         name = name if name in self._sizes or name in self._open_types else kind
         if name in self._open_types:
-            raise InvalidSchema(f"{name} holds itself: such types are not read")
+            raise InvalidSchema(f"{name} holds itself, and recursive types are not supported")
         if name not in self._sizes:
             raise InvalidSchema(f"there is no type {kind}")
         return self._sizes[name]

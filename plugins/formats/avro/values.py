@@ -112,7 +112,7 @@ class ValueConverter:
             others = _records_of([other for other, _ in fitting])
             if others and self._forms.branches.decide():
                 names = ", ".join(one["name"] for one in (branch, *others))
-                raise EncodeError(f'the object fits {names}; name one in "{TYPE_KEY}"', code="M580", place=place)
+                raise EncodeError(f'the object fits {names}. Name one in "{TYPE_KEY}"', code="M580", place=place)
         return None if converted is None else (_branch_name(branch), converted)
 
     def _remembered_branch(self, value: Any, branches: list[Any], place: str) -> Any:
@@ -173,7 +173,11 @@ class ValueConverter:
         stored = to_single(number) if type_name(schema) == "float" else number
         shown = shortest_single(stored) if type_name(schema) == "float" else number
         if value not in (stored, Decimal(repr(stored)), Decimal(repr(shown))):
-            raise EncodeError(f"{value} is no {type_name(schema)}, only nearly", code="M226", place=place)
+            raise EncodeError(
+                f"a {type_name(schema)} cannot hold {value} exactly. Round it, or give the field another type",
+                code="M226",
+                place=place,
+            )
         return number
 
     def _bytes(self, value: Any, schema: Any, place: str) -> Any:
@@ -281,7 +285,9 @@ def _to_scale(value: Decimal, schema: Any, place: str) -> Decimal:
     shift = int(exponent) + scale
     whole = int("".join(map(str, digits)))
     if shift < 0 and whole % 10 ** min(-shift, len(digits) + 1):
-        raise EncodeError(f"more than {scale} decimal places, and none is cut off", code="M389", place=place)
+        raise EncodeError(
+            f"the number has more than {scale} decimal places. Round it before the write", code="M389", place=place
+        )
     whole = whole * 10**shift if 0 <= shift < 1000 else whole // 10 ** min(-shift, len(digits) + 1)
     if len(str(whole)) > schema["precision"] or shift >= 1000:
         raise EncodeError(f"over {schema['precision']} digits", code="M389", place=place)

@@ -51,7 +51,7 @@ def split_lines(chunks: Iterable[bytes], line_end: re.Pattern[bytes], max_bytes:
             at = found.end()
         rest = rest[at:]
         if len(rest) > max_bytes:
-            raise DecodeError(f"no line end within {max_bytes} bytes (option ends)", code="M387")
+            raise DecodeError(f"there is no line end within {max_bytes} bytes (option ends)", code="M387")
     yield (rest[:-1], b"\r") if rest.endswith(b"\r") else (rest, b"")
 
 
@@ -90,7 +90,7 @@ class CopybookCodec:
     def _write_record(self, row: Any, place: str) -> bytes:
         record = self._records.write(row, place)
         if self._has_lines and (self._line_ends.search(record) or record.endswith(b"\r")):
-            raise EncodeError("a line break in a field", code="M225", place=place)
+            raise EncodeError("there is a line break in a field, which would end the record", code="M225", place=place)
         if self._options.ends == "rdw":
             if len(record) + 4 > 0xFFFF:
                 raise EncodeError(
@@ -139,8 +139,8 @@ class CopybookCodec:
             tree, length = self._records.read(content.ljust(length * pad, " ".encode(self.encoding)), offset)
             if len(content) <= length:
                 return tree
-        hint = '; if spaces at its end can be missing, write short = "pad"' if len(content) < length and has_end else ""
-        message = f"line {line} has {len(content)} bytes, the record {length}{hint}"
+        hint = '. If spaces at its end can be missing, write short = "pad"' if len(content) < length and has_end else ""
+        message = f"line {line} has {len(content)} bytes, but the record has {length}{hint}"
         raise DecodeError(message, code="M387", line=line, offset=offset)
 
     def _read_records(self, chunks: Iterable[bytes]) -> Iterator[Part | BadPart]:
@@ -160,7 +160,7 @@ class CopybookCodec:
                 tree, length = self._records.read(data[begins : ends or begins + max_length], offset + begins)
                 at = begins + length
                 if ends is not None and at != ends:
-                    message = f"{ends - at} bytes behind the record (byte {offset + at})"
+                    message = f"there are {ends - at} bytes behind the record (byte {offset + at})"
                     raise DecodeError(message, code="M387", offset=offset + at)
             except DecodeError as error:
                 if ends is None:
@@ -191,7 +191,10 @@ class CopybookCodec:
             return at, None if self._record.has_variable_length or end > len(data) else end
         length = int.from_bytes(data[at : at + 2], "big")
         if length < 5 or at + length > len(data):
-            message = f"a record descriptor word of {length}, and {len(data) - at} bytes are left (byte {offset + at})"
+            message = (
+                f"a record descriptor word has the invalid length {length}, "
+                f"with {len(data) - at} bytes left (byte {offset + at})"
+            )
             raise DecodeError(message, code="M387", offset=offset + at)
         return at + 4, at + length
 
@@ -203,14 +206,16 @@ class CopybookCodec:
             and self._line_ends.match(data, at)
             and not self._is_rest(data, at, self._record.size + 8)
         ):
-            message = f'a line end behind the record (byte {offset + at}); write ends = "line"'
+            message = f'there is a line end behind the record (byte {offset + at}). Write ends = "line"'
             raise DecodeError(message, code="M387", offset=offset + at)
         if self._options.ends != "line" or at == len(data) or data.startswith(self._end_mark, at):
             return at
         for end in (self._line_end, b"\r\n", b"\x15"):
             if data.startswith(end, at):
                 return at + len(end)
-        raise DecodeError(f"no line end behind the record (byte {offset + at})", code="M387", offset=offset + at)
+        raise DecodeError(
+            f"there is no line end behind the record (byte {offset + at})", code="M387", offset=offset + at
+        )
 
 
 def _checked(part: Part | BadPart) -> Part:
@@ -250,7 +255,7 @@ def load_codec(options: Options, context: Context) -> CopybookCodec:
             "record", f"{path.name} has the records {names}", 'write record = "NAME" with one of them', code="E385"
         )
     if selected[0].size > _MAX_RECORD_BYTES:
-        raise OptionError("layout", f"{path.name}: a record of over {_MAX_RECORD_BYTES} bytes", code="E385")
+        raise OptionError("layout", f"{path.name}: the record has over {_MAX_RECORD_BYTES} bytes", code="E385")
     if len(" ".encode(options.encoding)) != 1:
         raise OptionError("encoding", f"{options.encoding} has no character in one byte", 'write for example "cp037"')
     when = {name.upper(): context.expression(text) for name, text in options.when.items()}

@@ -99,10 +99,10 @@ def _explain(words: Sequence[str]) -> str:
     """Explains why these words are not a clause."""
     word = next((word for word in words if word not in ("USAGE", "IS")), "USAGE")
     if word.isdigit():
-        return f"{word} is not read; is a full stop missing before it?"
+        return f"{word} is no known clause. Is a full stop missing before it?"
     if word in ("PIC", "PICTURE", "REDEFINES", "OCCURS", "DEPENDING", "SIGN", "VALUE", "USAGE"):
         return f"the clause {word} is not complete"
-    return f"{word} is not read" + ("; describe its slack bytes as FILLER instead" if word.startswith("SYNC") else "")
+    return f"{word} is not read" + (". Describe its slack bytes as FILLER instead" if word.startswith("SYNC") else "")
 
 
 class InvalidCopybook(ValueError):
@@ -241,7 +241,7 @@ def check_names(record: Item) -> None:
         before.add(item.name)
         for name, count in Counter(_names_below(item.children)).items():
             if count > 1:
-                raise InvalidCopybook(f"two items are named {name} in {item.name}; rename one, or call it FILLER")
+                raise InvalidCopybook(f"two items are named {name} in {item.name}. Rename one, or call it FILLER")
 
 
 def _names_below(children: Sequence[Item]) -> Iterator[str]:

@@ -71,7 +71,7 @@ class NumberFormat:
         digits = _picture_digits(Decimal(value), item)
         negative = value < 0
         if negative and not item.signed:
-            raise InvalidNumber("a negative number, and the picture has no S")
+            raise InvalidNumber("the number is negative, and the picture has no S")
         if item.kind == "binary":
             return (-int(digits) if negative else int(digits)).to_bytes(item.size, self._order, signed=item.signed)
         if item.kind == "packed":
@@ -108,12 +108,12 @@ def _checked_digits(text: str) -> str:
 def _picture_digits(value: Decimal, item: Item) -> str:
     """All digits of the picture, without the decimal point. Raises InvalidNumber when the value does not fit."""
     if value and abs(value.adjusted()) > 1000:
-        raise InvalidNumber(f"over 1000 digits, and the picture has {item.digits}")
+        raise InvalidNumber(f"the number has over 1000 digits, and the picture has {item.digits}")
     whole, _, fraction = f"{value.copy_abs():f}".partition(".")
     fraction = fraction.rstrip("0")
     if len(fraction) > item.decimals:
-        raise InvalidNumber(f"more than {item.decimals} decimal places, and none is cut off")
+        raise InvalidNumber(f"the number has more than {item.decimals} decimal places. Round it before the write")
     digits = (whole + fraction.ljust(item.decimals, "0")).lstrip("0")
     if len(digits) > item.digits:
-        raise InvalidNumber(f"{len(digits)} digits, and the picture has {item.digits}")
+        raise InvalidNumber(f"the number has {len(digits)} digits, and the picture has {item.digits}")
     return digits.rjust(item.digits, "0")

@@ -137,7 +137,8 @@ class RecordFormat:
                 raise place.error(f"not {self._encoding}", at, "M213")
             if self._is_iso and _CONTROL_CHARACTER.search(text):
                 message = (
-                    f'characters of Windows, which {self._encoding} lacks; write for example encoding = "windows-1252"'
+                    f"the field has characters of Windows, which {self._encoding} lacks. Write for example encoding = "
+                    '"windows-1252"'
                 )
                 raise place.error(message, at, "M213")
             return (text.lstrip(" ") if item.right_aligned else text.rstrip(" ")), end
@@ -148,7 +149,7 @@ class RecordFormat:
         try:
             return self._numbers.read(raw, item), end
         except ValueError as error:
-            reason = f"; {error}" if isinstance(error, InvalidNumber) and error.args else ""
+            reason = f" ({error})" if isinstance(error, InvalidNumber) and error.args else ""
             raise place.error(f"no {item.kind} number: {raw.hex()[:40]}{reason}", at, "M388") from None
 
     def write(self, row: Mapping[str, Any], place: str) -> bytes:
@@ -252,7 +253,7 @@ class RecordFormat:
         except UnicodeEncodeError as error:
             _refuse(f"U+{ord(value[error.start]):04X} is not in {self._encoding}", place, "M225")
         if len(data) > item.size:
-            _refuse(f"{len(data)} bytes in a field of {item.size}", place)
+            _refuse(f"the value is too long: {len(data)} bytes in a field of {item.size}", place)
         return data.rjust(item.size, self._space) if item.right_aligned else data.ljust(item.size, self._space)
 
 

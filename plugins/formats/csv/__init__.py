@@ -209,7 +209,9 @@ class CsvCodec:
         The `about` of the result has `head` and `foot`. Raises DecodeError at the first invalid row.
         """
         if len(body) > self._options.max_size:
-            raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", offset=0)
+            raise DecodeError(
+                f"the document has over {self._options.max_size} (option max_size)", code="M215", offset=0
+            )
         reader = RowReader(self._read_options, _split_body(body))
         rows = values_of(reader.blocks())
         about = {"head": reader.head, "foot": reader.foot}
@@ -303,7 +305,7 @@ class CsvCodec:
         if self._count_total is not None:
             check_total("rows", self._count_total.evaluate(message), reader.row_count, "count")
         fault = reader.first_fault
-        hint = "" if fault is None else f"; line {fault.line} is not in it: {fault}"
+        hint = "" if fault is None else f". The invalid line {fault.line} is not in the sum: {fault}"
         for column, program in self._sum_totals.items():
             expected = program.evaluate(message)
             check_total(

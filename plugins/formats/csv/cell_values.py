@@ -91,7 +91,7 @@ class CellValues:
                 raise type_error(column, line, str(error)) from None
             if number is None:
                 form = find_cell_form(text or "", "decimal")
-                hint = "" if form is None else f"; write {form.describe()}"
+                hint = "" if form is None else f". Write {form.describe()}"
                 raise type_error(column, line, f"is no number to add up: {repr(text)[:MAX_SHOWN_CHARS]}{hint}")
             self.sums[column] += number
 
@@ -106,7 +106,7 @@ class CellValues:
                 try:
                     values[column] = options.typed_value(values[column], kind)
                 except ValueError as error:
-                    hint = f'; write true = "{values[column].strip()}" if it means true' if kind == "bool" else ""
+                    hint = f'. Write true = "{values[column].strip()}" if it means true' if kind == "bool" else ""
                     values[column] = self._found_values.read(
                         values[column], kind, column, line, problem=f"{error}{hint}"
                     )

@@ -133,6 +133,6 @@ def part_header(text: str, names: Sequence[str], options: ReadOptions) -> str:
     separator = f"{delimiter} " if options.dialect.has_spaces(text) else delimiter
     quoted = separator.join(cells) + "\n"
     if find_part_delimiter(quoted, options) != delimiter:
-        message = f"the header does not show its delimiter; write delimiter = {json.dumps(delimiter)}"
+        message = f"the header does not show its delimiter. Write delimiter = {json.dumps(delimiter)}"
         raise DecodeError(message, code="M218", line=options.skip_first + 1)
     return quoted

@@ -17,7 +17,7 @@ from esb import CsvRecord, DecodeError, KnownHeader
 
 MAX_SHOWN_CHARS: Final = 40
 """Characters of a cell that an error message shows."""
-ROW_NAMES_HINT: Final = 'if the first cell is the name of the row, write row_names = "row"'
+ROW_NAMES_HINT: Final = 'If the first cell is the name of the row, write row_names = "row"'
 _MAX_ADVISED_COLUMNS: Final = 1000
 _MAX_RECORD_TYPE_CHARS: Final = 3
 _VALUE: Final = re.compile(r"\s*[+-]?\d[\d\s.,:/'+TZ-]*")
@@ -53,20 +53,22 @@ def _unclear_error(names: Sequence[str], line: int, first: Sequence[CsvRecord], 
     message = f"the header names {_quote_names(duplicates)} twice (line {line})"
     is_short = _lacks_one_name(len(names), first)
     columns = KnownHeader([*names, ""] if is_short else names).distinct_names()[:_MAX_ADVISED_COLUMNS]
-    advice = f"write columns = {json.dumps(columns, ensure_ascii=False)}"
+    advice = f"Write columns = {json.dumps(columns, ensure_ascii=False)}"
     if options.columns:
-        advice = f"columns has other names or another order; check what each numbered name means now, then {advice}"
+        advice = (
+            f"The option columns has other names or another order. Check what each numbered name means now. {advice}"
+        )
     if nameless:
         message = f"column {nameless[0]} has no name in the header (line {line})"
     if missing := KnownHeader(names).missing_names(options.of_route):
-        message += f"; it lacks {_quote_names(missing)}, which the route reads"
+        message += f". The header lacks {_quote_names(missing)}, which the route reads"
     if is_short:
-        message += "; the rows have one more cell"
+        message += ". The rows have one more cell"
     if is_short or nameless == [1]:
-        advice = f"{ROW_NAMES_HINT}; else {advice}"
+        advice = f"{ROW_NAMES_HINT}. Otherwise {advice[0].lower()}{advice[1:]}"
     if nameless != [1] and len(names) - len(nameless) == 1:
-        advice = f"is it a title? lines above the header are passed over by skip_first = {line}"
-    return DecodeError(f"{message}; {advice}", code="M218" if nameless else "M211", line=line)
+        advice = f"If that line is a title, write skip_first = {line}"
+    return DecodeError(f"{message}. {advice}", code="M218" if nameless else "M211", line=line)
 
 
 def _check_declared(names: Sequence[str], line: int, options: ReadOptions) -> None:
@@ -84,7 +86,7 @@ def _check_declared(names: Sequence[str], line: int, options: ReadOptions) -> No
 def check_markup(header: CsvRecord) -> None:
     """Refuses a web page, which some programs save as a spreadsheet."""
     if _MARKUP.match(header.text):
-        raise _header_error("this is HTML or XML: save it as CSV", header.line)
+        raise _header_error("this is HTML or XML. Save it as CSV", header.line)
 
 
 def check_title(name: str, first: Sequence[CsvRecord]) -> None:
@@ -94,7 +96,9 @@ def check_title(name: str, first: Sequence[CsvRecord]) -> None:
         line = wide[0].line
         cells = len(wide[0].cells)
         message = f"the header is one column, {name[:MAX_SHOWN_CHARS]!r}, and line {line} has {cells}"
-        raise _header_error(f"{message}; are their names in that line? then write skip_first = {line - 1}", line)
+        raise _header_error(
+            f"{message}. If that line has the names of the columns, write skip_first = {line - 1}", line
+        )
 
 
 def check_header_is_no_row(header: CsvRecord, above: Sequence[CsvRecord], first: Sequence[CsvRecord]) -> None:
@@ -102,7 +106,7 @@ def check_header_is_no_row(header: CsvRecord, above: Sequence[CsvRecord], first:
     if first and not above:
         return
     has_value = any(_value_flags(header))
-    hint = "if it is the header, list its names in columns"
+    hint = "If it is the header, list its names in columns"
     for record in above:
         names = [cell.strip() for cell in record.cells[: record.named_width()]]
         fits = header.named_width() <= len(names) <= len(header.cells)
@@ -113,7 +117,7 @@ def check_header_is_no_row(header: CsvRecord, above: Sequence[CsvRecord], first:
             message = (
                 f"line {record.line} looks like the header, but skip_first or head cuts it off: is the title missing?"
             )
-            raise _header_error(f"{message} Line {header.line} would be lost as a row; {hint}", record.line)
+            raise _header_error(f"{message} Line {header.line} would be lost as a row. {hint}", record.line)
     if has_value and not first:
         raise _header_error(
             f"there are no rows, and line {header.line} looks like one: is the header missing? {hint}", header.line

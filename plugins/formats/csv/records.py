@@ -22,7 +22,7 @@ def record_error(record: CsvRecord) -> DecodeError:
     else:
         message = f"wrong quoting on line {record.line}: {record.fault}"
     if "expected after" in record.fault or '\\"' in record.text:
-        message += "; if the quotes within a cell have a backslash before them, write escape = '\\'"
+        message += ". If the quotes within a cell have a backslash before them, write escape = '\\'"
     return DecodeError(message, code="M210", line=record.line)
 
 
@@ -51,7 +51,7 @@ def late_quote_error(
         note_guess("white space before a quote is taken for a mistake, and refused", remedy, is_information=True)
     found = "a space" if is_space else "a tab or a no-break space"
     return DecodeError(
-        f"there is {found} before a quote on line {record.line}; {remedy}", code="M210", line=record.line
+        f"there is {found} before a quote on line {record.line}. Hint: {remedy}", code="M210", line=record.line
     )
 
 

@@ -59,8 +59,8 @@ def keeps_delimiter(start: bytes, returned: ReadOptions) -> bool:
 def refuse_late_thousands(record: CsvRecord, returned: ReadOptions) -> None:
     """Raises DecodeError for a number like `1.250` that comes after the sample which `keeps_delimiter` has seen."""
     if _has_unclear_number(record.text, returned):
-        cure = "write delimiter as in the first file, or return the rows from this line on in a file of their own"
-        message = f"line {record.line} has a number that can have thousands or a fraction; {cure}"
+        cure = "Write delimiter as in the first file, or return the rows from this line on in a file of their own"
+        message = f"line {record.line} has a number that can have thousands or a fraction. {cure}"
         raise DecodeError(message, code="M293", line=record.line)
 
 
@@ -146,7 +146,7 @@ def _find_changed_mark(cells: Sequence[str], columns: Sequence[str], options: Re
         match = _NUMBER_WITH_MARK.fullmatch(cell.strip())
         if match and match[1] != mark and cell.count(match[1]) == 1:
             return (
-                f"line {line} was not saved with {delimiter!r} as delimiter; check the decimal mark in column {index}"
+                f"line {line} was not saved with {delimiter!r} as delimiter. Check the decimal mark in column {index}"
             )
     return ""
 

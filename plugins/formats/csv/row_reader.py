@@ -420,7 +420,7 @@ class RowReader:
         other = dialect.find_delimiter(names[0])
         if other and unquoted_cells(record.text, dialect)[0]:
             shown = "\\t" if other == "\t" else other
-            message = f'the header (line {record.line}) is one column, {names[0][:80]!r}; write delimiter = "{shown}"'
+            message = f'the header (line {record.line}) is one column, {names[0][:80]!r}. Write delimiter = "{shown}"'
             raise DecodeError(message, code="M218", line=record.line)
 
     def _make_row(self, record: CsvRecord) -> Row | BadRow:
@@ -481,10 +481,10 @@ class RowReader:
         fault = f"line {record.line} has {len(cells)} cells, but there are {len(columns)} columns"
         if len(cells) < len(columns):
             is_cut_off = not record.text.endswith(("\n", "\r"))
-            hint = "the file may be cut off" if is_cut_off else 'if last cells can be missing, write short = "pad"'
-            return "" if self._options.pad and not is_cut_off else f"{fault}; {hint}"
+            hint = "The file may be cut off" if is_cut_off else 'If last cells can be missing, write short = "pad"'
+            return "" if self._options.pad and not is_cut_off else f"{fault}. {hint}"
         if self._has_row_names:
-            return f"{fault}; {header.ROW_NAMES_HINT}"
+            return f"{fault}. {header.ROW_NAMES_HINT}"
         index = next((index for index in range(len(columns), len(cells)) if cells[index].strip()), None)
         if index is not None and len(cells) == len(columns) + self._unnamed_count:
             return f"line {record.line} has a value in column {index + 1}, which has no name"

@@ -65,7 +65,7 @@ class UnclearPoints:
         if not (self._has_decimal_comma and self._unclear_rows):
             return
         if not self._is_split:
-            problem = 'has a number such as 1.250 in a file with a decimal comma; write decimal = "," or "."'
+            problem = 'has a number such as 1.250 in a file with a decimal comma. Write decimal = "," or "."'
             raise type_error(self._column, line, problem)
         rows = tuple(sorted(set(self._unclear_rows)))
         self._note_doubt(GuessedRows(rows, cure=("decimal", ","), is_misread=True, is_always_problem=True))

@@ -84,7 +84,9 @@ class Writer:
         columns = self._options.columns or _columns_of_first_row(rows) or known
         if not columns:
             raise EncodeError(
-                "there are no rows to take the columns from; declare columns", code="M228", place="body.rows"
+                "there are no rows to take the columns from. List them in the option columns",
+                code="M228",
+                place="body.rows",
             )
         return columns
 
@@ -167,12 +169,20 @@ class Writer:
         """Raises EncodeError for a field that is no column, and for a missing one unless the columns are declared."""
         if unexpected := [key for key in row if key not in columns]:
             names = ", ".join(f'"{key}"' for key in unexpected[:5])
-            declared = "declared columns" if self._options.columns else "columns of the first row; declare columns"
+            declared = (
+                "declared columns"
+                if self._options.columns
+                else "columns of the first row. List all columns in the option columns"
+            )
             raise EncodeError(f"{names} is not among the {declared}", code="M228", place=place)
         missing = [column for column in columns if column not in row]
         if missing and not self._options.columns:
             names = ", ".join(f'"{column}"' for column in missing[:5])
-            raise EncodeError(f"{names} is missing, the first row has it; declare columns", code="M228", place=place)
+            raise EncodeError(
+                f"{names} is missing, but the first row has it. List all columns in the option columns",
+                code="M228",
+                place=place,
+            )
 
     def _join_cells(self, cells: Sequence[str | None], place: str) -> str:
         """Joins cells to a line, with quotes wherever a reader would otherwise skip or misread it."""
@@ -215,7 +225,7 @@ class Writer:
         ):
             return self._quote(text, place)
         if "\0" in text:
-            raise EncodeError("a NUL character, which no CSV may hold", code="M225", place=place)
+            raise EncodeError("the value has a NUL character, which no CSV may hold", code="M225", place=place)
         return text
 
     def _is_like_comment(self, text: str) -> bool:
@@ -229,7 +239,7 @@ class Writer:
         quote = self._options.dialect.quote
         escape = self._options.dialect.escape
         if "\0" in text:
-            raise EncodeError("a NUL character, which no CSV may hold", code="M225", place=place)
+            raise EncodeError("the value has a NUL character, which no CSV may hold", code="M225", place=place)
         if quote:
             if escape:
                 text = text.replace(escape, escape * 2)
@@ -242,7 +252,7 @@ class Writer:
         drops_escape = self._options.dialect.lone_escape == "drop"
         is_misread = is_padded or (is_skipped and not drops_escape) or not text.strip() or text == self._options.null
         if not escape or is_misread or _NEVER_ESCAPED.search(text):
-            raise EncodeError("a cell that needs quotes, and there are none (option quote)", code="M225", place=place)
+            raise EncodeError("a cell needs quotes, but the option quote is empty. Set quote", code="M225", place=place)
         escaped = self._needs_quotes.sub(lambda match: escape + match[0], text)
         return escape + escaped if self._is_like_comment(escaped) else escaped
 
@@ -284,7 +294,9 @@ class Writer:
                 ),
                 "body.rows",
             )
-            message = f'U+{ord(letter):04X} is not in {encoding}; write unmappable = "replace" to give it up'
+            message = (
+                f'U+{ord(letter):04X} is not in {encoding}. Write unmappable = "replace" to replace such characters'
+            )
             raise EncodeError(message, code="M225", place=place) from None
 
 
@@ -293,7 +305,7 @@ def _value_error(value: Any, place: str) -> EncodeError:
     if not isinstance(value, (Mapping, list, tuple)):
         return EncodeError(f"CSV has no form for {type(value).__name__}", place=place)
     kind = "an object" if isinstance(value, Mapping) else "a list"
-    message = f'column "{place.rpartition(".")[2]}" holds {kind}; a cell holds one value'
+    message = f'column "{place.rpartition(".")[2]}" holds {kind}, but a cell holds one value'
     return EncodeError(message, code="M227", place=place)
 
 

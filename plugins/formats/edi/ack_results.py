@@ -74,7 +74,10 @@ def ack_result(message: Any) -> dict[str, Any]:
     if isinstance(message, Mapping) and isinstance(message.get("messages"), list) and len(message["messages"]) == 1:
         message = message["messages"][0]
     if not isinstance(message, Mapping) or message.get("type") not in ("CONTRL", "997", "999", "TA1"):
-        raise ExpressionError("ediAck takes one message of the type CONTRL, 997, 999 or TA1; split a body with several")
+        raise ExpressionError(
+            "ediAck takes one message of the type CONTRL, 997, 999 or TA1. "
+            "If the body has several messages, split it first"
+        )
     result: dict[str, Any] = {"state": "", "interchange": "", "group": "", "errors": [], "messages": []}
     refuses_part = False
     for segment in message["segments"]:

@@ -115,7 +115,10 @@ class EdiCodec:
         tolerated.
         """
         if len(body) > self._options.max_size:
-            text = f"a document of over {self._options.max_size} bytes (option max_size); a split reads larger ones"
+            text = (
+                f"the document has over {self._options.max_size} bytes (option max_size). "
+                "Split it directly after the read"
+            )
             raise DecodeError(text, code="M215", line=1)
         units = list(read_units([body], self._standard, self._options))
         if refusals := [fault for unit in units for fault in unit.refusals(self._options)]:

@@ -93,7 +93,10 @@ def drop(tree: Any, path: TreePath) -> Any:
     if edit is None:
         return _without_field(tree, path)
     if edit.side:
-        raise MessageError(f"{path.text}: {edit.side} is a place for set; name what to remove", code="M750")
+        raise MessageError(
+            f"{path.text}: {edit.side} is a place for set, not for remove. Name the segment or value to remove",
+            code="M750",
+        )
     index = index_of(tree)
     kind = str(tree.get("type"))
     starts = find_positions(index, edit.path.selectors)
@@ -156,8 +159,8 @@ def _read_edit(path: TreePath) -> _Edit | None:
     if not TAG.fullmatch(path.keys[0]):
         return None
     if path.keys[0] in _ENVELOPE_TAGS:
-        hint = "its fields have names, such as body.interchange.sender, body.group.version and body.reference"
-        raise MessageError(f"{path.text} reaches nothing: {path.keys[0]} is part of an envelope; {hint}", code="M750")
+        hint = "Use the names of its fields, such as body.interchange.sender, body.group.version and body.reference"
+        raise MessageError(f"{path.text} reaches nothing: {path.keys[0]} is part of an envelope. {hint}", code="M750")
     side = path.keys[-1] if path.steps[-1] in _SIDES else ""
     steps = path.steps[:-1] if side else path.steps
     try:
@@ -168,8 +171,8 @@ def _read_edit(path: TreePath) -> _Edit | None:
         chosen = {at for at, _ in path.choices}
         return _Edit(path.text, parsed, tuple(at + 1 in chosen for at in range(len(parsed.selectors) + 1)), side)
     if path.choices or path.keys[1].isdigit():
-        hint = 'write it as "body.NAD[BY].2.1" or "body.BGM.after"'
-        raise MessageError(f"{path.text} is not a path of EDI; {hint}", code="M750", place=path.text)
+        hint = 'Write it as "body.NAD[BY].2.1" or "body.BGM.after"'
+        raise MessageError(f"{path.text} is not a path of EDI. {hint}", code="M750", place=path.text)
     return None
 
 
@@ -251,8 +254,8 @@ class _Setter:
     def _nothing_reached(self, selector: Selector, depth: int) -> MessageError:
         owner = f"a loop of {self._edit.path.selectors[depth - 1].tag}" if depth else "the message"
         wanted = selector.tag if selector.qualifier is None else f"{selector.tag} with that qualifier"
-        hint = 'give the step an if, or add the segment with a path such as "body.BGM.after"'
-        text = f"{self._edit.text} reaches nothing: {owner} has no {wanted}; {hint}"
+        hint = 'Give the step an if, or add the segment with a path such as "body.BGM.after"'
+        text = f"{self._edit.text} reaches nothing: {owner} has no {wanted}. {hint}"
         return MessageError(text, code="M750", place=self._edit.text)
 
     def _set_value(self, position: int, item: Any) -> None:
@@ -308,7 +311,7 @@ class _Setter:
         is_child = is_same and first[0] == "HL" and component_at(first, 3) != component_at(anchor, 3)
         parent = component_at(anchor, 1 if is_child and self._edit.side == "after" else 2) if is_same else ""
         if first[0] in LEVEL_TAGS and not is_same and not component_at(first, 2) and levels_of(index):
-            text = f"{self._edit.text}: a new {first[0]} needs its parent; put it after another {first[0]}"
+            text = f"{self._edit.text}: a new {first[0]} needs its parent. Put it after another {first[0]}"
             raise MessageError(text, code="M793", place=self._edit.text)
         segments = self._segments_of(value, parent)
         if self._edit.side == "before":

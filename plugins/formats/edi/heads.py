@@ -31,7 +31,7 @@ _GROUP_TYPES: Final = {
 }  # fmt: skip
 """The functional identifier (GS01) of common X12 messages."""
 _STYLE_FIELDS: Final = {"UNB": "decimal_mark", "ISA": "separators"}
-_HINTS: Final = {"date": "; for example now"}
+_HINTS: Final = {"date": ". Set it, for example to now"}
 
 
 def spell_value(value: Any, place: str, decimal_mark: str = ".") -> str:
@@ -48,7 +48,7 @@ def spell_value(value: Any, place: str, decimal_mark: str = ".") -> str:
             return spell_number(exact).replace(".", decimal_mark)
         except ValueError as error:
             raise EncodeError(f"{place}: {error}", code="M226", place=place) from None
-    hint = '; use formatDate(t, "%Y%m%d")' if isinstance(value, (date, timedelta)) else ""
+    hint = '. Use formatDate(t, "%Y%m%d")' if isinstance(value, (date, timedelta)) else ""
     raise EncodeError(f"{place} must be a string or a number{hint}", place=place)
 
 
@@ -67,7 +67,7 @@ def interchange_head(standard: Standard, given: Any, group: Any, place: str, zon
     head = _with_defaults(head, {"reference": UNCOUNTED})
     _require(head, place, "sender", "recipient", "date")
     if standard is X12:
-        hint = '; write group.version, for example "004010"'
+        hint = '. Write group.version, for example "004010"'
         _require(head, place, "time", "version", hint=hint if head["time"] else "")
         _require_number(head, place)
         head["reference"] = head["reference"].zfill(9)
@@ -104,7 +104,7 @@ def message_head(standard: Standard, given: Mapping[str, Any], place: str) -> He
     _require(head, place, "type")
     if standard is X12:
         return head
-    _require(head, place, "version", "release", hint='; for example version "D" and release "96A"')
+    _require(head, place, "version", "release", hint='. Write for example version "D" and release "96A"')
     return _with_defaults(head, {"agency": "UN"})
 
 
@@ -149,7 +149,7 @@ def _spell_head(level: Level, given: Mapping[str, Any], place: str, *, long_year
         if name in level.positions or name == _STYLE_FIELDS.get(level.head):
             continue
         if level.head == "ISA" or not POSITION.fullmatch(str(name)):
-            text = f"{place}.{name!s:.60} is no field of {level.head}; its fields are {', '.join(level.positions)}"
+            text = f"{place}.{name!s:.60} is no field of {level.head}. Its fields are {', '.join(level.positions)}"
             raise EncodeError(text, code="M224", place=place)
     moment = given.get("date")
     if isinstance(moment, datetime):
@@ -179,5 +179,5 @@ def _require_width(head: Head, name: str, width: int, place: str) -> None:
 
 def _require_number(head: Head, place: str) -> None:
     if head["reference"] != UNCOUNTED and (head["reference"].strip("0123456789") or len(head["reference"]) > 9):
-        text = f"{place}.reference must be a number of up to 9 digits; leave it out to get the next one"
+        text = f"{place}.reference must be a number of up to 9 digits. Leave it out to get the next one"
         raise EncodeError(text, code="M389", place=f"{place}.reference")

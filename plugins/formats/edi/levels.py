@@ -111,4 +111,4 @@ def orphan_error(index: SegmentIndex, level: HierarchyLevel) -> ExpressionError:
     segment = index.segments[level.start]
     own, parent = (shown(component_at(segment, element)[:20]) for element in (1, 2))
     text = f"{segment[0]} {own} names the parent {parent}, but no {segment[0]} before it has that number"
-    return ExpressionError(f"{text}; ask the partner to correct it", code="M791")
+    return ExpressionError(f"{text}. Ask the partner to correct it", code="M791")

@@ -82,7 +82,7 @@ class _Flattening:
                 raise self._error('an HL needs its level code, as in ["HL", "", "", "S"]')
             if sibling is not None and sibling.code != level.code:
                 codes = f"HL {shown(level.code[:9])} is on the same level as HL {shown(sibling.code[:9])}"
-                raise self._error(f"{codes}; put it with its segments into a list within the loop of its parent")
+                raise self._error(f"{codes}. Put it with its segments into a list within the loop of its parent")
         if parent is not None:
             parent.has_children = True
         self.levels.append(level)
@@ -95,7 +95,7 @@ class _Flattening:
         last = self.levels[-1]
         if level is not None and level is not last and last.is_made and not self._is_in_summary():
             tag = self.segments[last.position][0]
-            raise self._error(f"{shown(segment[0][:9])} follows an inner {tag}; put it before the inner loops")
+            raise self._error(f"{shown(segment[0][:9])} follows an inner {tag}. Put it before the inner loops")
 
     def _is_in_summary(self) -> bool:
         return any(is_segment(item) and item[0] in SUMMARY_TAGS for item in self.segments[self.levels[-1].position :])

@@ -61,7 +61,7 @@ def parse_path(text: str) -> Path:
     if place is None or not selectors:
         named = _NAME_IN_GUIDE.fullmatch(text)
         right = f'"{named[1]}.{int(named[2])}"' if named else '"BGM.2" or "NAD[BY].2.1"'
-        raise ExpressionError(f"{shown(text[:60])} is not a path of EDI; write it as {right}")
+        raise ExpressionError(f"{shown(text[:60])} is not a path of EDI. Write it as {right}")
     repetition = None if place[2] in (None, "*") else int(place[2])
     return Path(text, tuple(selectors), int(place[1] or 0), repetition, int(place[3] or 0))
 

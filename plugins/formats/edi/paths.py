@@ -34,8 +34,8 @@ def _positions(index: SegmentIndex, path: Path) -> Sequence[int]:
     """The positions of the segments that fit. Raises ExpressionError for a head, which would always seem absent."""
     tag = path.selectors[0].tag
     if tag in _HEAD_FIELDS and not index.positions(tag):
-        hint = f'write for example {_HEAD_FIELDS[tag]} after {{ split = "body.messages" }}'
-        raise ExpressionError(f"the values of {tag} are fields of the message, not segments; {hint}", place=path.text)
+        hint = f'Write for example {_HEAD_FIELDS[tag]} after {{ split = "body.messages" }}'
+        raise ExpressionError(f"the values of {tag} are fields of the message, not segments. {hint}", place=path.text)
     return find_positions(index, path.selectors)
 
 
@@ -47,7 +47,7 @@ def _repetitions(segment: Segment, path: Path) -> list[list[Any]]:
 
 def _text(components: list[Any], path: Path) -> str:
     if not path.component and any(components[1:]):
-        raise ExpressionError(f'{path.text} has several components; name one, as in "{path.text}.1"')
+        raise ExpressionError(f'{path.text} has several components. Name one, as in "{path.text}.1"')
     return component_at(["", components], 1, path.component or 1)
 
 
@@ -60,8 +60,8 @@ def _only_text(segment: Segment, path: Path) -> str:
     if any(any(components) for components in found[1:]):
         element = path.text.removesuffix(f".{path.component}") if path.component else path.text
         first = element.removesuffix("[*]") + "[0]" + path.text[len(element) :]
-        hint = f'ediAll gives all of them, and "{first}" the first'
-        raise ExpressionError(f"{path.text} has {len(found)} repetitions; {hint}", code="M792", place=path.text)
+        hint = f'Use ediAll for all of them, or "{first}" for the first'
+        raise ExpressionError(f"{path.text} has {len(found)} repetitions. {hint}", code="M792", place=path.text)
     return _text(found[0], path) if found else ""
 
 
@@ -71,7 +71,7 @@ def find_text(within: Any, path: Any, default: Any = _NO_DEFAULT) -> Any:
     """
     parsed = parse_path(str(path))
     if not parsed.element:
-        raise ExpressionError(f'{parsed.text} names no element; write "{parsed.text}.1"')
+        raise ExpressionError(f'{parsed.text} names no element. Write "{parsed.text}.1"')
     index = index_of(within)
     positions = _positions(index, parsed)
     text = _only_text(index.segments[positions[0]], parsed) if positions else ""

@@ -156,6 +156,9 @@ class Reconcile:
         if not answers or delivery.probe:
             return Receipt(note="no acknowledgement")
         if unknown := await self._context.record_acknowledgements(answers):
-            text = f"{', '.join(unknown[:_MAX_NAMED])}: no target with acknowledged_within has sent that"
+            text = (
+                f"the partner answers {', '.join(unknown[:_MAX_NAMED])}, "
+                "but no target with acknowledged_within has sent that"
+            )
             raise Rejected(text, code="D802")
         return Receipt(note=", ".join(item.title for item in answers[:_MAX_NAMED]))

@@ -42,7 +42,7 @@ class Fault(NamedTuple):
 
     def error(self) -> DecodeError:
         code = {"syntax": "M210", "letter": "M213"}.get(self.kind, "M730")
-        hint = f'; to accept this from a partner, write tolerate = ["{self.kind}"]'
+        hint = f'. To accept this from a partner, write tolerate = ["{self.kind}"]'
         text = f"segment {self.number}: {self.text}{hint if self.kind in ('count', 'reference', 'end') else ''}"
         return DecodeError(text, code=code, line=self.line)
 
@@ -146,11 +146,12 @@ class Scanner:
             return
         refuse_other_format(start.encode("latin-1"))
         if start.startswith(("\xff\xfe", "\xfe\xff")) or start[1:2] == "\0":
-            raise DecodeError("this is UTF-16; save it in the character set of the interchange", code="M213", line=1)
+            raise DecodeError("this is UTF-16. Save it in the character set of the interchange", code="M213", line=1)
         other = next((name for name, item in STANDARDS.items() if start.startswith(item.openers)), "")
-        found = f'this is {other}: write read = "{other}"' if other else f"this one begins with {shown(start[:20])}"
+        found = f'this is {other}. Write read = "{other}"' if other else f"this one begins with {shown(start[:20])}"
         text = (
-            f"an interchange begins with {' or '.join(self._standard.openers)}; {found if start else 'this is empty'}"
+            f"an interchange begins with {' or '.join(self._standard.openers)}, "
+            f"but {found if start else 'this is empty'}"
         )
         raise DecodeError(text, line=self._line)
 
@@ -163,7 +164,7 @@ class Scanner:
         try:
             opening = standard.open(start)
         except ValueError as error:
-            hint = '; if the lines are wrapped, write line_breaks = "remove"' if "\n" in start[4:100] else ""
+            hint = '. If the lines are wrapped, write line_breaks = "remove"' if "\n" in start[4:100] else ""
             raise DecodeError(f"segment {self._number + 1}: {error}{hint}", line=self._line) from None
         if opening.advice:
             gap += self._take(self._at + opening.advice) + self._take_gap()
@@ -200,8 +201,8 @@ class Scanner:
         if found is None and tag != self._standard.interchange.foot:
             problem = "cut", f"the last segment has no {self._style.separators.terminator!r} at its end"
         elif not self._keeps_breaks and _LINE_BREAK.search(text):
-            hint = 'write line_breaks = "remove" for wrapped lines, or "keep" if it belongs to the value'
-            problem = "syntax", f"there is a line break in the segment {shown(tag[:3])}; {hint}"
+            hint = 'Write line_breaks = "remove" for wrapped lines, or "keep" if it belongs to the value'
+            problem = "syntax", f"there is a line break in the segment {shown(tag[:3])}. {hint}"
         elif not TAG.fullmatch(tag):
             problem = "syntax", f"{shown(tag[:20])} is not the tag of a segment"
         if self._standard is X12 and (tag in _BINARY or self._cut_binary):
@@ -226,11 +227,11 @@ class Scanner:
             stated = int(heads[-1]) if heads and heads[-1].isdecimal() and len(heads[-1]) < 16 else 0
             self._cut_binary = f"{tag} states {stated} bytes, but has {len(content)}" if len(content) < stated else ""
             if self._cut_binary and self._options.line_breaks == "remove":
-                return "syntax", f'{self._cut_binary}; line_breaks = "remove" changes its data: write "keep"'
+                return "syntax", f'{self._cut_binary}, because line_breaks = "remove" changes its data. Write "keep"'
             if not self._keeps_breaks and _LINE_BREAK.search(content):
-                return "syntax", f'the data of {tag} have a line break; write line_breaks = "keep"'
+                return "syntax", f'the data of {tag} have a line break. Write line_breaks = "keep"'
         elif found is not None and self._cut_binary:
-            return "syntax", f"{self._cut_binary} before the terminator; such binary data are not supported"
+            return "syntax", f"{self._cut_binary} before the terminator. Such binary data are not supported"
         return found
 
     def _take_run(self) -> tuple[str, list[Segment]]:
@@ -252,7 +253,7 @@ class Scanner:
         if problem := LineEncoding(encoding).find_fault(data.decode(encoding, "surrogateescape"), line):
             return raw, (
                 "letter",
-                problem if "encoding =" in problem else f"{problem}; the option encoding names another",
+                problem if "encoding =" in problem else f"{problem}. Name the right encoding in the option encoding",
             )
         return data.decode(encoding), None
 

@@ -103,8 +103,8 @@ def _source_of(within: Any) -> Any:
     messages = within.get("messages") if isinstance(within, Mapping) else None
     if isinstance(messages, list):
         if len(messages) > 1:
-            hint = 'add { split = "body.messages" } after the read, or name one, as in body.messages[0]'
-            raise ExpressionError(f"the body has {len(messages)} messages; {hint}", code="M790")
+            hint = 'Add { split = "body.messages" } after the read, or name one, as in body.messages[0]'
+            raise ExpressionError(f"the body has {len(messages)} messages. {hint}", code="M790")
         return _source_of(messages[0]) if messages else []
     if is_node(within):
         return within
@@ -115,7 +115,7 @@ def _source_of(within: Any) -> Any:
 
 
 def _no_segments() -> ExpressionError:
-    return ExpressionError('the first argument is no EDI body, message or segment; add { read = "edifact" } or "x12"')
+    return ExpressionError('the first argument is no EDI body, message or segment. Add { read = "edifact" } or "x12"')
 
 
 def is_segment(item: Any) -> bool:
@@ -149,7 +149,7 @@ def _segments_in(item: Any, depth: int) -> Iterator[Segment]:
         yield item
         return
     if isinstance(item, Mapping) and "interchange" in item:
-        raise ExpressionError('this is a list of messages; add { split = "body.messages" }, or name one', code="M790")
+        raise ExpressionError('this is a list of messages. Add { split = "body.messages" }, or name one', code="M790")
     members = members_of(item)
     if members is None or not depth:
         raise _no_segments()

@@ -37,7 +37,7 @@ def with_totals(segments: list[Any], message_type: str, place: str) -> list[Any]
         totals = _totals_of(segment, message_type)
         if not totals:
             known = "the types " + ", ".join(_CTT) if segment[0] == "CTT" else "the qualifiers 1 and 2"
-            text = f"{place}[{at}]: {segment[0]} needs its value; esb makes it only for {known}"
+            text = f"{place}[{at}]: {segment[0]} needs its value, because esb computes it only for {known}"
             raise EncodeError(text, code="M793", place=f"{place}[{at}]")
         for (element, component), total in totals.items():
             if element == 1 or len(segments[at]) <= element:
@@ -109,7 +109,7 @@ def _sum_of_quantities(index: SegmentIndex) -> Decimal:
 def _quantity(line: Sequence[Segment]) -> Decimal:
     texts = [_number_text(segment, 1, 2) for segment in line if segment[0] == "QTY"]
     if len(texts) > 1:
-        raise ValueError("a line has several QTY; write the sum of those that your partner counts")
+        raise ValueError("a line has several QTY. Write the sum of those that your partner counts")
     return read_number("".join(texts)) or Decimal(0)
 
 

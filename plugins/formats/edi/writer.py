@@ -176,7 +176,7 @@ def _segments_of(given: Any, standard: Standard, message_type: str, place: str) 
             text = f'{place}[{number}] must be a list that begins with a tag, as ["QTY", 5]'
             raise EncodeError(text, place=f"{place}[{number}]")
         if tag in envelope_tags:
-            text = f"{place}[{number}]: leave out {tag}; the envelopes are made when writing"
+            text = f"{place}[{number}]: leave out {tag}, because the write makes the envelopes"
             raise EncodeError(text, place=f"{place}[{number}]")
     return with_totals(segments, message_type, place)
 
@@ -235,8 +235,8 @@ class SegmentWriter:
         try:
             return text.encode(encoding) + (end + ("" if end == "\n" else self._style.newline)).encode("latin-1")
         except UnicodeEncodeError as error:
-            hint = "name another character set in interchange.syntax, or with the option encoding"
-            message = f"{place}: U+{ord(error.object[error.start]):04X} is not in {encoding}; {hint}"
+            hint = "Name another character set in interchange.syntax, or with the option encoding"
+            message = f"{place}: U+{ord(error.object[error.start]):04X} is not in {encoding}. {hint}"
             raise EncodeError(message, code="M225", place=place) from None
 
     def _element(self, element: Any, place: str) -> str:
@@ -253,9 +253,9 @@ class SegmentWriter:
         text = value if type(value) is str else spell_value(value, place, self._signs.decimal_mark)
         if found := self._refused.search(text):
             hint = (
-                "replace it, or choose other separators" if found[0] not in "\r\n" else "replace it, as squeeze() does"
+                "Replace it, or choose other separators" if found[0] not in "\r\n" else "Replace it, as squeeze() does"
             )
-            raise EncodeError(f"{place} contains {found[0]!r}; {hint}", code="M225", place=place)
+            raise EncodeError(f"{place} contains {found[0]!r}. {hint}", code="M225", place=place)
         return text.translate(self._releases) if self._releases else text
 
 
@@ -304,7 +304,10 @@ class _InterchangeWriter:
         others = [item for item in messages if item.head["type"] != self._standard.lone]
         groups = [(head, list(items)) for head, items in groupby(others, lambda item: item.group)]
         if len(groups) > 1 and any(head is None for head, _ in groups):
-            raise EncodeError("all messages of an interchange have a group, or none has", place=place)
+            raise EncodeError(
+                "only some messages of the interchange have a group. Give a group to all of them, or to none",
+                place=place,
+            )
         opening = Line(self._standard.interchange.head, self._opening(place), self._style)
         lines = [opening, *(line for item in lone for line in self._content(item))]
         for number, (head, items) in enumerate(groups):

@@ -185,7 +185,8 @@ class FixedCodec:
         widths = {record.width for record in self._records.values() if text.startswith(record.begins)}
         if any(len(text) < width <= len(raw) for width in widths):
             message = (
-                f"line {line} has {len(text)} characters and {len(raw)} bytes, the layout {max(widths)}; if the sender "
+                f"line {line} has {len(text)} characters and {len(raw)} bytes, "
+                f"but the layout has {max(widths)}. If the sender "
                 'counts bytes, write count = "bytes", else count = "characters"'
             )
             raise DecodeError(message, code="M387", line=line)

@@ -51,7 +51,7 @@ class Foot:
             text = f"control total: the foot has no row_count: is the file cut off? {error}"
             raise DecodeError(text, code="M291", place="row_count") from None
         found = sum(count for kind, count in self._rows_by_kind.items() if not kinds or kind in kinds)
-        hint = "; row_count is a string, so put int(...) around it" if isinstance(expected, str) else ""
+        hint = ". The value of row_count is a string, so put int(...) around it" if isinstance(expected, str) else ""
         check_total("rows", expected, found, "row_count", hint)
 
     def check_is_no_row(self, *, pad: bool) -> None:

@@ -67,7 +67,7 @@ def read_layout(path: Path) -> dict[str, Record]:
     except (tomli.TOMLDecodeError, UnicodeError, msgspec.ValidationError) as error:
         raise _layout_error(path, str(error).replace("Object", "A section or { ... }")) from error
     if bool(file.field) == bool(file.record):
-        raise _layout_error(path, "it has either [[field]] or [record.NAME]")
+        raise _layout_error(path, "it must have either [[field]] or [record.NAME]")
     records = file.record or {"": Record(field=file.field)}
     for name, record in records.items():
         _check_record(path, name, record)
@@ -86,7 +86,9 @@ def _check_record(path: Path, name: str, record: Record) -> None:
         raise _layout_error(path, f'two fields are named "{doubled or "record"}"')
     for field in record.field:
         if field.width < 1 or len(field.pad) > 1 or (field.places is not None and not 0 <= field.places <= 30):
-            raise _layout_error(path, f'field "{field.name}": width is 1 or more, pad one character, places up to 30')
+            raise _layout_error(
+                path, f'field "{field.name}": width must be 1 or more, pad one character, and places at most 30'
+            )
         if field.places is not None and field.type != "decimal":
             raise _layout_error(path, f'field "{field.name}": places are for type = "decimal"')
 

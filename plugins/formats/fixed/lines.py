@@ -31,9 +31,11 @@ def read_line(
     )
     if record is None:
         begins = ", ".join(f'"{form.from_units(record.begins)}"' for record in records.values())
-        raise DecodeError(f"line {line} begins as no record of the layout: {begins}", code="M387", line=line)
+        raise DecodeError(
+            f"line {line} begins as no record of the layout. The records begin with {begins}", code="M387", line=line
+        )
     if len(text) != record.width and not (pad and len(text) < record.width):
-        message = f"line {line} has {len(text)} {form.unit}, the layout {record.width}"
+        message = f"line {line} has {len(text)} {form.unit}, but the layout has {record.width}"
         raise DecodeError(message, code="M387", line=line)
     row: dict[str, Any] = {"record": name} if name else {}
     at = 0
@@ -58,7 +60,7 @@ def _check_short_end(text: str, line: int, record: Record) -> None:
     for field in record.field:
         start, end = end, end + field.width
         if field.name and field.is_right_aligned and len(text) < end and text[start:].strip():
-            message = f"line {line} ends within {field.name} and has no line end; the file seems to be cut off"
+            message = f"line {line} ends within {field.name} and has no line end. The file seems to be cut off"
             raise DecodeError(message, code="M388", line=line, place=f"body.{field.name}")
     meaning = "a short last line without a line end is taken as complete"
     note_guess(meaning, "let the sender end or fill up its last line", is_information=True)
@@ -68,7 +70,7 @@ def _decode_field(units: str, form: TextForm, field: Field, line: int) -> str:
     try:
         return form.from_units(units)
     except UnicodeDecodeError:
-        message = f'line {line}: {field.name} ends within a character; is count = "bytes" right?'
+        message = f'line {line}: {field.name} ends within a character. Check whether count = "bytes" is right'
         raise DecodeError(message, code="M388", line=line, place=f"body.{field.name}") from None
 
 
@@ -97,7 +99,9 @@ def write_line(row: Mapping[str, Any], records: Mapping[str, Record], form: Text
     """The line of a row, in units of the form. Raises EncodeError for a missing, unknown or too long field."""
     name = row.get("record", "") if "" not in records else ""
     if name not in records:
-        raise EncodeError(f"record names one of {', '.join(records)}", code="M389", place=f"{place}.record")
+        raise EncodeError(
+            f"the field record must name one of {', '.join(records)}", code="M389", place=f"{place}.record"
+        )
     record = records[name]
     known = {field.name for field in record.field} | ({"record"} if name else set())
     unexpected = next((key for key in row if key not in known), None)
@@ -108,7 +112,7 @@ def write_line(row: Mapping[str, Any], records: Mapping[str, Record], form: Text
     line = "".join(_format_field(row, field, form, f"{place}.{field.name}") for field in record.field)
     if not line.startswith(record.begins):
         begins = form.from_units(record.begins)
-        raise EncodeError(f'the record {name} begins with "{begins}"', code="M389", place=place)
+        raise EncodeError(f'the record {name} must begin with "{begins}"', code="M389", place=place)
     return line
 
 
@@ -130,7 +134,9 @@ def _format_field(row: Mapping[str, Any], field: Field, form: TextForm, place: s
     if form.counts_bytes:
         text = encode_value(text, form.encoding, place).decode("latin-1")  # one character for each byte
     if len(text) > field.width:
-        raise EncodeError(f"{len(text)} {form.unit} in a field of {field.width}", code="M389", place=place)
+        raise EncodeError(
+            f"the value is too long: {len(text)} {form.unit} in a field of {field.width}", code="M389", place=place
+        )
     if field.type != "text" and field.fill_character == "0" and text.startswith("-"):
         return "-" + text[1:].rjust(field.width - 1, "0")
     return (
@@ -143,9 +149,11 @@ def _format_field(row: Mapping[str, Any], field: Field, form: TextForm, place: s
 def _format_text(value: Any, place: str) -> str:
     if isinstance(value, str):
         if "\n" in value or "\r" in value:
-            raise EncodeError("a line break in a field", code="M225", place=place)
+            raise EncodeError("there is a line break in a field, which would end the record", code="M225", place=place)
         if "\x1a" in value:
-            raise EncodeError("Ctrl-Z in a field: readers take it for the end of the file", code="M225", place=place)
+            raise EncodeError(
+                "there is a Ctrl-Z in a field, which readers take for the end of the file", code="M225", place=place
+            )
         return value
     try:
         return spell_scalar(value)
@@ -162,7 +170,9 @@ def _format_digits(value: Any, field: Field, place: str) -> str:
     places = field.places or 0
     whole, _, fraction = text.partition(".")
     if len(fraction.rstrip("0")) > places:
-        raise EncodeError(f"more than {places} decimal places, and none is cut off", code="M389", place=place)
+        raise EncodeError(
+            f"the number has more than {places} decimal places. Round it before the write", code="M389", place=place
+        )
     return whole + fraction.rstrip("0").ljust(places, "0")
 
 

@@ -58,7 +58,11 @@ class FormCodec:
         return self.decode(raw)
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part]:
-        raise DecodeError("a form is read as a whole; make a list of its fields with a map", code="M219", place="body")
+        raise DecodeError(
+            "a form is read as a whole, and cannot be split while it is read. Make a list of its fields with a map",
+            code="M219",
+            place="body",
+        )
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         options = self._options

@@ -55,10 +55,10 @@ def fields_of(tree: Any, encoding: str, *, brackets: bool) -> list[FormField]:
                     raise EncodeError("a bracket in a name would be read as another level", code="M224", place=inner)
                 yield from flatten(f"{name}[{key}]" if brackets else name, item, inner, depth + 1)
         else:
-            raise EncodeError('a form has no levels; use a map, or nested = "brackets"', code="M227", place=place)
+            raise EncodeError('a form has no levels. Use a map, or nested = "brackets"', code="M227", place=place)
 
     if not isinstance(tree, Mapping):
-        raise EncodeError("a form is written from an object", place="body")
+        raise EncodeError("a form is written from an object, but the body is no object", place="body")
     return [field for name, value in tree.items() for field in flatten(str(name), value, f"body.{name}", 0)]
 
 
@@ -71,7 +71,7 @@ def _file(name: str, value: Mapping[str, Any], place: str) -> FormField:
     try:
         content = value["content"] if isinstance(value["content"], bytes) else _from_base64(value["content"])
     except (ValueError, TypeError):
-        raise EncodeError("the content of a file is in Base64", place=f"{place}.content") from None
+        raise EncodeError("the content of a file must be in Base64", place=f"{place}.content") from None
     return FormField(name, content, _text(value["name"], place), _text(value["type"], place))
 
 

@@ -140,8 +140,8 @@ class CheckedHl7:
         if POSITION in tree:
             name = _other_name(scope.get("body"), tree, path[:3])
             if name:
-                hint = f'write hl7(body, "{path:.80}")'
-                raise ExpressionError(f"hl7: this segment is {name}, not {path[:3]}; {hint}", code="M254")
+                hint = f'Write hl7(body, "{path:.80}")'
+                raise ExpressionError(f"hl7: this segment is {name}, not {path[:3]}. {hint}", code="M254")
         return value
 
 
@@ -406,7 +406,7 @@ class Hl7Codec:
 
     def _segment_parts(self, tree: dict[str, Any], name: str) -> Iterator[Part]:
         if MESSAGES in tree or name in HEADERS or len(name) != 3 or not name.isupper():
-            message = f'there are "{MESSAGES}" to split, or segments such as "OBX" of a single message, not "{name}"'
+            message = f'"{name}" cannot be split. Split "{MESSAGES}", or segments such as "OBX" of a single message'
             raise DecodeError(message, code="M219", place=f"body.{name}")
         for segment in listed(tree.get(name)):
             fields = {key: value for key, value in segment.items() if key != POSITION}

@@ -158,7 +158,7 @@ def _with_end(chunks: Iterable[bytes]) -> Iterator[tuple[bytes, bool]]:
 
 def _within(block: Block, max_size: int) -> Block:
     if len(block.raw) > max_size:
-        raise DecodeError(f"a message of over {max_size} bytes (option max_size)", code="M215", line=block.line)
+        raise DecodeError(f"a message has over {max_size} bytes (option max_size)", code="M215", line=block.line)
     return block
 
 
@@ -168,8 +168,8 @@ def require_header(block: Block) -> None:
         return
     refuse_other_format(block.raw[:64])
     if block.raw.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, b"M\0", b"\0M")):
-        raise DecodeError("the text is in UTF-16; save it as UTF-8", code="M213", line=block.line)
-    hint = '; for the XML form write form = "xml"' if block.name.startswith("<") else ""
+        raise DecodeError("the text is in UTF-16. Save it as UTF-8", code="M213", line=block.line)
+    hint = '. For the XML form write form = "xml"' if block.name.startswith("<") else ""
     raise DecodeError(f"this is not HL7 v2: it does not begin with MSH, BHS or FHS{hint}", line=block.line)
 
 
@@ -273,15 +273,15 @@ def _split_segments(text: str, separators: Separators, line: int, *, only_cr: bo
         may_continue = at > 0 and "\r" in pieces[1] and "\r" not in pieces[at - 1]
         if SEGMENT_NAME.match(piece) and (piece[3:4] == separators.field or (len(piece) == 3 and not may_continue)):
             if may_continue and "\n" not in pieces[1]:
-                hint = 'if only a carriage return ends a segment, write newline = "\\r" in the read step'
-                raise _fault(f"may be a segment or a part of a text; {hint}", pieces[:at], line)
+                hint = 'If only a carriage return ends a segment, write newline = "\\r" in the read step'
+                raise _fault(f"may be a segment or a part of a text. {hint}", pieces[:at], line)
             segments.append(pieces[at : at + 2])
         elif piece and may_continue:
             segments[-1] += pieces[at : at + 2]
         elif piece:
-            raise _fault("is not a segment; a line break in a text is written \\.br\\", pieces[:at], line)
+            raise _fault("is not a segment. A line break in a text is written \\.br\\", pieces[:at], line)
         if piece.find(f"MSH{separators.field}{separators.marks}", 1) > 0:
-            raise _fault("has the beginning of another message; a line end is missing before MSH", pieces[:at], line)
+            raise _fault("has the beginning of another message. A line end is missing before MSH", pieces[:at], line)
     return ["".join(segment[:-1]) for segment in segments], [segment[-1] for segment in segments]
 
 

@@ -53,15 +53,15 @@ class Charsets(Struct, frozen=True):
             text = raw.decode(encoding)
         except UnicodeError as error:
             line += max(len(raw[: getattr(error, "start", 0) + 1].splitlines()) - 1, 0)
-            reason = f"line {line} is not {encoding}; {self._advice(encoding)}"
+            reason = f"line {line} is not {encoding}. {self._advice(encoding)}"
             raise DecodeError(reason, code="M213", line=line) from None
         if len(text) == len(raw) and not raw.isascii() and _is_utf_8(raw):
-            reason = f"the message is in UTF-8, not in {encoding}; {self._advice(encoding)}"
+            reason = f"the message is in UTF-8, not in {encoding}. {self._advice(encoding)}"
             raise DecodeError(reason, code="M213", line=line)
         return text, encoding
 
     def _advice(self, encoding: str) -> str:
-        return "write its encoding in the read step" + ("" if encoding == self.default else ", and use_msh_18 = false")
+        return "Write its encoding in the read step" + ("" if encoding == self.default else ", and use_msh_18 = false")
 
     def _refuse_wrong_letters(self, raw: bytes, encoding: str, line: int) -> None:
         try:

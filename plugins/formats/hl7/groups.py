@@ -41,7 +41,7 @@ def put(tree: Any, path: TreePath, new_value: Callable[[Any], Any]) -> Any:
         segments = segments_named(tree, str(name))
         if not rest:
             owner = next((key for key, item in all_members(tree) if item.get(str(name))), "PID")
-            text = f'{path.text} cannot be set: the {name} are members of a group; write "body.{owner}[*].{name}"'
+            text = f'{path.text} cannot be set: the {name} are members of a group. Write "body.{owner}[*].{name}"'
             raise MessageError(text, code="M282", place=path.text)
         is_single = len(segments) == 1 and not isinstance(rest[0], PathChoice)
         changed = listed(edits.put({name: segments[0] if is_single else segments}, one, new_value)[name])
@@ -187,8 +187,8 @@ def divided(tree: Any, name: str) -> Iterator[dict[str, Any]]:
     positions of the whole. Raises MessageError."""
     segments = ordered_segments(tree, "body")
     if all(other != name for other, _ in segments):
-        hint = "choose the messages with keep before the split"
-        raise MessageError(f"split: a message has no {name}; {hint}", code="M283", place=f"body.{name}")
+        hint = "Choose the messages with keep before the split"
+        raise MessageError(f"split: a message has no {name}. {hint}", code="M283", place=f"body.{name}")
     return (_plain_tree(segments[at] for at in indexes) for indexes in _divided_indexes(segments, name))
 
 

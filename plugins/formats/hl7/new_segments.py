@@ -90,7 +90,7 @@ def leaves(value: Any, place: str, depth: int = 0) -> Iterator[dict[str, Any]]:
         elif (item is None or type(item) is list) and depth < _MAX_LIST_DEPTH:
             yield from leaves(item, place, depth + 1)
         else:
-            raise EncodeError("a segment is a map of fields by number", place=place)
+            raise EncodeError("a segment must be a map of fields by number", place=place)
 
 
 class _Span:
@@ -315,5 +315,5 @@ def _inserted(rows: list[Row], added: dict[int, list[Row]]) -> list[Row]:
 
 
 def _unknown_order(column: Column, question: str, owner: str) -> EncodeError:
-    hint = f"make the members keys of their {owner}, give one list for each {owner}, or set {POSITION} in each segment"
-    return EncodeError(f"it is not known {question}; {hint}", code="M760", place=column.place)
+    hint = f"Make the members keys of their {owner}, give one list for each {owner}, or set {POSITION} in each segment"
+    return EncodeError(f"it is not known {question}. {hint}", code="M760", place=column.place)

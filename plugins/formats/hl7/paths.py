@@ -68,7 +68,7 @@ def _segments(tree: Mapping[Any, Any], name: str) -> list[Any]:
     if name not in tree and "MSH" not in tree and MESSAGES not in tree:
         raise ExpressionError("hl7: this is neither an HL7 message nor a segment", code="M254")
     if MESSAGES in tree and name not in ENVELOPE:
-        raise ExpressionError(f'hl7: the body has several messages; add split = "body.{MESSAGES}"', code="M254")
+        raise ExpressionError(f'hl7: the body has several messages. Add split = "body.{MESSAGES}"', code="M254")
     return segments_named(tree, name)
 
 
@@ -97,8 +97,8 @@ def joined(value: Any, marks: str = "^&") -> str:
 def _parse(path: str) -> FieldPath:
     found = _PATH.fullmatch(path)
     if found is None:
-        hint = 'write for example "PID-5.1", "PID.patient_name.family_name", "PID-3[1].1" or "OBX[*]-5"'
-        raise ExpressionError(f'hl7: "{path:.80}" is not a path; {hint}')
+        hint = 'Write for example "PID-5.1", "PID.patient_name.family_name", "PID-3[1].1" or "OBX[*]-5"'
+        raise ExpressionError(f'hl7: "{path:.80}" is not a path. {hint}')
     segment, segments, field, repetitions, *below = found.groups()
     numbers: list[str] = []
     for word in filter(None, (field, *below)):
@@ -111,8 +111,8 @@ def _number_of(word: str, owner: tuple[str, ...], path: str) -> int:
     if (number := number_of(owner, word)) is not None:
         return number
     names = names_in(owner)
-    hint = next((f'did you mean "{name}"?' for name in get_close_matches(word, names, 1)), "write its number")
-    raise ExpressionError(f'hl7: the name "{word:.40}" in "{path:.80}" is not known; {hint}')
+    hint = next((f'Did you mean "{name}"?' for name in get_close_matches(word, names, 1)), "Write its number")
+    raise ExpressionError(f'hl7: the name "{word:.40}" in "{path:.80}" is not known. {hint}')
 
 
 def _choice(index: str | None) -> slice | PathChoice:

@@ -45,7 +45,7 @@ def ordered_segments(tree: Any, place: str, originals: Sequence[str] = ()) -> li
     """The segments of a message in their order, without their members. `originals` are the lines that the tree was read
     from. Raises EncodeError."""
     if not isinstance(tree, (dict, Mapping)) or not isinstance(tree.get("MSH"), (dict, Mapping)):
-        raise EncodeError("an HL7 message is a map of segments, with one MSH", place=place)
+        raise EncodeError("an HL7 message must be a map of segments, with one MSH", place=place)
     if (segments := simply_ordered(tree, place)) is not None:
         return segments
     order = _Order(tree, place, originals)
@@ -143,7 +143,7 @@ class _Order:
         columns = []
         for name, value in tree.items():
             if name == "MSH" and depth:
-                raise EncodeError("an HL7 message has one MSH", place=place)
+                raise EncodeError("a group has an MSH, but an HL7 message has one MSH only", place=place)
             if name != "MSH":
                 column = Column(check_name(name, place), value, f"{place}.{name}")
                 for fields in leaves(value, column.place):
@@ -221,7 +221,7 @@ def _names_in(tree: Any, depth: int) -> Iterator[str]:
 
 def _checked(fields: Any, place: str) -> dict[str, Any]:
     if type(fields.get(POSITION, 0)) is not int:
-        raise EncodeError(f'{POSITION} is an integer; to name a segment write "{AFTER}": "PID"', place=place)
+        raise EncodeError(f'{POSITION} must be an integer. To name a segment write "{AFTER}": "PID"', place=place)
     return {key: value for key, value in fields.items() if key != AFTER} if AFTER in fields else fields
 
 
@@ -280,7 +280,7 @@ def _with_followers(rows: list[Row], columns: list[Column]) -> list[Row]:
 def _anchor(after: Any, named: Mapping[str, list[Row]], place: str) -> Row:
     found = _ANCHOR.fullmatch(after) if isinstance(after, str) else None
     if found is None:
-        raise EncodeError(f'{AFTER} names a segment, such as "PID" or "OBX[0]"', code="M760", place=place)
+        raise EncodeError(f'{AFTER} must name a segment, such as "PID" or "OBX[0]"', code="M760", place=place)
     rows = named.get(found[1], [])
     index = int(found[2] or -1)
     if not rows or index >= len(rows):

@@ -178,7 +178,7 @@ class BatchReader:
                 message = (
                     f"line {block.line}: the batch ends within a segment of this message, so it seems to be cut off"
                 )
-                raise DecodeError(f"{message}; {remedy}", line=block.line)
+                raise DecodeError(f"{message}. Hint: {remedy}", line=block.line)
             note_guess("a batch of HL7 without BTS or FTS is taken as complete", remedy, is_information=True)
 
     def count_message(self, line: int) -> None:
@@ -194,7 +194,7 @@ class BatchReader:
         count, counted = (self._batches, "batches") if name == "FTS" else (self._messages, "messages")
         if self._counts and name in ("BTS", "FTS") and "1" in fields and stated_count(fields) != count:
             message = f"line {line}: {name}-1 says {fields['1']!s:.20} {counted}, and there are {count}"
-            raise DecodeError(f'{message}; if the sender counts wrongly, write tolerate = ["count"]', line=line)
+            raise DecodeError(f'{message}. If the sender counts wrongly, write tolerate = ["count"]', line=line)
         self._batches += name == "BHS"
         self._messages = 0
         add_segment(self.envelope, name, fields, self._total)
@@ -202,13 +202,13 @@ class BatchReader:
     def _advance(self, name: str, line: int) -> None:
         is_headless = name == "BHS" and self._total and "BHS" not in self.envelope
         if self._last not in _PREDECESSORS[name] or is_headless:
-            raise DecodeError(f"line {line}: {name} follows {self._last}; the envelope is out of order", line=line)
+            raise DecodeError(f"line {line}: {name} follows {self._last}. The envelope is out of order", line=line)
         self._last = name
 
     def finish(self) -> None:
         """Raises DecodeError when the last of several batches has no end."""
         if self.envelope and 0 < len(listed(self.envelope.get("BTS"))) < self._batches:
-            raise DecodeError("the last batch has no BTS; the file seems to be cut off")
+            raise DecodeError("the last batch has no BTS. The file seems to be cut off")
 
     def tree(self, messages: list[dict[str, Any]], *, many: bool) -> dict[str, Any]:
         """The tree of the body: its only message, or the envelope with the list of messages."""

@@ -151,7 +151,7 @@ class Receiver:
             self._acknowledge("CA")
         if not is_commit and not self._asks_for(16, success=code == "AA"):
             is_lost = is_own and not answer.is_positive
-            return f'is {answer.code}, but MSH-16 does not ask for it; write mode = "original"' if is_lost else ""
+            return f'is {answer.code}, but MSH-16 does not ask for it. Write mode = "original"' if is_lost else ""
         if is_own and (is_commit or not self._is_enhanced):
             code = answer.code
         keeps_id = is_own and answer.control_id and not is_duplicate
@@ -209,7 +209,7 @@ def _result(reply: Reply, uid: str) -> tuple[str, list[Problem]]:
     """
     failure = _failure(reply)
     if reply.status == 202 and (failure.id, failure.state) == (uid, "open"):
-        return "AR", [Problem("D450", f"not delivered in time; the message is {uid}")]
+        return "AR", [Problem("D450", f"not delivered in time. The message is {uid}")]
     if reply.status < 400:
         return "AA", []
     return "AE", [Problem("D460", failure.detail or f"not delivered: {failure.state or f'status {reply.status}'}")]

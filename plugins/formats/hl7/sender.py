@@ -87,7 +87,7 @@ class Sender:
         try:
             header = given = Header.read(body)
         except DecodeError as error:
-            raise Rejected(f'it cannot be sent: {error}; add write = "hl7"') from None
+            raise Rejected(f'it cannot be sent: {error}. Add write = "hl7"') from None
         if options.control_id == "delivery" or not header.fields[10].strip():
             header = header.with_field(10, control_id_of(delivery_id))
         if header.is_enhanced and not (header.asks_for(15, success=True) or header.asks_for(16, success=True)):
@@ -139,16 +139,19 @@ class Sender:
         history.take(found)
         if found.control_id not in history:
             other = f"another MSA-2, {quoted(found.control_id, 40)}" if found.control_id else "an empty MSA-2"
-            self.skipped = f"skipped {found.code} with {other}; for such a receiver write match_id = false"
+            self.skipped = f"skipped {found.code} with {other}. For such a receiver write match_id = false"
             self._foreign += 1
         if self._foreign >= MAX_FOREIGN_ANSWERS:
-            raise MaybeSent(f"the peer answers other messages only; {self.skipped}", evidence=answer)
+            raise MaybeSent(f"the peer answers other messages only: {self.skipped}", evidence=answer)
 
 
 def _one_message(body: bytes) -> bytes:
     block, *others = read_blocks([body], len(body))
     if others:
-        raise Rejected('it cannot be sent: one acknowledgement is for one message; add split = "body.messages"')
+        raise Rejected(
+            "it cannot be sent: the body has several messages, "
+            'but one acknowledgement is for one message. Add split = "body.messages"'
+        )
     return with_carriage_returns(block)
 
 

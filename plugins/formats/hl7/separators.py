@@ -58,7 +58,7 @@ class Separators:
     def __init__(self, field: str, marks: str, encoding: str) -> None:
         distinct = "".join(dict.fromkeys(marks))  # some senders double the backslash
         if len(field) != 1 or field in marks or not 2 <= len(distinct) <= 5 or not _are_marks(field + marks):
-            raise ValueError(f'the separators are wrong or missing; the usual beginning is "MSH|{STANDARD_MARKS}|"')
+            raise ValueError(f'the separators are wrong or missing. The usual beginning is "MSH|{STANDARD_MARKS}|"')
         self.field = field
         self.marks = marks
         self.encoding = encoding
@@ -310,11 +310,11 @@ def text_of(value: Any, place: str) -> str:
         case str() | None:
             return value or ""
         case bool():
-            raise EncodeError('HL7 has no true and false; write "Y" or "N"', place=place)
+            raise EncodeError('HL7 has no true and false. Write "Y" or "N"', place=place)
         case int() | float() | Decimal():
             return scalar_text(value, place)
         case bytes():
-            raise EncodeError("HL7 has no bytes; write base64.encode(...)", place=place)
+            raise EncodeError("HL7 has no bytes. Write base64.encode(...)", place=place)
         case datetime():
             fraction = f".{value.microsecond:06}"[:5].rstrip("0").rstrip(".")
             return f"{value.year:04}{value:%m%d%H%M%S}{fraction}{value:%z}"

@@ -45,7 +45,9 @@ def _parse(value: Any, function: str, pattern: re.Pattern[str] = _HL7_TIME) -> T
     """
     text = _first_text(value)
     if text in (None, "", '""'):
-        raise MissingField(f"{function}: the time is empty; default({function}(...), ...) gives another value")
+        raise MissingField(
+            f"{function}: the time is empty. For a value in its place, write default({function}(...), ...)"
+        )
     if not isinstance(text, str):
         raise ExpressionError(f"{function} takes a time as a string", code="M254")
     if found := pattern.fullmatch(text.strip()):
@@ -79,7 +81,7 @@ def _named_zone(name: Any, function: str) -> tzinfo:
     try:
         return _offset(name) if re.fullmatch(_OFFSET, name) else ZoneInfo(name)
     except (KeyError, ValueError, OSError, TypeError):
-        message = f"{function}: {shown(name)} is not a time zone; write for example Europe/Berlin or +02:00"
+        message = f"{function}: {shown(name)} is not a time zone. Write for example Europe/Berlin or +02:00"
         raise ExpressionError(message, code="M259") from None
 
 
@@ -116,7 +118,9 @@ def _moment(time: Time, zone: tzinfo, function: str) -> datetime:
     offset = local.utcoffset() or timedelta(0)
     if len(time.digits) > _DAY_DIGITS and local.replace(fold=1).utcoffset() != offset:
         reason = f"has no offset, and occurs twice or never in {zone}, because the clocks change"
-        raise ExpressionError(f'{function}: {shown(time.digits)} {reason}; give one such as "+01:00"', code="M259")
+        raise ExpressionError(
+            f'{function}: {shown(time.digits)} {reason}. Give the function an offset such as "+01:00"', code="M259"
+        )
     return local.replace(tzinfo=_fixed(offset))
 
 
@@ -150,7 +154,7 @@ def format_hl7_time(scope: Mapping[str, Any], value: Any, precision: Any = None)
     """`formatHl7Time(t, "minute")`: a timestamp, or a text of ISO 8601, as HL7 writes it. It keeps its offset; a
     timestamp in UTC, such as `now`, gets that of the bus. Without `precision` it keeps its own."""
     if precision is not None and precision not in tuple(_DIGITS):
-        raise ExpressionError(f"formatHl7Time: the precision is one of {', '.join(_DIGITS)}", code="M259")
+        raise ExpressionError(f"formatHl7Time: the precision must be one of {', '.join(_DIGITS)}", code="M259")
     if isinstance(value, datetime):
         value = value.astimezone(_bus_zone(scope)) if value.tzinfo is UTC else value
     time = _parse(value.isoformat() if isinstance(value, date) else value, "formatHl7Time", _ISO_TIME)

@@ -117,7 +117,7 @@ def _checked_segments(name: Any, value: Any, place: str, allowed: tuple[str, ...
     check_name(name, place, allowed)
     segments = listed(value)
     if not all(isinstance(fields, dict) and type(fields.get(POSITION, 0)) is int for fields in segments):
-        message = f"a segment is a map of fields by number, and {POSITION} is an integer"
+        message = f"a segment must be a map of fields by number, and {POSITION} an integer"
         raise EncodeError(message, place=f"{place}.{name}")
     return segments
 

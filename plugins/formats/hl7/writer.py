@@ -240,7 +240,7 @@ def _encode(lead: bytes, pieces: Iterable[str], encoding: str, place: str, *, is
         written.writelines(codecs.iterencode(pieces, encoding))
         return written.getvalue()
     except UnicodeEncodeError as error:
-        message = f'U+{ord(error.object[error.start]):04X} is not in {encoding}; set MSH-18 to "UNICODE UTF-8"'
+        message = f'U+{ord(error.object[error.start]):04X} is not in {encoding}. Set MSH-18 to "UNICODE UTF-8"'
         raise EncodeError(message, code="M225", place=place) from None
 
 

@@ -68,8 +68,8 @@ def read_lines(reader: Reader, chunks: Iterable[bytes], encoding: str) -> Iterat
     utf8_chunks = to_utf8(chunks, encoding) if is_recoded else chunks
     for index, (raw, line, offset) in enumerate(_split_lines(utf8_chunks)):
         if not index and raw.strip() in (b"{", b"[", b"[{"):
-            hint = "remove many = true, or write json for jsonl"
-            raise DecodeError(f"a document of several lines begins in line {line}; {hint}", line=line)
+            hint = "JSON Lines has one document in each line. Read it as json, without many = true"
+            raise DecodeError(f"a document of several lines begins in line {line}. {hint}", line=line)
         original = raw.decode("utf-8", "surrogatepass").encode(encoding) if is_recoded else raw
         try:
             tree, memory = reader.read_spelled(raw)
@@ -159,7 +159,9 @@ class JsonCodec:
         Raises DecodeError with line, offset and field path.
         """
         if len(body) > self._options.max_size:
-            raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", offset=0)
+            raise DecodeError(
+                f"the document has over {self._options.max_size} (option max_size)", code="M215", offset=0
+            )
         if self._options.many:
             parts = [_require_valid(part) for part in self.parts([body], "rows")]
             memory = Original(body) if self._is_utf8 and any(part.memory for part in parts) else None
@@ -207,7 +209,7 @@ class JsonCodec:
             arrays = self._arrays
         else:
             raise DecodeError(
-                'with many = true the parts are the lines; write split = "rows"', code="M219", place="body"
+                'with many = true the parts are the lines. Write split = "rows"', code="M219", place="body"
             )
         return (self._with_arrays(part, arrays) for part in parts) if arrays else parts
 

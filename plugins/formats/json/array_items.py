@@ -141,7 +141,7 @@ class TokenReader:
         """
         held = len(self._buffer) - self._start
         if held > limit:
-            raise self.error(f"a value of over {limit / 1_000_000:g} MB", "M215")
+            raise self.error(f"a value has over {limit / 1_000_000:g} MB", "M215")
         chunks = [self._buffer[self._start :]]
         size = 0
         for chunk in self._chunks:
@@ -242,7 +242,7 @@ class ArrayItems:
             return (before_items, b"]", self._raw_items()) if token == b"[" else (before_items, b"", ())
         if not self._arrays.has(self._keys):
             kind = "an object" if token == b"{" else "a single value"
-            self._raise_no_array(self._keys, f'is {kind}; arrays = ["{self._path}"] reads it as one item')
+            self._raise_no_array(self._keys, f'is {kind}. To read it as one item, write arrays = ["{self._path}"]')
         return tokens.consume() + b"[]", b"", [self._next_item()]
 
     def _next_item(self) -> tuple[bytes, int, int]:
@@ -277,7 +277,7 @@ class ArrayItems:
         if is_at_end:
             self._reader.read(self._tokens.consume())
         elif not keys:
-            fault += f"; {LINES_HINT}"
+            fault += f". {LINES_HINT}"
         place = ".".join(("body", *keys))
         raise DecodeError(f"there is no array to split: {place} {fault}", code="M219", place=place)
 
@@ -307,7 +307,7 @@ class ArrayItems:
         offset = tokens.offset
         is_at_end = tokens.read_to_end(MAX_OUTER_BYTES)
         if not is_at_end:
-            raise tokens.error(f"over {MAX_OUTER_BYTES // 1_000_000} MB behind the items", "M215")
+            raise tokens.error(f"the document has over {MAX_OUTER_BYTES // 1_000_000} MB behind the items", "M215")
         try:
             return self._reader.read(before_items + tokens.consume())
         except DecodeError as error:

@@ -53,7 +53,9 @@ def find_fault(text: str, max_number: int, *, duplicates: bool = True) -> Decode
         elif token.text in _CONSTANTS:
             return _fault(text, token, code="M212", message=f"{token.text} is no JSON number")
         elif token.text[0] in "-0123456789" and _is_too_long(token.text, max_number):
-            return _fault(text, token, code="M212", message=f"a number of over {max_number} digits (option max_number)")
+            return _fault(
+                text, token, code="M212", message=f"a number has over {max_number} digits (option max_number)"
+            )
     return None
 
 
@@ -62,18 +64,18 @@ def name_cause(text: str, position: int) -> str:
     other."""
     rest = text[position : position + 20]
     if not text.strip():
-        return "the document is empty"
+        return "The document is empty"
     if rest.startswith(("//", "/*", "#")):
         return "JSON has no comments"
     if rest.startswith(("}", "]")) and text[:position].rstrip().endswith(","):
-        return "remove the comma after the last item"
+        return "Remove the comma after the last item"
     if rest.startswith(("'", "\u201c", "\u201d", "\u201e", "\u2018", "\u2019")):
-        return 'names and strings need straight double quotes (")'
+        return 'Names and strings need straight double quotes (")'
     if rest.startswith(("True", "False", "None", "NULL", "TRUE", "FALSE", "undefined")):
-        return "write true, false or null"
+        return "Write true, false or null"
     if rest.startswith("<") and not text[:position].strip():
-        return "this is XML or HTML"
-    return "" if rest else "the document ends too early: is it cut off?"
+        return "This is XML or HTML"
+    return "" if rest else "The document ends too early, and seems to be cut off"
 
 
 def locate(text: str, position: int) -> tuple[int, int, str]:

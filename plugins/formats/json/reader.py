@@ -27,7 +27,7 @@ _MEMBER: Final = re.compile(rb"(?:(%b)(\s*+:\s*+)(%b)?|(%b))" % (_TEXT, _VALUE, 
 """A name with its colon and its text or number, or a text or a number in a list."""
 
 BOM: Final = codecs.BOM_UTF8
-LINES_HINT: Final = "for a document in each line (JSON Lines) write many = true"
+LINES_HINT: Final = "For a document in each line (JSON Lines), write many = true"
 _OTHER_BOMS: Final = (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _MIN_INT64 = -(2**63)
 _MAX_INT64 = 2**63 - 1
@@ -207,9 +207,9 @@ class Reader:
             line, offset, place = locate(text, error.pos)
             message = error.msg[0].lower() + error.msg[1:]
             cause = name_cause(text, error.pos)
-            hint = f"; {cause}" if cause else ""
+            hint = f". {cause}" if cause else ""
             if message == "extra data" and error.colno == 1 and text[error.pos] in "{[":
-                hint = f"; {LINES_HINT}"
+                hint = f". {LINES_HINT}"
                 place = ""
             raise DecodeError(
                 f"not JSON: {message} (line {line} column {error.colno}){hint}",
@@ -243,7 +243,7 @@ def _parse_decimal(max_number: int, text: str) -> Decimal:
 
 
 def _number_fault(max_number: int) -> _Fault:
-    return _Fault("M212", f"a number of over {max_number} digits (option max_number)")
+    return _Fault("M212", f"a number has over {max_number} digits (option max_number)")
 
 
 def _count_keys(tree: Any, max_keys: int) -> int:
@@ -296,6 +296,6 @@ def _encoding_error(body: bytes, error: UnicodeDecodeError) -> DecodeError:
     line = body.count(b"\n", 0, error.start) + 1
     hint = ""
     if body.startswith(_OTHER_BOMS) or b"\0" in body[:4]:
-        hint = '; it looks like UTF-16: declare encoding = "utf-16"'
+        hint = '. It looks like UTF-16. Write encoding = "utf-16"'
     message = f"not UTF-8 at byte {error.start} (line {line}){hint}"
     return DecodeError(message, code="M213", line=line, offset=error.start)

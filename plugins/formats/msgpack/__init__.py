@@ -83,7 +83,7 @@ class MsgpackCodec:
         if self._options.many:
             rows = tree["rows"] if isinstance(tree, dict) and list(tree) == ["rows"] else [tree]
             if not isinstance(rows, list):
-                raise EncodeError("many documents are written from a list of them", place="body.rows")
+                raise EncodeError("with many = true, rows must be a list of documents", place="body.rows")
             return b"".join(self._encode_one(row, f"body.rows[{index}]") for index, row in enumerate(rows))
         return self._encode_one(tree, "body")
 
@@ -106,7 +106,10 @@ class MsgpackCodec:
         for _ in range(2 * sum(left for _, left in behind)):
             with_location(stream, stream.read_raw)
         if not stream.is_at_end():
-            raise DecodeError('bytes behind the document; write many = true and split = "rows"', offset=stream.offset)
+            raise DecodeError(
+                'there are bytes behind the document. For several documents, write many = true and split = "rows"',
+                offset=stream.offset,
+            )
 
     def outers(self, content: Callable[[], Iterable[bytes]], path: str, fields: object, /) -> Iterable[Any] | None:
         """Returns the document around each item of a split, which is the same for all. Returns None with `many`."""
@@ -187,7 +190,9 @@ class MsgpackCodec:
             return float(value) or 0.0
         if self._options.decimals == "text" and Decimal(value).is_finite():
             return f"{Decimal(value):f}"
-        message = f'{value} is no double, and MessagePack has no decimals; decimals = "text" writes its digits'
+        message = (
+            f'{value} is no double, and MessagePack has no decimals. To write it as a string, set decimals = "text"'
+        )
         raise EncodeError(message, code="M226", place=place)
 
 
@@ -201,7 +206,7 @@ def _with_nanoseconds(moment: datetime) -> msgspec.msgpack.Ext:
 def _refuse_bytes(tree: Any) -> Any:
     """Returns the tree, or raises DecodeError if the whole document is one binary value."""
     if isinstance(tree, bytes):
-        raise DecodeError("nothing but bytes: there is no tree in it", offset=0)
+        raise DecodeError("the document is one binary value, so it has no fields to read", offset=0)
     return tree
 
 

@@ -62,7 +62,7 @@ class ValueStream:
     def read_bytes(self, size: int) -> bytes:
         """Reads exactly `size` bytes. Raises Fault when there are fewer."""
         if size > MAX_VALUE_BYTES:
-            raise Fault("M215", f"a value of over {MAX_VALUE_BYTES // 1_000_000} MB")
+            raise Fault("M215", f"a value has over {MAX_VALUE_BYTES // 1_000_000} MB")
         data = self._file.read(size)
         if self._ahead and size:
             data, self._ahead = self._ahead + data[: size - 1], data[size - 1 :]
@@ -110,7 +110,7 @@ class ValueStream:
             elif kind != "value":
                 self.read_bytes(value + (kind == "extension"))
             if self.offset - start > MAX_VALUE_BYTES:
-                raise Fault("M215", f"an item of over {MAX_VALUE_BYTES // 1_000_000} MB")
+                raise Fault("M215", f"an item has over {MAX_VALUE_BYTES // 1_000_000} MB")
         raw, self._recorded = b"".join(self._recorded), None
         return raw
 
@@ -128,7 +128,7 @@ class Reader:
         def whole() -> Any:
             tree = self._read_value(stream, self._depth)
             if not stream.is_at_end():
-                raise Fault("M210", "bytes behind the document (option many reads several)")
+                raise Fault("M210", "there are bytes behind the document. For several documents, write many = true")
             return tree
 
         return with_location(stream, whole)
@@ -194,7 +194,7 @@ def read_key(stream: ValueStream) -> str:
     kind, value = stream.read_head()
     if kind != "text":
         shown = f"{value!r:.40}" if kind == "value" else kind
-        raise Fault("M224", f"a key that is not a string: {shown}")
+        raise Fault("M224", f"a key is not a string: {shown}")
     return _decode_text(stream.read_bytes(value))
 
 
@@ -202,7 +202,7 @@ def _decode_text(data: bytes) -> str:
     try:
         return data.decode()
     except UnicodeDecodeError:
-        raise Fault("M213", "a string that is not UTF-8") from None
+        raise Fault("M213", "a string is not UTF-8") from None
 
 
 def _exact_number(value: int | float) -> int | Decimal:
@@ -217,16 +217,20 @@ def _exact_number(value: int | float) -> int | Decimal:
 def _read_timestamp(kind: int, data: bytes) -> str:
     """Converts a timestamp extension to the text that JSON would have. Raises Fault for other extensions."""
     if kind != 0xFF or len(data) not in (4, 8, 12):
-        raise Fault("M210", f"an extension of type {kind - 256 if kind > 127 else kind}, which only its sender knows")
+        raise Fault(
+            "M210",
+            f"an extension of type {kind - 256 if kind > 127 else kind} cannot be read, "
+            "because only timestamps are supported",
+        )
     if len(data) == 12:
         nanoseconds, seconds = struct.unpack(">Iq", data)
     else:
         both = int.from_bytes(data, "big")
         nanoseconds, seconds = (both >> 34, both & (2**34 - 1)) if len(data) == 8 else (0, both)
     if nanoseconds >= 10**9:
-        raise Fault("M210", "a timestamp with more than a second in its fraction")
+        raise Fault("M210", "a timestamp has more than a second in its fraction")
     try:
         moment = spell_moment(_EPOCH + timedelta(seconds=seconds))
     except OverflowError:
-        raise Fault("M210", "a timestamp outside of the years 1 to 9999") from None
+        raise Fault("M210", "a timestamp is outside of the years 1 to 9999") from None
     return f"{moment[:-1]}.{nanoseconds:09}".rstrip("0") + "Z" if nanoseconds else moment

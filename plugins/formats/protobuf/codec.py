@@ -62,7 +62,11 @@ class ProtobufCodec:
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         if self._type is None:
-            raise EncodeError("Protobuf is written by a schema (option schema)", code="M390", place="body")
+            raise EncodeError(
+                "Protobuf cannot be written without a schema. Add the option schema to the write",
+                code="M390",
+                place="body",
+            )
         record = write_message(self._type, tree, self._writing)
         return record if self._framing is None else self._framing.write_head() + self._indexes + record
 
@@ -76,7 +80,9 @@ class ProtobufCodec:
         return self.decode(raw)
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterable[Part]:
-        raise DecodeError("a Protobuf message is read as a whole", code="M219", place="body")
+        raise DecodeError(
+            "a Protobuf message is read as a whole, and cannot be split while it is read", code="M219", place="body"
+        )
 
 
 def _declared_types(types: Iterable[Any]) -> Iterator[Any]:

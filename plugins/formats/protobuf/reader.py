@@ -51,7 +51,7 @@ def read_message(message_type: Any, body: bytes, start: int, reading: Reading) -
         message = message_factory.GetMessageClass(message_type).FromString(record)
     except ParseError:
         check_depth(message_type, body, start)
-        hint = '; for a record of a registry write framing = "registry"' if not start and body[:1] == b"\0" else ""
+        hint = '. For a record of a registry write framing = "registry"' if not start and body[:1] == b"\0" else ""
         raise DecodeError(f"the bytes are no Protobuf message {message_type.full_name}{hint}", offset=start) from None
     limit = reading.spare_values + len(record)
     if len(record) * _most_fields(message_type) > limit and _count_values(message, limit) > limit:
@@ -190,7 +190,11 @@ def _read_map(convert: Convert, entries: Any) -> dict[str, Any]:
 
 def _read_enum(names: dict[int, str], enum: str, is_strict: bool, number: int) -> str | int:
     if is_strict and number not in names:
-        raise _BadValue(f"{enum} has no value {number}: the sender has a newer schema (option unknown)", "M923")
+        raise _BadValue(
+            f"{enum} has no value {number}, so the sender seems to have a newer schema. "
+            "Update the schema, or set the option unknown to ignore",
+            "M923",
+        )
     return names.get(number, number)
 
 

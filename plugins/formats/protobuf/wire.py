@@ -74,13 +74,18 @@ class LossFinder:
                 break
             field = None if message_type is None else message_type.fields_by_number.get(number)
             if field is None and self._is_strict:
-                text = f"{message_type.full_name} has no field {number}: another type of message, or a newer schema"
-                raise DecodeError(f"{text} (byte {start}; option unknown)", code="M923", offset=start, place=place)
+                text = (
+                    f"{message_type.full_name} has no field {number} (byte {start}). "
+                    "The sender has another type of message, or a newer schema"
+                )
+                raise DecodeError(
+                    f'{text}. To drop such fields, write unknown = "ignore"', code="M923", offset=start, place=place
+                )
             at = self._check_value(field, wire_type, at, end, place if field is None else f"{place}.{field.name}")
             if field is not None and not field.is_repeated:
                 single = field.containing_oneof or field
                 if single in seen and self._refuses_twice():
-                    text = f"{single.name} comes twice: are these two messages in one body? (byte {start})"
+                    text = f"{single.name} comes twice (byte {start}). The body seems to hold two messages"
                     raise DecodeError(text, offset=start, place=place)
                 seen.add(single)
         self._depth -= 1

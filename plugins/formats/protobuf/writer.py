@@ -82,13 +82,13 @@ def _fill_fields(message: Any, tree: Mapping[Any, Any], place: str, depth: int, 
         field = fields.get(key) if isinstance(key, str) and key.isidentifier() else None
         if field is None:
             written = next((one.name for one in fields.values() if one.json_name == key), None)
-            hint = f"; its name is {written}" if written else ""
+            hint = f". In the schema its name is {written}" if written else ""
             raise EncodeError(f"the schema has no field {key!r:.40}{hint}", code="M228", place=place)
         here = f"{place}.{key}"
         if value is None and field.has_presence:
             continue
         if value is None:
-            text = "null would be read as 0 or as empty: leave the field out, or declare it optional"
+            text = "null would be read as 0 or as empty. Leave the field out, or declare it optional"
             raise EncodeError(text, code="M389", place=here)
         if field.containing_oneof is not None:
             other = message.WhichOneof(field.containing_oneof.name)
@@ -193,7 +193,12 @@ def _to_float(value: Any, place: str, *, is_single: bool) -> float:
     stored = to_single(number) if is_single else number
     shown = shortest_single(stored) if is_single else number
     if value not in (stored, shown, Decimal(repr(stored)), Decimal(repr(shown))):
-        raise EncodeError(f"it is no {'float' if is_single else 'double'}, only nearly", code="M226", place=place)
+        raise EncodeError(
+            f"a {'float' if is_single else 'double'} cannot hold this number exactly. "
+            "Round it, or give the field another type",
+            code="M226",
+            place=place,
+        )
     return number
 
 

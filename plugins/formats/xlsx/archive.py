@@ -172,9 +172,9 @@ def _check_signature(start: bytes) -> None:
     The error names the format that they seem to have.
     """
     if start.startswith(b"\xd0\xcf\x11\xe0"):
-        message = "this is an old Excel workbook (.xls), or one with a password: save it as .xlsx without a password"
+        message = "this is an old Excel workbook (.xls), or one with a password. Save it as .xlsx without a password"
     elif _OPEN_DOCUMENT in start:
-        message = "this is an OpenDocument file (.ods): save it as .xlsx"
+        message = "this is an OpenDocument file (.ods). Save it as .xlsx"
     elif start.startswith(b"PK"):
         return
     elif not start:
@@ -182,6 +182,6 @@ def _check_signature(start: bytes) -> None:
     else:
         refuse_other_format(start)
         is_markup = start.lstrip(b"\xef\xbb\xbf \t\r\n").startswith(b"<")
-        advice = "it is HTML or XML; save it as .xlsx" if is_markup else 'for delimited text write read = "csv"'
-        message = f"this is not a workbook: {advice}"
+        advice = "It is HTML or XML. Save it as .xlsx" if is_markup else 'For delimited text, write read = "csv"'
+        message = f"this is not a workbook. {advice}"
     raise DecodeError(message, code="M210", offset=0)

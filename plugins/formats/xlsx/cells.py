@@ -39,7 +39,7 @@ class Fault(Struct, frozen=True, forbid_unknown_fields=True):
     fault: str
 
 
-NOT_CALCULATED: Final = Fault("#N/A", "has a formula without a saved value; open the file in a spreadsheet and save it")
+NOT_CALCULATED: Final = Fault("#N/A", "has a formula without a saved value. Open the file in a spreadsheet and save it")
 NumberReader = Callable[[str], Any]
 
 
@@ -51,7 +51,7 @@ def read_number(text: str) -> int | Decimal | Fault:
         return int(text)
     number = float(text)
     if not abs(number) < 10**MAX_DIGITS:
-        fault = f"has a number of over {MAX_DIGITS} digits, whose last ones a spreadsheet loses; enter it as a text"
+        fault = f"has a number of over {MAX_DIGITS} digits, whose last ones a spreadsheet loses. Enter it as a text"
         return Fault(Decimal(text) if abs(number) < 1e300 else "#NUM!", fault)
     shown = Decimal(f"{number:.15g}")
     return int(shown) if shown == shown.to_integral_value() else shown
@@ -185,5 +185,5 @@ def convert(value: Any, kind: FieldType, mark: Mark, dates: Sequence[str] = ()) 
     try:
         text = typed_value(text, kind, dates=dates)
     except ValueError:
-        raise ValueError(f'"{text[:40]}" is not a date; enter it as a date, or as a text such as 2026-12-31') from None
+        raise ValueError(f'"{text[:40]}" is not a date. Enter it as a date, or as a text such as 2026-12-31') from None
     return text and TimeText(text)

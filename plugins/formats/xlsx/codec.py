@@ -187,25 +187,31 @@ class XlsxCodec:
     def _columns_of(self, rows: Sequence[Mapping[str, Any]], known: tuple[str, ...]) -> tuple[str, ...]:
         columns = self.columns or (tuple(rows[0]) if rows else known)
         if not columns:
-            message = "there are no rows to take the columns from; declare columns"
+            message = "there are no rows to take the columns from. List them in the option columns"
             raise EncodeError(message, code="M228", place="body.rows")
         for column in columns:
             if not isinstance(column, str) or not column.strip():
                 raise EncodeError(f"{column!r} is no name for a column", code="M224", place="body.rows[0]")
         if missing := [name for name in self._options.types if name not in columns]:
-            raise EncodeError(f'"{missing[0]}" is missing, which types names', code="M228", place="body.rows[0]")
+            raise EncodeError(f'"{missing[0]}" is named in types, but is no column', code="M228", place="body.rows[0]")
         return columns
 
     def _cells_of(self, row: Mapping[str, Any], columns: tuple[str, ...], number: int) -> list[Any]:
         place = f"body.rows[{number}]"
         if tuple(row) != columns:
             if unexpected := [key for key in row if key not in columns]:
-                declared = "declared columns" if self.columns else "columns of the first row; declare columns"
+                declared = (
+                    "declared columns"
+                    if self.columns
+                    else "columns of the first row. List all columns in the option columns"
+                )
                 raise EncodeError(f'"{unexpected[0]}" is not among the {declared}', code="M228", place=place)
             if not self.columns:
                 missing = [column for column in columns if column not in row]
                 if missing:
-                    message = f'"{missing[0]}" is missing, the first row has it; declare columns'
+                    message = (
+                        f'"{missing[0]}" is missing, but the first row has it. List all columns in the option columns'
+                    )
                     raise EncodeError(message, code="M228", place=place)
         cells = list(map(row.get, columns))
         if not any(map(is_filled, cells)):
@@ -228,7 +234,7 @@ def limited_rows(table: Table, max_size: int) -> Iterator[Row]:
     """Yields the rows of a table, and raises DecodeError when they need more than `max_size` in memory. Empty cells and
     repeated texts count too, although a file leaves them out.
     """
-    limit = f"over {max_size:,} bytes (option max_size); split it directly after the read"
+    limit = f"over {max_size:,} bytes (option max_size). Split it directly after the read"
     if table.size > max_size:
         raise DecodeError(f"the unpacked sheet has {limit}", code="M215")
     size = 0

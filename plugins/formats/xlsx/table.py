@@ -86,10 +86,13 @@ def read_names(header: Line) -> Names:
 def check_names(names: Names, line: int, options: Options) -> None:
     """Checks that the names are unique, and are those that the options declare."""
     if twice := [name for name, times in Counter(names.values()).items() if times > 1]:
-        advice = f"write {_advise_columns(names, ())}"
+        advice = f"Write {_advise_columns(names, ())}"
         if options.columns:
-            advice = f"columns has other names or another order; check what each numbered name means now, then {advice}"
-        raise DecodeError(f"the header names {_quote(twice)} twice (line {line}); {advice}", code="M211", line=line)
+            advice = (
+                "The option columns has other names or another order. Check what each numbered name means now. "
+                f"{advice}"
+            )
+        raise DecodeError(f"the header names {_quote(twice)} twice (line {line}). {advice}", code="M211", line=line)
     present = set(names.values())
     if options.columns and set(options.columns) != present:
         missing = [name for name in options.columns if name not in present]
@@ -112,14 +115,18 @@ def check_is_no_title(names: Names, line: int, below: Sequence[Line]) -> None:
     is_often = 2 * len(outside) > len(rows)
     unnamed = sorted(chain.from_iterable(outside))
     gap = f"column {cell_name(unnamed[0])} has values, but no name in the header (line {line})"
-    advice = f"name it there, or read with {_advise_columns(names, unnamed)}"
+    advice = f"Name it there, or read with {_advise_columns(names, unnamed)}"
     if is_header and (is_often or len(filled) >= 2 * len(names)):
         title = f"line {line} has {len(names)} of the {len(filled)} cells of line {number}: is it a title?"
         title += f' If the table begins there, write range = "{cell_name(filled[0], number)}"'
-        raise _error(f"{gap}; {advice}. But {title}" if len(names) > 1 else f"{title}; else {gap}; {advice}", line)
+        raise _error(f"{gap}. {advice}. But {title}" if len(names) > 1 else f"{title}. Otherwise {gap}. {advice}", line)
     if is_often and len(rows) > 1:
         is_beside = not min(names) < unnamed[0] < max(names)
-        raise _error(f"{gap}; {advice}" + ("; or give the cells of the table in range" if is_beside else ""), line)
+        raise _error(
+            f"{gap}. {advice}"
+            + (". If it is beside the table, give the cells of the table in range" if is_beside else ""),
+            line,
+        )
 
 
 def _advise_columns(names: Names, unnamed: Sequence[int]) -> str:
@@ -144,10 +151,10 @@ def check_is_no_row(header: Line, above: Line | None, has_rows: bool) -> None:
     line, cells = header
     if all(type(value) is str for value in cells.values()):
         return
-    hint = "if it is the header, list its names in columns"
+    hint = "If it is the header, list its names in columns"
     if above is not None and set(filled_columns(above[1])) >= set(filled_columns(cells)):
         message = f"line {above[0]} looks like the header, but range cuts it off: is the title missing?"
-        raise _error(f"{message} Line {line} would be lost as a row; {hint}", line)
+        raise _error(f"{message} Line {line} would be lost as a row. {hint}", line)
     if not has_rows:
         raise _error(f"there are no rows, and line {line} looks like one: is the header missing? {hint}", line)
 

@@ -71,7 +71,7 @@ def rewrite_table(
         last = max(lines, default=table.header_line)
         lines += range(last + 1, last + 1 + len(new) - len(old))
         if lines[-1] > parse_range(cells).last_row:
-            raise EncodeError(f"the range {cells} has no room for {len(new):,} rows; an admin can extend it")
+            raise EncodeError(f"the range {cells} has no room for {len(new):,} rows. An admin can extend it")
         xml = _SheetXml(b"".join(archive.chunks(file)).decode())
         for at, (column, name) in enumerate(table.names.items()):
             writer = _ColumnWriter(xml, column, mark or ".")
@@ -92,7 +92,7 @@ class _SheetXml:
     def __init__(self, text: str) -> None:
         found = _DATA.search(text)
         if found is None:
-            raise EncodeError("the sheet cannot be changed; open the workbook in a spreadsheet and save it")
+            raise EncodeError("the sheet cannot be changed. Open the workbook in a spreadsheet and save it")
         self.prefix = found[1]
         self._head = text[: found.start(2)]
         self._tail = text[found.end(2) :]
@@ -145,7 +145,7 @@ class _ColumnWriter:
         cell = self._sheet.cells.get(line, {}).get(self._column, _EMPTY)
         if _FORMULA.search(cell[1]):  # its saved value would be out of date
             message = f"the workbook has a formula in {cell_name(self._column, line)}, which only a spreadsheet updates"
-            raise EncodeError(f"{message}: change the file itself, or replace the table's formulas by their values")
+            raise EncodeError(f"{message}. Change the file itself, or replace the table's formulas by their values")
         return cell
 
     def _make_cell(self, text: str, style: str) -> _Cell:

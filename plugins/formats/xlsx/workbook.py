@@ -129,7 +129,7 @@ class Workbook:
             raise damaged("there are bytes behind its end")
         main = next((name for kind, name in archive.links_of("").values() if kind == "officeDocument"), "")
         if main.endswith(".bin"):
-            raise DecodeError("this is a binary workbook (.xlsb): save it as .xlsx", code="M210")
+            raise DecodeError("this is a binary workbook (.xlsb). Save it as .xlsx", code="M210")
         self._links = archive.links_of(main)
         self.sheets: list[Sheet] = []
         self.epoch = WINDOWS_EPOCH
@@ -137,7 +137,7 @@ class Workbook:
         if main:
             archive.visit(main, self._read_setting)
         if not self.sheets:
-            raise DecodeError("this is a ZIP file without a sheet, not a workbook: unpack it", code="M210")
+            raise DecodeError("this is a ZIP file without a sheet, not a workbook. Unpack it first", code="M210")
         self._files = dict(self._links.values())
         self.number_readers = self._read_styles()
         self.shared = SharedTexts(resources)
@@ -187,8 +187,8 @@ class Workbook:
             return found[0]
         names = ", ".join(f'"{sheet.name[:40]}"' for sheet in (found or self.sheets)[:20])
         if name:
-            raise DecodeError(f'there is no sheet "{name}"; the workbook has {names}', code="M891")
-        raise DecodeError(f"the workbook has the sheets {names}; name one with the option sheet", code="M891")
+            raise DecodeError(f'there is no sheet "{name}". The workbook has {names}', code="M891")
+        raise DecodeError(f"the workbook has the sheets {names}. Name one with the option sheet", code="M891")
 
     def _has_cells(self, sheet: Sheet) -> bool:
         return next(self._parse(sheet, _SheetParser(self, lambda number: "text")), None) is not None

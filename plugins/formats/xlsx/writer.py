@@ -91,7 +91,7 @@ class SheetWriter:
             self._write_text(line, at, str(value))
         elif isinstance(value, (Mapping, list, tuple)):
             kind = "an object" if isinstance(value, Mapping) else "a list"
-            raise EncodeError(f"the column holds {kind}; a cell holds one value", code="M227")
+            raise EncodeError(f"the column holds {kind}, but a cell holds one value", code="M227")
         else:
             raise EncodeError(f"a workbook has no form for {type(value).__name__}")
 
@@ -117,7 +117,7 @@ class SheetWriter:
             raise EncodeError(str(error), code="M226") from None
         whole = whole.lstrip("-")
         if len(whole) > MAX_DIGITS or len((whole + fraction).strip("0")) > MAX_DIGITS or len(fraction) > 300:
-            message = f'a cell keeps {MAX_DIGITS} digits of a number; round it, or give its column the type "text"'
+            message = f'a cell keeps {MAX_DIGITS} digits of a number. Round it, or give its column the type "text"'
             raise EncodeError(message, code="M892")
         return float(value) or 0.0, self._format(f"0.{'0' * min(len(fraction), 30)}".rstrip("."))
 
@@ -137,7 +137,7 @@ class SheetWriter:
             moment = moment.astimezone(self._zone)
         moment = moment.replace(tzinfo=None, microsecond=moment.microsecond // 1000 * 1000)
         if moment < _FIRST_DAY:
-            raise EncodeError('a cell holds no date before March 1900; give its column the type "text"', code="M892")
+            raise EncodeError('a cell holds no date before March 1900. Give its column the type "text"', code="M892")
         return (moment - _EPOCH) / _DAY
 
     def _format(self, code: str) -> Any:

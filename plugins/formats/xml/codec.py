@@ -154,7 +154,11 @@ class XmlCodec:
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields the elements at a path of names, for example `"Order.Lines.Line"`."""
         if not path:
-            raise DecodeError("a split of XML names a path, the body itself is one element", code="M219", place="body")
+            raise DecodeError(
+                "the body of XML is one element, and cannot be split. Give the split the path of the repeated element",
+                code="M219",
+                place="body",
+            )
         return self._open_stream(path).parts(chunks, self._options.max_attributes, int(self._options.max_size))
 
     def outers(

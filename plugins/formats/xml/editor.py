@@ -403,7 +403,7 @@ class Editor:
         if refused := sorted(lost.difference(self._form.lossy)):
             names = ", ".join(LOSSES[loss] for loss in refused)
             options = ", ".join(f'"{loss}"' for loss in refused)
-            message = f"the document came with {names}, which would be lost; write lossy = [{options}] to allow that"
+            message = f"the document came with {names}, which would be lost. Write lossy = [{options}] to allow that"
             raise EncodeError(message, code="M222", place="body")
 
     def _serialize(self, root: Element, memory: ParsedDocument, unedited: str = "", *, is_unchanged: bool) -> bytes:

@@ -51,9 +51,9 @@ def safe_chunks(chunks: Iterable[bytes], encoding: str | None, max_attributes: i
         tag = tracker.open_tag_after(chunk)
         text_bytes = text_bytes + len(chunk) if tracker.is_in_section or b"<" not in chunk else 0
         if text_bytes > max(max_text, USUAL_MAX_TEXT_BYTES):
-            raise DecodeError(f"a text of over {max_text} bytes (option max_size)", code="M215")
+            raise DecodeError(f"a text has over {max_text} bytes (option max_size)", code="M215")
         if len(tag) > MAX_TAG_BYTES:
-            raise DecodeError(f"a tag of over {MAX_TAG_BYTES // 1_000_000} MB", code="M215")
+            raise DecodeError(f"a tag has over {MAX_TAG_BYTES // 1_000_000} MB", code="M215")
         if tag.count(b"=") > max_attributes:
             check_attribute_count(tag + b">", max_attributes)
         yield chunk

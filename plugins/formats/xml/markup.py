@@ -30,7 +30,7 @@ def respell_markup(document: str, cdata: Sequence[str], *, has_long_form: bool) 
         piece = match[0]
         name = match["name"]
         if name and is_cdata:
-            message = f'"{open_names[-1]}" has elements, but cdata needs a string; convert them with toXml()'
+            message = f'"{open_names[-1]}" has elements, but cdata needs a string. Convert them with toXml()'
             raise EncodeError(message, code="M227", place=f"body.{'.'.join(open_names)}")
         if name and piece.endswith("/>"):
             piece = f"{piece[:-2]}></{name}>" if has_long_form else piece

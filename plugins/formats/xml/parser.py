@@ -208,7 +208,9 @@ def _detect_encoding(body: bytes, encoding: str | None) -> str:
     if encoding is not None:
         return encoding
     if found := next((name for name, start in _UTF16_STARTS.items() if body.startswith(start)), None):
-        raise DecodeError(f'{found} without a byte order mark; write encoding = "{found}"', code="M213", line=1)
+        raise DecodeError(
+            f'the document is {found} without a byte order mark. Write encoding = "{found}"', code="M213", line=1
+        )
     declared = _declared_encoding(body) or "utf-8"
     if declared.startswith(("utf-16", "utf-32")):
         raise _encoding_conflict("each character has one byte", "utf-8", declared)
@@ -223,7 +225,7 @@ def _check_bom(found: str, declared: str | None) -> str:
 
 
 def _encoding_conflict(reason: str, found: str, declared: str | None) -> DecodeError:
-    message = f'the document is {found} ({reason}), but {declared} is declared; write encoding = "{found}"'
+    message = f'the document is {found} ({reason}), but {declared} is declared. Write encoding = "{found}"'
     return DecodeError(message, code="M213", line=1)
 
 
@@ -246,10 +248,10 @@ def check_letters(body: bytes) -> None:
         for _ in as_declared([body], "utf-8"):  # raises for the encodings that it recognises
             pass
         line = body.count(b"\n", 0, error.start) + 1
-        hint = 'write encoding = "windows-1252"'
+        hint = 'Write encoding = "windows-1252"'
         if not body[: error.start].isascii():
-            hint = "other characters are: the document mixes two encodings"
-        raise DecodeError(f"line {line} is not utf-8; {hint}", code="M213", line=line, offset=error.start) from None
+            hint = "Earlier characters are utf-8, so the document mixes two encodings"
+        raise DecodeError(f"line {line} is not utf-8. {hint}", code="M213", line=line, offset=error.start) from None
 
 
 def has_text(text: str | None) -> bool:
@@ -313,7 +315,7 @@ def _only_newlines(match: re.Match[bytes]) -> bytes:
 
 def too_many_attributes(limit: int, line: int | None) -> DecodeError:
     """Returns the error for an element that exceeds the option `max_attributes`."""
-    message = f"an element of over {limit} attributes (line {line}, option max_attributes)"
+    message = f"an element has over {limit} attributes (line {line}, option max_attributes)"
     return DecodeError(message, code="M215", line=line)
 
 
@@ -323,7 +325,7 @@ def syntax_error(error: etree.XMLSyntaxError) -> DecodeError:
     line = error.lineno or 1
     parser_code: int = getattr(error, "code", 0)
     if "encoding" in message and parser_code in _BAD_CHARACTER_ERRORS:
-        message = f'line {line} is not utf-8; if the document is from Windows, write encoding = "windows-1252"'
+        message = f'line {line} is not utf-8. If the document is from Windows, write encoding = "windows-1252"'
         return DecodeError(message, code="M213", line=line)
     code = "M213" if parser_code in _BAD_CHARACTER_ERRORS else "M210"
     if parser_code == _LIMIT_ERROR:

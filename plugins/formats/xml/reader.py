@@ -214,7 +214,7 @@ class Reader:
             tree[TEXT_KEY] = self._read_whole_text(element)
             tree[MIXED_KEY] = True
         if NIL in tree:
-            raise self._error(element, "says xsi:nil and has content", "M293")
+            raise self._error(element, "the element says xsi:nil and has content", "M293")
         return tree
 
     def _read_whole_text(self, element: Element) -> str:
@@ -225,7 +225,7 @@ class Reader:
         text = "".join(_whole_text(element))
         self._text_budget -= len(text)
         if self._text_budget < 0:
-            message = 'texts and elements are nested too often within each other; write mode = "jsonml"'
+            message = 'texts and elements are nested too often within each other. Write mode = "jsonml"'
             raise self._error(element, message, "M215")
         return text
 
@@ -238,7 +238,7 @@ class Reader:
                 continue
             first_tag = tags.setdefault(key, child.tag)
             if first_tag != child.tag:
-                message = f'several elements are called "{key}" and differ only by namespace; write prefixes = true'
+                message = f'several elements are called "{key}" and differ only by namespace. Write prefixes = true'
                 raise self._error(element, message, "M211")
 
     def _read_attributes(self, element: Element, items: list[tuple[str, str]], node: PathNode | None) -> dict[str, Any]:
@@ -296,7 +296,7 @@ class Reader:
             del tree[attribute_keys(element, self.attributes)[TYPE_TAG]]
         if tree and NIL in tree:
             if value.strip(WHITESPACE):
-                raise self._error(element, "says xsi:nil and has content", "M293")
+                raise self._error(element, "the element says xsi:nil and has content", "M293")
             del tree[NIL]
             value = None
         elif node is not None and node.type is not None:

@@ -150,7 +150,7 @@ class SimpleReader:
         self.patterns.pop(root, None)
         log.error(
             "a learned XML shape has read a document of %d bytes differently from lxml, and is switched off. "
-            "lxml now reads all documents with that root; earlier ones may have been misread. This is a fault of esb",
+            "lxml now reads all documents with that root. Earlier ones may have been misread. This is a fault of esb",
             size,
         )
 

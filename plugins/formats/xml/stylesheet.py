@@ -134,7 +134,7 @@ class Xslt:
         if not message.changed:
             return message.raw
         if message.format != "xml" or message.codec is None:
-            raise MessageError('xslt: the body is not XML; add { write = "xml" } before it', code="M288", place="xslt")
+            raise MessageError('xslt: the body is not XML. Add { write = "xml" } before it', code="M288", place="xslt")
         written: bytes = message.codec.encode(message.body, message.memory)
         return written
 
@@ -142,7 +142,9 @@ class Xslt:
 def _parameter_text(name: str, value: Any) -> str:
     """Converts the value of a parameter to a string. Raises MessageError for a list or a map."""
     if isinstance(value, (list, dict)):
-        fault = f"xslt: params.{name} is a list or a map, and a parameter needs a string; use one item, or join"
+        fault = (
+            f"xslt: params.{name} is a list or a map, and a parameter needs a string. Use one item, or join the items"
+        )
         raise MessageError(fault, code="M261", place=f"params.{name}")
     if type(value) is bool:
         return "true" if value else "false"
@@ -229,7 +231,12 @@ def _compile_on_lxml(name: str, context: Context) -> Transform:
     try:
         return LxmlTransform(TransformPool(partial(_compile_copy, path, folder, cache(Path.read_bytes))))
     except (etree.XMLSyntaxError, etree.XSLTParseError) as error:
-        raise OptionError("stylesheet", f"no stylesheet: {error}", "XSLT 1.0 in XML", code="E234") from error
+        raise OptionError(
+            "stylesheet",
+            f"no stylesheet: {error}",
+            "correct the stylesheet, which must be XSLT 1.0 in XML",
+            code="E234",
+        ) from error
 
 
 def _compile_copy(path: Path, folder: Path, read: Callable[[Path], bytes]) -> Any:

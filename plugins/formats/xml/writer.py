@@ -152,19 +152,19 @@ class Writer:
         keys = list(tree) if isinstance(tree, Mapping) else []
         if root is not None and keys != [root]:
             if isinstance(tree, (list, tuple)):
-                message = f'a list has no names for its items; put it under one: {{"{root}": {{"item": [...]}}}}'
+                message = f'a list has no names for its items. Put it under one: {{"{root}": {{"item": [...]}}}}'
                 raise EncodeError(message, code="M223", place="body")
             return root, tree
         if not keys:
-            message = 'a document has one root; write root = "NAME", or a tree with one key'
+            message = 'a document has one root, but the body has no field to be that root. Write root = "NAME"'
             raise EncodeError(message, code="M223", place="body")
         if len(keys) > 1 or isinstance(tree[keys[0]], (list, tuple)) or str(keys[0]).startswith(("@", "#")):
             names = ", ".join(f'"{key}"' for key in keys[:8])
             message = (
-                f'a document has one root, but this one would have {names}; write root = "NAME" to put them under one'
+                f'a document has one root, but this one would have {names}. Write root = "NAME" to put them under one'
             )
             if len(keys) == 1:
-                message = f'a document has one root, but "{keys[0]}" is a list or no element; write root = "NAME"'
+                message = f'a document has one root, but "{keys[0]}" is a list or no element. Write root = "NAME"'
             raise EncodeError(message, code="M223", place="body")
         return keys[0], tree[keys[0]]
 
@@ -204,7 +204,7 @@ class Writer:
     def _write_null(self, out: list[str], name: str, inner_names: NewNames | OriginNames, place: str) -> None:
         """Writes null in the form of the option `nulls`. It has no default, because each form has another meaning."""
         if self._options.nulls is None:
-            message = 'null has no form of its own in XML; write nulls = "nil", "omit" or "empty"'
+            message = 'null has no form of its own in XML. Write nulls = "nil", "omit" or "empty"'
             raise EncodeError(message, code="M294", place=place)
         if self._options.nulls == "nil":
             prefix, declarations = inner_names.declare_prefix("xsi", XSI)
@@ -277,7 +277,7 @@ class Writer:
             names = ", ".join(f'"{key}"' for key, _ in children[:8])
             message = (
                 f"{place} is a text with elements in it ({names}), and a tree does not keep their positions. For the "
-                f'text alone take its "{TEXT_KEY}"; to keep all, read with mode = "jsonml"; to write the elements '
+                f'text alone take its "{TEXT_KEY}". To keep all, read with mode = "jsonml". To write the elements '
                 'behind the text, write lossy = ["mixed"]'
             )
             raise EncodeError(message, code="M222", place=place)
@@ -367,11 +367,11 @@ class Writer:
             if self._options.nulls == "omit":
                 return
             if self._options.nulls != "empty":
-                message = 'an attribute cannot be null; write nulls = "omit" or "empty"'
+                message = 'an attribute cannot be null. Write nulls = "omit" or "empty"'
                 raise EncodeError(message, code="M294", place=place)
             value = ""
         if isinstance(value, (Mapping, list, tuple)):
-            raise EncodeError("an attribute holds one value", code="M227", place=place)
+            raise EncodeError("an attribute holds one value, not a list or an object", code="M227", place=place)
         name, declarations = inner_names.attribute(key[1:], place)
         text = escape(self.format_value(value, place), place, SPECIAL_IN_ATTRIBUTE)
         out.append(f'{declarations} {name}="{text}"')

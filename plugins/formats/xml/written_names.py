@@ -160,8 +160,8 @@ class NewNames:
         if is_declared and key in self._valid.by_prefix.get(prefix, ()):
             return prefix, local
         if "xmlns" in (prefix, key):
-            hint = 'give the write step namespaces = { default = "urn:...", PREFIX = "urn:..." }'
-            raise EncodeError(f"{key[:60]!r} is no name for an element or attribute; {hint}", code="M224", place=place)
+            hint = 'Give the write step namespaces = { default = "urn:...", PREFIX = "urn:..." }'
+            raise EncodeError(f"{key[:60]!r} is no name for an element or attribute. {hint}", code="M224", place=place)
         if not _LOCAL_NAME.fullmatch(local) or (colon and not _LOCAL_NAME.fullmatch(prefix)):
             raise EncodeError(f"{key[:60]!r} is no name for an element or attribute", code="M224", place=place)
         if not is_declared:

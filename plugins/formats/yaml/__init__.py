@@ -80,7 +80,9 @@ class YamlCodec:
             return Decoded({"rows": [tree for _, tree in documents]})
         if len(documents) != 1:
             reader.line = documents[1][0] if documents else 1
-            reader.refuse("several documents (option many)" if documents else "no document")
+            reader.refuse(
+                "there are several documents, which need many = true" if documents else "there is no document"
+            )
         return Decoded(documents[0][1])
 
     def decode_part(self, raw: bytes, /) -> Decoded:
@@ -95,7 +97,7 @@ class YamlCodec:
         if self._options.many and isinstance(tree, dict) and list(tree) == ["rows"]:
             trees = tree["rows"]
             if not isinstance(trees, list):
-                raise EncodeError("many documents are written from a list of them", place="body.rows")
+                raise EncodeError("with many = true, rows must be a list of documents", place="body.rows")
         return (
             self._write_documents([spell_tree(item, self._format_leaf, self._options.depth) for item in trees])
             if trees
@@ -174,7 +176,7 @@ class YamlCodec:
                 owner[key] = reader.read_value(reader.next_event(), f"{place}.{key}", self._options.depth)
         reader.next_event()
         if reader.start_document():
-            reader.refuse('several documents; write many = true and split = "rows"')
+            reader.refuse('there are several documents. Write many = true and split = "rows"')
 
 
 def read_file(content: bytes) -> Any:

@@ -44,7 +44,7 @@ def resolve_scalar(text: str) -> Any:
     for pattern, convert in _NUMBERS:
         if pattern.fullmatch(text):
             if len(text) > 1000:
-                raise ValueError("a number of over 1000 characters")
+                raise ValueError("a number has over 1000 characters")
             value = convert(text)
             return Decimal(value) if isinstance(value, int) and abs(value) > _MAX_INT64 else value
     return text
@@ -53,9 +53,9 @@ def resolve_scalar(text: str) -> Any:
 def _advise(error: Any) -> str:
     """Returns advice for a syntax error whose usual cause the parser does not name, or ""."""
     if "cannot start any token" in str(error.problem):
-        return "; indent with spaces, not with a tab, and put quotes around a string that begins with @, ` or %"
+        return ". Indent with spaces, not with a tab, and put quotes around a string that begins with @, ` or %"
     if "mapping values are not allowed" in str(error.problem):
-        return '; put quotes around a string that contains ": ", or correct the indentation'
+        return '. Put quotes around a string that contains ": ", or correct the indentation'
     return ""
 
 
@@ -99,7 +99,7 @@ class Reader:
         self._value_count = 0
         event = next(self._events)
         if isinstance(event, yaml.DocumentStartEvent) and event.tags:
-            self.refuse("a %TAG: tags are not read", "M385")
+            self.refuse("the document has a %TAG, but tags are not read", "M385")
         return isinstance(event, yaml.DocumentStartEvent)
 
     def read_document(self) -> Any:
@@ -128,7 +128,7 @@ class Reader:
         if isinstance(event, yaml.AliasEvent):
             return self._read_alias(event.anchor, place)
         if event.tag is not None:
-            self.refuse(f"the tag {event.tag[:40]}: tags are not read", "M385", place)
+            self.refuse(f"a value has the tag {event.tag[:40]}, but tags are not read", "M385", place)
         before = self._value_count
         self._value_count += 1
         if isinstance(event, yaml.ScalarEvent):
@@ -145,11 +145,11 @@ class Reader:
 
     def _read_alias(self, name: str, place: str) -> Any:
         if name not in self._anchors:
-            self.refuse(f"*{name[:40]} means nothing that is complete before it", "M386", place)
+            self.refuse(f"the alias *{name[:40]} refers to no anchor whose value ends before it", "M386", place)
         value, size = self._anchors[name]
         self._value_count += size
         if self._value_count > MAX_ALIAS_VALUES:
-            self.refuse(f"aliases that stand for over {MAX_ALIAS_VALUES} values", "M386", place)
+            self.refuse(f"the aliases stand for over {MAX_ALIAS_VALUES} values", "M386", place)
         return value
 
     def _read_scalar(self, event: Any, place: str) -> Any:
@@ -185,8 +185,10 @@ class Reader:
         if isinstance(event, yaml.MappingEndEvent):
             return None
         if not isinstance(event, yaml.ScalarEvent) or event.tag is not None or event.anchor is not None:
-            self.refuse("a name that is not a plain string", "M224", place)
+            self.refuse("a key is not a plain string", "M224", place)
         if event.value == "<<" and event.implicit[0]:
-            self.refuse("<< merges maps for some readers and is a name for others", "M386", place)
+            self.refuse(
+                "the key << is refused, because it merges maps for some readers and is a name for others", "M386", place
+            )
         name: str = event.value
         return name

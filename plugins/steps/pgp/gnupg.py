@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from esb import ProcessClock, one_line, temporary_folder
 
-HINT: Final = "install GnuPG 2.2 or newer; in Debian: apt-get install gpg gpg-agent"
+HINT: Final = "install GnuPG 2.2 or newer (in Debian: apt-get install gpg gpg-agent)"
 SHORT_TIMEOUT_S: Final = 60.0
 """Time limit of a call that processes no body."""
 MAX_REPORT_BYTES: Final = 1_000_000
@@ -85,7 +85,7 @@ class Home:
 
     def __init__(self) -> None:
         if not is_installed():
-            raise GpgFault(f"the program gpg is not in PATH; {HINT}")
+            raise GpgFault(f"the program gpg is not in PATH. Hint: {HINT}")
         # The agent's sockets lie in the home, and their paths leave no room for a prefix.
         self.folder = Path(tempfile.mkdtemp(prefix="", dir=temporary_folder(for_socket=True)))
         self._environment = {"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C", "GNUPGHOME": str(self.folder)}

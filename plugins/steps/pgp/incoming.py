@@ -23,7 +23,7 @@ MAX_STREAMED_BYTES: Final = Size(10_000_000_000)
 """The default of `max_size` for a content that a split reads in pieces."""
 CHUNK_BYTES: Final = 262_144
 _BINARY_MODE: Final = "62"
-_NO_SPACE: Final = "the folder for temporary files is full; make room, or set TMPDIR"
+_NO_SPACE: Final = "the folder for temporary files is full. Make room, or set TMPDIR"
 
 
 class Unwrap:
@@ -79,7 +79,7 @@ class Unwrap:
                 arguments.insert(0, "--no-autostart")
             report = keys.home.run(arguments, source, content, keys.passphrase, seconds)
             if report.exceeds_limit or os.fstat(content.fileno()).st_size > max_size:
-                text = f"the content of the OpenPGP body is larger than {max_size}; raise max_size of the step"
+                text = f"the content of the OpenPGP body is larger than {max_size}. Raise max_size of the step"
                 raise MessageError(text, code="M860", place="body")
             if report.lacks_space:
                 raise GpgFault(_NO_SPACE)
@@ -107,19 +107,23 @@ class Unwrap:
             raise verdict.unreadable("it has binary data outside of the armored message")
         if self._drops_unsigned:
             return
-        hint = "drop_unsigned = true drops that"
+        hint = "To accept the body without that part, write drop_unsigned = true"
         if armor.lost_blanks:
-            raise verdict.unreadable(f"line {armor.lost_blanks} ends with white space, which is not signed; {hint}")
+            raise verdict.unreadable(f"line {armor.lost_blanks} ends with white space, which is not signed. {hint}")
         if armor.text_around:
             if self._context.config_format.applies("text around armor"):
-                raise verdict.unreadable(f"line {armor.text_around} is outside of the OpenPGP message; {hint}")
+                raise verdict.unreadable(f"line {armor.text_around} is outside of the OpenPGP message. {hint}")
             self._context.config_format.note("text around armor", self._context.name)
 
     def _check(self, report: Report, keys: Imported) -> None:
         if "decrypt" in self._secrets:
             verdict.check_decrypted(report, self._secrets["decrypt"])
         elif report.lines("ENC_TO", "BEGIN_DECRYPTION"):
-            raise MessageError("the body is encrypted; it needs pgp_decrypt", code="M860", place="body")
+            raise MessageError(
+                "the body is encrypted, and pgp_verify cannot read it. Use the step pgp_decrypt",
+                code="M860",
+                place="body",
+            )
         else:
             verdict.check_whole(report)
         if "verify" in self._secrets:

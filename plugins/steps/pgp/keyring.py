@@ -195,7 +195,7 @@ def _import_keys(home: Home, use: KeyUse, text: str) -> list[Key]:
     show = ["--no-autostart", "--trust-model=pgp", "--with-colons", "--show-keys"]
     keys = read_listing(home.run_on_text(show, text + "\n")[1])
     if not keys or any(key.is_private != is_private for key in keys):
-        raise GpgFault(f"{use.secret} is not a {kind} key; it needs the output of gpg --armor {export}")
+        raise GpgFault(f"{use.secret} is not a {kind} key. Put the output of gpg --armor {export} into the secret")
     report, _ = home.run_on_text(["--import"] if is_private else ["--no-autostart", "--import"], text + "\n")
     if {line[-1] for line in report.lines("IMPORT_OK")} != {key.fingerprint for key in keys}:
         raise GpgFault(f"the key in {use.secret} cannot be imported: {report.error}")

@@ -80,7 +80,7 @@ def key_uses(options: StepOptions) -> list[KeyUse]:
 def check_options(options: StepOptions) -> None:
     """Raises OptionError for options of an OpenPGP step that are missing or do not fit together."""
     if isinstance(options, DecryptOptions) and options.signed_by is None and not options.unsigned:
-        hint = 'write signed_by = "secret:NAME" with the public key of the sender, or unsigned = '
+        hint = 'write signed_by = "secret:NAME" with the public key of the sender, or else unsigned = true'
         raise OptionError("key", "signed_by is missing: anybody can encrypt a file for your key", hint)
     if isinstance(options, DecryptOptions) and options.signed_by is not None and options.unsigned:
         raise OptionError("unsigned", "unsigned = true checks no signature, and signed_by needs one", "remove one")

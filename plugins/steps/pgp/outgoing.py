@@ -60,7 +60,7 @@ class Wrap:
         return "application/pgp-encrypted" if "encrypt" in self._secrets else "application/octet-stream"
 
     def explain_result(self, message: Message) -> str:
-        return f"{self._describe()}; shown without that"
+        return f"{self._describe()}. This preview shows the body without that step"
 
     def _describe(self) -> str:
         verbs = {"encrypt": "encrypted for", "sign": "signed by"}
@@ -95,7 +95,7 @@ class Wrap:
         keywords: dict[Role, str] = {"encrypt": "INV_RECP", "sign": "INV_SGNR"}
         for role, secret in self._secrets.items():
             if report.lines(keywords[role]):
-                return GpgFault(f"the key in {secret} has ended, is revoked, or cannot {role}; replace it")
+                return GpgFault(f"the key in {secret} has ended, is revoked, or cannot {role}. Replace it")
         verdict.check_passphrase(report, self._secrets.get("sign", ""))
         return GpgFault(f"gpg ended with {report.code}: {report.error}")
 
@@ -111,5 +111,5 @@ def _check_clear_text(content: bytes) -> None:
             fault = "ends with white space"
         else:
             continue
-        text = f"the body cannot be signed in the clear: line {number} {fault}; write detached = true in place of clear"
+        text = f"the body cannot be signed in the clear: line {number} {fault}. Write detached = true in place of clear"
         raise MessageError(text, code="M592", place="body")

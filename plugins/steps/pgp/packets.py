@@ -30,7 +30,7 @@ _CHUNK_BYTES: Final = 262_144
 _TO_THE_END: Final = 1 << 62
 _LONE_CR: Final = re.compile(rb"\r[^\r\n]")
 
-SEVERAL: Final = "it has several OpenPGP messages; each must be a file of its own"
+SEVERAL: Final = "it has several OpenPGP messages. Each must be sent as a file of its own"
 BYTES_BEHIND: Final = "it has bytes behind the end of the OpenPGP message"
 
 
@@ -87,7 +87,7 @@ def _check_line_ends(literal: IO[bytes]) -> None:
     last = b""
     for chunk in _chunks(literal):
         if _LONE_CR.search(last + chunk):
-            raise LeftOut("it is in text mode, which drops its line ends (CR); have it sent in binary mode")
+            raise LeftOut("it is in text mode, which drops its line ends (CR). Ask the sender to use binary mode")
         last = chunk[-1:]
 
 

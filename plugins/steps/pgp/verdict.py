@@ -18,7 +18,7 @@ _DAMAGE: Final = ("NODATA", "UNEXPECTED", "BADARMOR", "BADMDC", "DECRYPTION_FAIL
 _REFUSED_SIGNATURES: Final = {
     "BADSIG": "the signature by the key {} does not fit the content",
     "REVKEYSIG": "it is signed by the key {}, which is revoked",
-    "EXPKEYSIG": "it is signed by the key {}, which has ended; get the sender's new key",
+    "EXPKEYSIG": "it is signed by the key {}, which has ended. Get the sender's new key",
     "EXPSIG": "the signature by the key {} has ended",
 }
 
@@ -41,11 +41,11 @@ def check_decrypted(report: Report, secret: str) -> None:
         if receivers:
             raise unreadable(f"it is encrypted for the key {', '.join(receivers[:5])}, not for {secret}")
         if "PLAINTEXT" in keywords or "NEED_PASSPHRASE_SYM" in keywords:
-            raise unreadable("it is not encrypted for a key; a body that is only signed needs pgp_verify")
+            raise unreadable("it is not encrypted for a key. A body that is only signed needs pgp_verify")
     elif any(line[:1] == ["nomdc_with_legacy_cipher"] for line in report.lines("ERROR")) or any(
         line[:1] == ["0"] and line[2:3] in ([], ["0"]) for line in report.lines("DECRYPTION_INFO")
     ):
-        raise unreadable("it has no integrity protection; ask the sender to switch on MDC")
+        raise unreadable("it has no integrity protection. Ask the sender to switch on MDC")
     check_whole(report)
     if [word for word in keywords if word in ("BEGIN_DECRYPTION", "PLAINTEXT", "DECRYPTION_OKAY")] != [
         "BEGIN_DECRYPTION",
@@ -93,7 +93,7 @@ def check_signed(report: Report, fingerprints: Collection[str], secret: str) -> 
         raise untrusted(f"its signature cannot be checked: {report.error}")
     if others:
         raise untrusted(f"it is signed by the key {', '.join(others[:5])}, not by {secret}")
-    raise untrusted(f"it is not signed; it needs a signature by {secret}")
+    raise untrusted(f"it is not signed, but needs a signature by {secret}")
 
 
 def unreadable(reason: str) -> MessageError:

@@ -61,7 +61,10 @@ def replace_values(
     except MessageError as error:
         raise MessageError(f"{path.text} {error}", code=error.code, place=path.text) from None
     if rules.drop is not None and _count(body) - _count(rules.without(body, path)) != walk.replaced:
-        text = f"{path.text} is a path of its format that this step cannot follow; name the field after a map"
+        text = (
+            f"{path.text} is a path of its format that this step cannot follow. "
+            "Copy the value to a plain field with a map, and name that field"
+        )
         raise MessageError(text, code="M682", place=path.text)
     if any(name not in listed_names for name in walk.similar_names):
         meaning = f"{path.text} does not match a field whose name differs in upper and lower case, so its value stays"
@@ -119,7 +122,10 @@ class _Walk:
         name = str(key)
         is_mixed = name.startswith("#") and name != "#text" if self._rules.xml else False
         if is_mixed or (self._rules.numbered and not name.isdigit()):
-            raise MessageError("has more than values, such as markup or a whole segment; name its fields", code="M682")
+            raise MessageError(
+                "has more than values, such as markup or a whole segment. Name its single fields in the step",
+                code="M682",
+            )
         return self._rules.xml and name.startswith(_XML_STRUCTURE)
 
 
@@ -179,7 +185,7 @@ class ReplaceFields:
 
     def _edit(self, message: Message) -> tuple[Any, list[TreePath]]:
         if type(message.body) is bytes:
-            text = f"{self._name}: the body has not been read; add a read before it"
+            text = f"{self._name}: the body has not been read. Add a read before it"
             raise MessageError(text, code="M280", place=self._paths[0].text)
         keys = self._read_keys()
         body = message.body

@@ -89,7 +89,7 @@ def _check(options: TemplateOptions) -> None:
         raise OptionError("format", "template needs either text or file", 'write file = "maps/letter.txt"', code="E822")
     parts = PurePosixPath(options.file or _FOLDER).parts
     if _FOLDER not in parts or ".." in parts[parts.index(_FOLDER) :]:
-        hint = "move it there: only then it belongs to a version of the configuration"
+        hint = "move it there, so that it is stored with each version of the configuration"
         raise OptionError("file", f"the file is not in the folder {_FOLDER}", hint, code="E822")
     if options.format == "json" and options.encoding != "utf-8":
         raise OptionError("encoding", "JSON is always UTF-8", "leave it out", code="E822")

@@ -150,7 +150,7 @@ async def test_older_versions_are_taken_and_become_the_newest(caplog: pytest.Log
         assert [json.loads(body) for body in bus.targets["erp"].bodies] == [
             {"id": 3, "lines": []}, {"id": 2, "lines": [2]}, {"id": 1, "lines": [1]}, {"id": 1, "lines": [1]}
         ]  # fmt: skip
-        assert caplog.text.count("still sends order@1, taken until 2999-12-31") == 1
+        assert caplog.text.count("still sends order@1, which is accepted only until 2999-12-31") == 1
         with pytest.raises(Invalid, match=r"breaks contract order@2: body.id: is missing") as refused:
             await bus.send("r", "{}")
         assert refused.value.errors[0].place == "body.id"

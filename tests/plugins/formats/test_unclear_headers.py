@@ -174,7 +174,7 @@ def test_the_editor_offers_no_fields_from_a_second_header_on(line):
 
 
 def test_the_refusal_names_a_missing_column_that_may_be_the_nameless_one():
-    with pytest.raises(DecodeError, match='it lacks "qty", which the route reads'):
+    with pytest.raises(DecodeError, match='The header lacks "qty", which the route reads'):
         csv_codec().with_columns(USED).decode(b"id,,net\nA,1,2\n")
 
 

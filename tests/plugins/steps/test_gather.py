@@ -73,7 +73,7 @@ def test_bodies_become_a_list_or_one_object_or_the_last_of_them() -> None:
 
 
 def test_a_message_that_cannot_be_gathered_is_refused_with_the_reason() -> None:
-    with pytest.raises(MessageError, match="the body has not been read; add a read before it"):
+    with pytest.raises(MessageError, match="the body has not been read. Add a read before it"):
         gather().fold(None, message().with_(body=b"x"), 0.0)
     with pytest.raises(MessageError, match="only bodies with fields"):
         gather(into="merge").fold(None, message().with_(body=[1]), 0.0)

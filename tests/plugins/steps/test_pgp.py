@@ -164,7 +164,7 @@ async def test_a_body_that_is_only_signed_is_verified_and_only_its_signed_text_p
         assert await outcome(bus, b"0,before\n" + clear + b"3,after\n") == [ROWS]
         assert "does not fit the content" in await outcome(bus, clear.replace(b"2,Jo", b"2,Al"))
         assert "it is not signed" in await outcome(bus, peer.run("--store", given=ROWS).stdout)
-        assert "it needs pgp_decrypt" in await outcome(bus, peer.wrap(ROWS))
+        assert "Use the step pgp_decrypt" in await outcome(bus, peer.wrap(ROWS))
 
 
 async def test_a_file_that_was_signed_first_and_encrypted_afterwards_is_split_behind_both_steps(peer: GnuPG) -> None:
@@ -219,7 +219,7 @@ async def test_a_content_over_max_size_is_refused(peer: GnuPG) -> None:
     async with running(peer, DECRYPT.replace(" }", ', max_size = "100kB" }')) as bus:
         assert await outcome(bus, peer.wrap(bytes(100_000))) == [bytes(100_000)]
         for size in (100_001, 3_000_000):
-            assert "larger than 100kB; raise max_size" in await outcome(bus, peer.wrap(bytes(size)))
+            assert "larger than 100kB. Raise max_size" in await outcome(bus, peer.wrap(bytes(size)))
     async with running(peer, VERIFY.replace(" }", ', max_size = "1kB" }')) as bus:
         assert "larger than 1kB" in await outcome(bus, peer.wrap(bytes(1001), to=""))
 

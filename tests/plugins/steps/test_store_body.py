@@ -87,7 +87,7 @@ async def test_only_a_holder_of_the_reference_can_load_the_body(guess: str) -> N
         asked = await bus.send("back", json.dumps({"document": text}))
         await bus.settled()
         state, reason = await fate(bus, asked.id)
-        assert (state, reason.endswith("is not kept here, or no longer")) == ("quarantined", True)
+        assert (state, reason.endswith("is not in the store of this bus")) == ("quarantined", True)
 
 
 @pytest.mark.slow
@@ -105,7 +105,7 @@ async def test_an_expired_body_is_reported_as_gone_r10() -> None:
         await bus.bus.store.maintenance.run(retention_by_name(bus.bus.config))
         asked = await bus.send("back", json.dumps({"document": reference}))
         await bus.settled()
-        assert (await fate(bus, asked.id))[1].endswith("is not kept here, or no longer")
+        assert (await fate(bus, asked.id))[1].endswith("is not in the store of this bus")
 
 
 async def test_a_target_that_is_asked_gets_a_valid_reference() -> None:

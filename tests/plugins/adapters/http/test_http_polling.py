@@ -170,7 +170,7 @@ async def test_a_parameter_that_counts_items_is_reported(tmp_path: Path) -> None
         config = CONFIG.format(url=f"http://127.0.0.1:{there.port}/orders?limit=4", more=more)
         async with file_bus(tmp_path, config) as bus:
             healths = bus.services.healths
-            await until(lambda: 'write step = "items"' in getattr(healths.get("route.orders"), "reason", ""))
+            await until(lambda: 'Write step = "items"' in getattr(healths.get("route.orders"), "reason", ""))
     assert got(tmp_path) == [1, 2, 3, 4]
 
 

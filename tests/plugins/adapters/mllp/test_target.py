@@ -73,7 +73,7 @@ async def test_an_answer_in_a_wrong_frame_counts_with_its_code(spoil: Callable[[
 @pytest.mark.parametrize(
     ("answer", "words"),
     [
-        (ack("AA", ""), "skipped AA with an empty MSA-2; for such a receiver write match_id = false"),
+        (ack("AA", ""), "skipped AA with an empty MSA-2. For such a receiver write match_id = false"),
         (ack("AA", "77"), 'skipped AA with another MSA-2, "77"'),
         (ack("AA")[:-2], 'an incomplete answer came: "MSH|'),
         (b"\x06", 'bytes outside of a frame came: "\\x06"'),

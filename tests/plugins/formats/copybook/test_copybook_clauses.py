@@ -126,7 +126,7 @@ def test_a_line_of_another_length_is_rejected_alone(tmp_path: Path, size: int) -
 
 
 def test_line_ends_do_not_move_the_fields(tmp_path: Path) -> None:
-    with pytest.raises(DecodeError, match='write ends = "line"'):
+    with pytest.raises(DecodeError, match='Write ends = "line"'):
         codec_of(tmp_path, "05 A PIC XX.").decode(b"ab\ncd\n")
     with pytest.raises(EncodeError, match="line break"):
         codec_of(tmp_path, "05 A PIC XXX.", ends="line").encode({"A": "a\nb"})

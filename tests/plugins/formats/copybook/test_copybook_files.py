@@ -45,7 +45,7 @@ def test_a_record_that_is_cut_off_is_still_an_error(tmp_path: Path) -> None:
 
 
 def test_a_euro_is_no_invisible_character(tmp_path: Path) -> None:
-    with pytest.raises(DecodeError, match='write for example encoding = "windows-1252"') as caught:
+    with pytest.raises(DecodeError, match='Write for example encoding = "windows-1252"') as caught:
         read(tmp_path, b"5 \x80  01", encoding="iso-8859-15")
     assert (caught.value.code, caught.value.place) == ("M213", "body.NAME")
     assert read(tmp_path, b"5 \x80  01", encoding="windows-1252") == [{"NAME": "5 €", "NO": 1}]

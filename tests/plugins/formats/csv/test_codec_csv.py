@@ -155,7 +155,7 @@ def test_a_fault_is_refused_with_its_line(body: bytes, code: str, line: int) -> 
 
 
 def test_a_header_read_with_the_wrong_delimiter_names_the_right_one() -> None:
-    with pytest.raises(DecodeError, match='write delimiter = ";"'):
+    with pytest.raises(DecodeError, match='Write delimiter = ";"'):
         csv_codec().decode(b"id;total\n1;50\n")
     assert csv_codec(delimiter=";").decode(b"id\n1,50\n").tree == {"rows": [{"id": "1,50"}]}
     tree = {"rows": [{"id;total": "1"}]}

@@ -37,5 +37,5 @@ def test_booleans_written_in_the_words_of_the_file_are_read_again() -> None:
 
 
 def test_another_word_is_an_error_that_names_the_options() -> None:
-    with pytest.raises(DecodeError, match='"ja" is not true or false; write true = "ja"'):
+    with pytest.raises(DecodeError, match='"ja" is not true or false. Write true = "ja"'):
         read(["ja"])

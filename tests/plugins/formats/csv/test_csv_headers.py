@@ -120,7 +120,7 @@ def test_the_options_for_columns_of_one_name_can_be_pasted(header: str, options:
     body = f"{header}\n1,2,3\n".encode()
     with pytest.raises(DecodeError) as caught:
         csv_codec(**options).decode(body)
-    advised = tomllib.loads(f"a = {{ {str(caught.value).rpartition('; write ')[2]} }}")["a"]
+    advised = tomllib.loads(f"a = {{ {str(caught.value).rpartition('. Write ')[2]} }}")["a"]
     assert csv_codec(**{**options, **advised}).decode(body).tree == {"rows": [dict(zip(names, "123", strict=True))]}
 
 
@@ -146,7 +146,7 @@ def test_a_title_is_named_also_when_columns_have_types() -> None:
 @pytest.mark.parametrize("header", ["a,b,a", "a,b,a,"])
 def test_the_advised_options_read_rows_with_one_more_cell_than_a_header_that_repeats_a_name(header: str) -> None:
     body = f"{header}\n1,2,3,\n5,6,7,8\n".encode()
-    with pytest.raises(DecodeError, match="the rows have one more cell") as caught:
+    with pytest.raises(DecodeError, match="The rows have one more cell") as caught:
         csv_codec().decode(body)
     advised = tomllib.loads(f"options = {{ {str(caught.value).rpartition('write ')[2]} }}")["options"]
     assert csv_codec(**advised).decode(body).tree["rows"][1] == {"a_1": "5", "b": "6", "a_2": "7", "column_4": "8"}

@@ -72,7 +72,9 @@ def test_a_control_total_adds_numbers_with_thousands() -> None:
 
 
 def test_a_control_total_names_the_cell_that_is_no_number() -> None:
-    with pytest.raises(DecodeError, match="found 234.50; line 2 is not in it: .*amount.*'many'") as caught:
+    with pytest.raises(
+        DecodeError, match="found 234.50. The invalid line 2 is not in the sum: .*amount.*'many'"
+    ) as caught:
         list(codec_with_total(Decimal("1234.50")).parts([b"id,amount\n1,many\n2,234.50\nSUM,1234.50\n"], "rows"))
     assert caught.value.code == "M291"
 

@@ -58,13 +58,16 @@ def test_a_value_in_a_column_without_a_name_is_never_dropped() -> None:
 @pytest.mark.parametrize(
     ("text", "output"),
     [
-        ("Orders of May,,\n\nid,name,total\n1,Bolt,2\n", "is it a title?.*skip_first = 1"),
-        ("Orders of May\nid,name,total\n1,Bolt,2\n", "names in that line\\? then write skip_first = 1"),
-        ("Orders\nof May\n\nid,name\n1,Bolt\n2,Press\n", "names in that line\\? then write skip_first = 3"),
-        ("```csv\nid,name\n1,Bolt\n```\n", "names in that line\\? then write skip_first = 1"),
-        ("sep=;\nid\n1\n", 'write delimiter = ";"'),
-        ('id,name\n1, "Bolt, long"\n', 'there is a space before a quote on line 2; write spaces = "skip"'),
-        ('id,name\n1, "Bolt"\n', 'there is a space before a quote on line 2; write spaces = "skip"'),
+        ("Orders of May,,\n\nid,name,total\n1,Bolt,2\n", "If that line is a title, write skip_first = 1"),
+        ("Orders of May\nid,name,total\n1,Bolt,2\n", "that line has the names of the columns, write skip_first = 1"),
+        (
+            "Orders\nof May\n\nid,name\n1,Bolt\n2,Press\n",
+            "that line has the names of the columns, write skip_first = 3",
+        ),
+        ("```csv\nid,name\n1,Bolt\n```\n", "that line has the names of the columns, write skip_first = 1"),
+        ("sep=;\nid\n1\n", 'Write delimiter = ";"'),
+        ('id,name\n1, "Bolt, long"\n', 'there is a space before a quote on line 2. Hint: write spaces = "skip"'),
+        ('id,name\n1, "Bolt"\n', 'there is a space before a quote on line 2. Hint: write spaces = "skip"'),
     ],
 )
 def test_a_file_that_would_be_misread_is_refused_with_the_option_to_write(text: str, output: str) -> None:
@@ -110,7 +113,7 @@ def test_typed_columns_are_read_with_the_decimal_mark_of_the_file(body: str) -> 
         ),
         ("1;1200;5,000;true", 'line 2: price "5,000" is not a number such as 12.50; write decimal = "," or "."'),
         ("1;1.5;5;true", 'line 2: qty "1.5" is not an integer'),
-        ("1;1;5;maybe", 'line 2: new "maybe" is not true or false; write true = "maybe" if it means true'),
+        ("1;1;5;maybe", 'line 2: new "maybe" is not true or false. Write true = "maybe" if it means true'),
     ],
 )
 def test_a_cell_that_is_not_of_its_type_is_bad_with_its_line(row: str, output: str) -> None:

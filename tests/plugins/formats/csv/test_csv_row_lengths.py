@@ -44,7 +44,7 @@ def test_missing_cells_are_an_error_that_names_the_option() -> None:
 
 @pytest.mark.parametrize("short", ["pad", "error"])
 def test_a_last_row_without_a_line_end_is_never_filled_up(short: str) -> None:
-    with pytest.raises(DecodeError, match=r"line 2 has 2 cells, but there are 3 columns; the file may be cut off$"):
+    with pytest.raises(DecodeError, match=r"line 2 has 2 cells, but there are 3 columns\. The file may be cut off$"):
         csv_codec(short=short).decode(b"no,name,remark\n2,Nu")
 
 

@@ -51,7 +51,7 @@ def test_wrong_quotes_behind_a_space_of_the_header_are_named(header: str) -> Non
 @pytest.mark.parametrize("line", [' "A","b"', '\t"A","b"', '"A",\t"b"', '"A",  "b"', '"A",\xa0"b"', '"A",\t "b"'])
 def test_white_space_before_a_quote_is_refused_in_each_column_and_line(line: str, before: int) -> None:
     lines = [*(f"x{number},y,z" for number in range(before)), f"{line},c", "1,2,3"]
-    with pytest.raises(DecodeError, match=f"before a quote on line {before + 1};"):
+    with pytest.raises(DecodeError, match=f"before a quote on line {before + 1}[.]"):
         csv_codec().decode("\n".join(lines).encode())
 
 

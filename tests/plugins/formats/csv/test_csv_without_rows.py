@@ -42,7 +42,7 @@ async def test_the_header_that_was_read_is_written(steps: str, body: str) -> Non
 
 
 def test_a_list_without_rows_from_elsewhere_needs_columns() -> None:
-    with pytest.raises(EncodeError, match="declare columns"):
+    with pytest.raises(EncodeError, match="List them in the option columns"):
         csv_codec().encode([])
 
 

@@ -154,7 +154,7 @@ FAULTS = [
     (ORDERS, b"UNOC", b"UNOA", "M213", "is not ascii", None),
     (ORDERS, b"\xfc", "ü".encode(), "M213", "is utf-8", None),
     (ORDERS, b"UNA:+", b"UNA++", "M210", "six different signs", None),
-    (ORDERS, ORDERS, PURCHASES, "M210", 'write read = "x12"', None),
+    (ORDERS, ORDERS, PURCHASES, "M210", 'Write read = "x12"', None),
     (ORDERS, ORDERS, b"", "M210", "empty", None),
     (ORDERS, ORDERS, ORDERS.decode("latin-1").encode("utf-16"), "M213", "UTF-16", None),
     (ORDERS, b"UNS+S", b"UNS+" + b"S" * 1_000_001, "M215", "no end within", None),

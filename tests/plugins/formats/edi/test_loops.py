@@ -154,7 +154,7 @@ def test_a_body_of_several_messages_is_refused_with_the_split(search: Any, path:
     [(x12("850", "PID*F****2 m^3~"), "PID.5", "PID.5[0]"), (edifact("ORDERS", "FTX+AAI+++2 m*3'"), "FTX.4.1", "FTX.4[0].1")],
 )  # fmt: skip
 def test_a_repeated_element_is_never_cut(body: bytes, path: str, first: str) -> None:
-    with pytest.raises(ExpressionError, match="2 repetitions; ediAll") as caught:
+    with pytest.raises(ExpressionError, match="2 repetitions. Use ediAll") as caught:
         find_text(read(body), path, "a default")
     assert f'"{first}"' in str(caught.value)
     assert (find_text(read(body), first), find_all(read(body), path)) == ("2 m", ["2 m", "3"])
@@ -194,7 +194,7 @@ def test_the_error_for_binary_data_does_not_advise_to_change_them() -> None:
     for content, options, text in (
         ("BIN*3*a\nb~", {}, 'line_breaks = "keep"'),
         ("BIN*3*a\nb~", {"line_breaks": "remove"}, '"remove" changes its data'),
-        ("BDS*ASC*6*a~b\nc*~", {}, "such binary data are not supported"),
+        ("BDS*ASC*6*a~b\nc*~", {}, "Such binary data are not supported"),
     ):
         with pytest.raises(DecodeError, match=text) as caught:
             read(x12("275", content), **options)
@@ -241,5 +241,5 @@ def test_a_path_into_an_envelope_is_refused_and_not_taken_for_an_absent_value(pa
 
 @pytest.mark.parametrize(("path", "right"), [("CLM01", "CLM.1"), ("NM109", "NM1.9"), ("N104", "N1.4")])
 def test_the_name_of_an_element_in_a_guide_is_answered_with_its_path(path: str, right: str) -> None:
-    with pytest.raises(ExpressionError, match=f'write it as "{right}"'):
+    with pytest.raises(ExpressionError, match=f'Write it as "{right}"'):
         find_text([["BEG", "00"]], path)

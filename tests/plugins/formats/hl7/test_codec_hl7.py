@@ -134,7 +134,7 @@ def test_msh_18_chooses_the_encoding_and_a_change_of_it_converts() -> None:
         (MSH + "||||||8859/1\rPID|1||||Müller\r".encode(), "is in UTF-8, not in"),
         (MSH + b"\nNTE|1||first\nsecond\n", "line 3 is not a segment"),
         (MSH + b"\rOBX|1|TX|||see\nECG||||||F\r", "line 3 may be a segment or a part"),
-        (RESULT[:-1] + RESULT, "a line end is missing"),
+        (RESULT[:-1] + RESULT, "A line end is missing"),
         (BATCH.replace(b"BTS|2", b"BTS|3"), "BTS-1 says 3 messages, and there are 2"),
         (BATCH.replace(b"FTS|2", b"FTS|1"), "FTS-1 says 1 batches"),
         (BATCH + RESULT, "follows FTS"),
@@ -239,10 +239,10 @@ def test_the_function_finds_a_field_by_number_or_name(path: str, value: Any) -> 
 
 def test_the_function_does_not_take_a_mistake_for_an_empty_field() -> None:
     for tree, path, words in [
-        (TREE, "PID.patient_nam", 'did you mean "patient_name"'),
+        (TREE, "PID.patient_nam", 'Did you mean "patient_name"'),
         (TREE, "pid-5", "is not a path"),
         (RESULT, "PID-5", "after read"),
-        (CODEC.decode(BATCH).tree, "PID-5", "add split"),
+        (CODEC.decode(BATCH).tree, "PID-5", "Add split"),
     ]:
         with pytest.raises(ExpressionError, match=words):
             hl7(tree, path)

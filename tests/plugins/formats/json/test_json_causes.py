@@ -18,7 +18,7 @@ CAUSES = {
     " \n": "is empty",
     "[{'id': 1}]": "double quotes",
     "[{“id”: 1}]": "double quotes",
-    "[True]": "write true, false or null",
+    "[True]": "Write true, false or null",
     "<html>": "XML or HTML",
 }
 

@@ -83,7 +83,7 @@ def test_the_error_names_the_option_for_lines_and_for_one_document() -> None:
     for body in (b'{"a": 1}\n{"a": 2}\n', b"[1]\n[2]", b'{"a": 1}\n' * 600_000):
         with pytest.raises(DecodeError, match="write many = true"):
             list(json_codec().parts(cut(body, 100_000), ""))
-    with pytest.raises(DecodeError, match="remove many"):
+    with pytest.raises(DecodeError, match="without many = true"):
         next(json_codec(many=True).parts([b'[\n{"a": 1},\n{"a": 2}\n]'], ""))
 
 

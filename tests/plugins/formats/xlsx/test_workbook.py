@@ -79,7 +79,7 @@ def test_a_cell_that_refers_to_a_missing_text_gets_no_other_text(number: int) ->
 
 def test_a_cover_sheet_is_never_read_in_place_of_the_data() -> None:
     body = workbook({"Cover": [["Orders of March"]], "Orders ": TABLE})
-    assert refusal(body).startswith('M891 the workbook has the sheets "Cover", "Orders "; name one')
+    assert refusal(body).startswith('M891 the workbook has the sheets "Cover", "Orders ". Name one')
     assert read_rows(body, sheet="orders") == [{"id": "A-1"}]
     assert refusal(body, sheet="Stock").startswith('M891 there is no sheet "Stock"')
 

@@ -87,7 +87,7 @@ def test_no_row_and_no_field_is_left_out(monkeypatch: pytest.MonkeyPatch) -> Non
         ([{"a": 1}] * 3, "at most 3 rows"),
         ([{"a": 1}, {"a": 1, "b": 2}], '"b" is not among'),
         ([{"a": 1}, {"a": None}], "blank line"),
-        ([], "declare columns"),
+        ([], "in the option columns"),
     ]:
         with pytest.raises(EncodeError, match=text):
             xlsx_codec().encode(rows)

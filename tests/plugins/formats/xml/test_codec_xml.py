@@ -145,7 +145,7 @@ def test_with_prefixes_names_carry_those_of_the_configuration() -> None:
 
 
 def test_siblings_that_differ_only_by_namespace_are_refused_without_prefixes() -> None:
-    with pytest.raises(DecodeError, match="write prefixes = true") as caught:
+    with pytest.raises(DecodeError, match="Write prefixes = true") as caught:
         xml_codec().decode(b'<a xmlns:p="u1"><x/><b><x/><p:x/></b></a>')
     assert (caught.value.code, caught.value.place) == ("M211", "body.a.b")
     assert xml_codec().decode(b'<a xmlns:p="u1"><x/><b><p:x/></b></a>').tree == {"a": {"x": "", "b": {"x": ""}}}
@@ -376,7 +376,7 @@ def test_a_namespace_as_an_element_is_answered_with_the_option(key: str) -> None
 
 
 def test_two_roots_are_named() -> None:
-    with pytest.raises(EncodeError, match='would have "a", "b"; write root = "NAME"'):
+    with pytest.raises(EncodeError, match='would have "a", "b". Write root = "NAME"'):
         xml_codec().encode({"a": 1, "b": 2})
 
 

@@ -35,7 +35,7 @@ def test_letters_of_windows_in_a_document_called_latin_1_are_read() -> None:
 )
 def test_the_encoding_to_write_is_named_and_then_reads_the_document(body: bytes, right: str) -> None:
     for read in (xml_codec().decode, lambda body: list(xml_codec().parts([body], "a.b"))):
-        with pytest.raises(DecodeError, match=f'write encoding = "{right}"') as caught:
+        with pytest.raises(DecodeError, match=f'[Ww]rite encoding = "{right}"') as caught:
             read(body)
         assert caught.value.code == "M213"
     assert xml_codec(encoding=right).decode(body).tree["a"]["b"] in ("Zoë", "Jürg")

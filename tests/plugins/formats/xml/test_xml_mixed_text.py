@@ -36,7 +36,7 @@ def test_a_text_before_its_elements_stays_alone() -> None:
 def test_a_new_document_never_moves_the_words() -> None:
     note = xml_codec().decode(NOTE).tree["Job"]["Note"]
     with pytest.raises(
-        EncodeError, match='^body.Task.Note is .*take its "#text"; to keep all, read with mode = "jsonml"'
+        EncodeError, match='^body.Task.Note is .*take its "#text". To keep all, read with mode = "jsonml"'
     ) as caught:
         xml_codec().encode({"Task": {"Note": note}})
     assert (caught.value.code, caught.value.place) == ("M222", "body.Task.Note")
@@ -62,7 +62,7 @@ def test_a_change_elsewhere_leaves_the_text_and_its_elements_as_they_are() -> No
 @pytest.mark.slow
 def test_texts_that_are_nested_again_and_again_are_refused() -> None:
     deep = b"<a>" * 60 + b"x" * 5_000_000 + b"<b/>y</a>" * 60
-    with pytest.raises(Exception, match='write mode = "jsonml"'):
+    with pytest.raises(Exception, match='Write mode = "jsonml"'):
         xml_codec().decode(deep)
 
 
