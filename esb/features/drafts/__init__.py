@@ -1,4 +1,8 @@
-"""Drafts of the configuration: the edited text of a file, or a route from the form of a template."""
+"""Drafts of the configuration: the edited text of a file, or a new route from the form of a template.
+
+Read `draft.py` first, then `editing.py`, `checking.py` and `applying.py`. The package `text` limits what a draft may
+contain, and `deployments.py` notices a deployment that overwrites applied drafts.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The applied drafts of a file that no deployed file has contained yet."""
+"""Remembers the applied drafts of a file until a deployed file contains them, so that their loss is noticed."""
 
 from __future__ import annotations
 
@@ -21,8 +21,11 @@ Settings = dict[tuple[str, ...], object]
 
 
 class AppliedEdits(Struct, frozen=True, kw_only=True):
-    """`base` is the text before the first edit, and `written` the text after the last. `draft` restores the edits
-    after a deployment has taken them back."""
+    """The edits of one configuration file that were applied through drafts.
+
+    `base` is the text before the first edit, and `written` the text after the last. `draft` restores the edits after a
+    deployment has taken them back.
+    """
 
     file: str
     base: str
@@ -40,7 +43,7 @@ class AppliedEdits(Struct, frozen=True, kw_only=True):
         return f"edits that {' and '.join(self.authors)} made on the page"
 
     def are_in(self, config: Config) -> bool:
-        """Whether a configuration has each edited setting, in any file and layout."""
+        """Whether a configuration contains all of these edits, in whichever file and layout."""
         before = _read_settings(self.base)
         after = _read_settings(self.written)
         own = _read_settings(config.file_texts.get(self.file, ""))
@@ -62,7 +65,7 @@ def _flatten(section: Mapping[str, object], path: tuple[str, ...]) -> Iterator[t
 
 
 def _has_edit(before: object, after: object, found: object) -> bool:
-    """A list may have further items."""
+    """Whether the value `found` contains the edit from `before` to `after`. A list may have further items."""
     if isinstance(before, list) and isinstance(after, list) and isinstance(found, list) and found != before:
         edited = [item for item in (*before, *after) if (item in before) != (item in after)]
         return all((item in found) == (item in after) for item in edited)
@@ -83,7 +86,7 @@ def save_applied(transaction: Transaction, edits: AppliedEdits) -> None:
 
 
 def add_applied(transaction: Transaction, edits: AppliedEdits) -> None:
-    """Joins an edit with the earlier edits that it builds on."""
+    """Saves an applied edit, joined with the earlier edits of the file that it builds on."""
     for earlier in read_applied(transaction.db):
         if earlier.id == edits.id and earlier.written in (edits.base, edits.written):
             edits = replace(edits, base=earlier.base, authors=list(dict.fromkeys(earlier.authors + edits.authors)))
@@ -92,7 +95,7 @@ def add_applied(transaction: Transaction, edits: AppliedEdits) -> None:
 
 
 def describe_taken_back(before: Config, after: Config) -> list[str]:
-    """Warns of the running edits that another configuration lacks. Blocks."""
+    """Returns a warning for each applied edit that `before` contains and `after` lacks. Blocks."""
     stores = find_stores(bus_data_folder(after.data_folder))
     applied = query_store(stores.get(1) or stores[min(stores)], read_applied) if stores else []
     return [

@@ -40,13 +40,18 @@ CLOSE_PATH: Final = "/drafts/close"
 
 
 class AppliedDraft(TypedDict):
+    """The response to applying a draft: whether it runs, the running hash, and the waiting deliveries."""
+
     applied: bool
     hash: str
     waiting: list[TargetWaiting]
 
 
 async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyRequest:
-    """Writes the file, and returns the request that applies it. Raises all that an apply raises, and DraftOutdated."""
+    """Checks a draft, writes its file, and returns the request that applies the file.
+
+    Raises the errors of an apply, and DraftOutdated.
+    """
     bus = control.require_bus()
     draft = await read_draft(control, request)
     await require_approver(control, draft, request)
@@ -89,6 +94,7 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
 
 
 def _name_actors(draft: Draft, action: OperatorAction) -> str:
+    """Returns the actor for the journal: author and approver for an approved form, else the caller alone."""
     is_approved = draft.template and draft.author != action.actor and action.what != BREAK_GLASS
     return name_both([draft.author], action.actor) if is_approved else action.actor
 
@@ -104,7 +110,7 @@ def _parse_action(request: DraftApplyRequest) -> OperatorAction:
 
 
 async def close_draft(control: ControlBus, request: DraftRequest) -> AppliedDraft:
-    """Deletes a written draft whose text runs. Otherwise its files are put back as they were."""
+    """Ends an apply: deletes the draft if its written text runs, and otherwise restores the former files."""
     draft = await read_draft(control, request)
     config = control.require_bus().config
     if not draft.written:
@@ -124,7 +130,7 @@ async def close_draft(control: ControlBus, request: DraftRequest) -> AppliedDraf
 
 
 async def apply_draft(control: ControlBus, request: DraftApplyRequest) -> AppliedDraft:
-    """All three steps in a bus without workers. They go on when the caller hangs up."""
+    """Writes, applies and closes a draft in a bus without workers. It continues if the caller disconnects."""
     return await asyncio.shield(_apply_here(control, request))
 
 
@@ -142,7 +148,7 @@ async def _apply_here(control: ControlBus, request: DraftApplyRequest) -> Applie
 
 
 async def apply_in_workers(to_first: Post, to_all: Post, request: Mapping[str, Any]) -> tuple[int, Any]:
-    """All three steps for workers, the first of which has the drafts."""
+    """Applies a draft in a bus with workers: the first worker writes and closes it, and all apply it."""
     status, change = await to_first(WRITE_PATH, request)
     if status != 200:
         return status, change

@@ -39,21 +39,24 @@ _FIELD_PATH: Final = re.compile(r"body(\.\w+|\[[^\]]*\])+")
 
 
 class CheckedDraft(Struct, frozen=True):
-    """`on_disk` is the present text of the draft's file. `config` is None when there are errors."""
+    """The result of loading the configuration with a draft.
+
+    `on_disk` is the present text of the draft's file. `config` is None when there are errors.
+    """
 
     on_disk: str
     config: Config | None
     problems: Sequence[Problem]
 
     def require_config(self) -> Config:
-        """Raises ConfigError."""
+        """Returns the loaded configuration. Raises ConfigError if the draft has errors."""
         if self.config is None:
             raise ConfigError([problem for problem in self.problems if problem.severity == "error"])
         return self.config
 
 
 def find_hidden(bus: Bus, file: str, text: str) -> HiddenTexts:
-    """The secret values of a file on disk. Raises DraftOutdated when it is not TOML, so that they cannot be found."""
+    """Finds the secret values in the text of a configuration file. Raises DraftOutdated if it is not TOML."""
     mask = mask_of(bus)
 
     def is_secret(item: WrittenValue) -> bool:
@@ -72,7 +75,7 @@ def find_hidden(bus: Bus, file: str, text: str) -> HiddenTexts:
 
 
 async def read_texts(bus: Bus) -> dict[str, str]:
-    """The texts on disk. Raises DraftOutdated."""
+    """Reads the texts of all configuration files from disk, by file name. Raises DraftOutdated."""
     try:
         return await asyncio.to_thread(read_disk_texts, bus.config.file)
     except (OSError, ConfigError) as error:
@@ -85,7 +88,10 @@ def is_writable(path: Path) -> bool:
 
 
 async def check_draft(bus: Bus, draft: Draft) -> CheckedDraft:
-    """Loads the files on disk with the draft, and opens their steps. Raises DraftOutdated."""
+    """Checks a draft: loads the configuration on disk with the draft's text, and opens its steps.
+
+    Secret values are hidden in the returned problems. Raises DraftOutdated.
+    """
     disk = await read_texts(bus)
     hidden = await asyncio.to_thread(lambda: [find_hidden(bus, name, text) for name, text in disk.items()])
     config: Config | None
@@ -118,11 +124,12 @@ async def check_draft(bus: Bus, draft: Draft) -> CheckedDraft:
 
 
 def _without_places(text: str, folder: Path) -> str:
-    """The person of a form knows neither the files of the server nor their lines."""
+    """Removes the server's paths and line numbers from a message, because the user of a form knows neither."""
     return _TEMPLATE_PLACE.sub("", text).replace(f"{folder.absolute()}{os.sep}", "")
 
 
 def _load(bus: Bus, draft: Draft, disk: dict[str, str]) -> tuple[Config, list[Problem]]:
+    """Guards and loads the configuration with a draft, and returns it with its warnings. Raises ConfigError."""
     file = bus.config.file
     registry = bus.registry
     if not is_unchanged(registry, plugins_folder(file)):
@@ -142,6 +149,7 @@ def _load(bus: Bus, draft: Draft, disk: dict[str, str]) -> tuple[Config, list[Pr
 
 
 def _build_text(bus: Bus, draft: Draft, disk: dict[str, str]) -> str:
+    """Returns the new text of the draft's file: the edit with its secrets restored, or with the form's route added."""
     if not draft.template:
         if disk.get(draft.file) != draft.base:
             raise ConfigError(Problem(DraftOutdated.code, f"{draft.file} has changed on disk since the draft began"))
@@ -156,5 +164,5 @@ def _build_text(bus: Bus, draft: Draft, disk: dict[str, str]) -> str:
 
 
 def with_line_ends(text: str, model: str) -> str:
-    """The text with the line ends that most lines of `model` have. A browser sends CRLF."""
+    """Converts a text to the line ends that most lines of `model` have. A browser sends CRLF."""
     return text.replace("\r\n", "\n").replace("\n", "\r\n" if model.count("\r\n") * 2 > model.count("\n") else "\n")

@@ -1,5 +1,7 @@
-"""Notices a start or a reload that takes back applied drafts. A new draft has their edits, and is a problem until
-somebody applies or discards it."""
+"""Notices a start or a reload whose files lack applied drafts, and saves the lost edits as a new draft.
+
+The status shows that draft as a problem until somebody applies or discards it.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,10 @@ log = logging.getLogger("esb.config")
 
 
 class DeploymentWatch:
-    """Examines each configuration once: when the status is read, or by the maintenance."""
+    """Checks whether a newly running configuration has lost edits that were applied on the page.
+
+    Each configuration is checked once: when the status is read, or by the maintenance.
+    """
 
     def __init__(self, control: ControlBus) -> None:
         self._control = control
@@ -45,6 +50,7 @@ class DeploymentWatch:
 
 
 async def notice_deployment(bus: Bus) -> None:
+    """Checks the running configuration for lost edits, unless that was done already. Ignores errors."""
     watch = bus.parts.find(DeploymentWatch)
     if watch is not None:
         with suppress(EsbError, OSError):  # the maintenance tries again, and reports it
@@ -62,6 +68,7 @@ async def _is_applying(control: ControlBus) -> bool:
 
 
 async def _examine(control: ControlBus, edits: AppliedEdits) -> None:
+    """Saves a draft that restores applied edits if their rewritten file lacks them. Forgets settled edits."""
     config = control.config
     modified_ns = await asyncio.to_thread(read_modified_ns, config, edits.file)
     if modified_ns == edits.modified_ns:
@@ -82,7 +89,10 @@ async def _examine(control: ControlBus, edits: AppliedEdits) -> None:
 
 
 def _build_draft(bus: Bus, edits: AppliedEdits) -> Draft:
-    """The edits on top of the deployed file. If they cannot be merged, the draft is outdated like any other."""
+    """Builds a draft that repeats the lost edits on top of the deployed file.
+
+    If the two cannot be merged, the draft is outdated like any other.
+    """
     base = bus.config.file_texts.get(edits.file, "")
     try:
         merged = merge_lines(with_line_ends(edits.base, base), with_line_ends(edits.written, base), base)
@@ -102,6 +112,7 @@ def _build_draft(bus: Bus, edits: AppliedEdits) -> Draft:
 
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
+    """Returns a problem for the status for each draft that would restore edits lost by a deployment."""
     if control.bus is None:
         return []
     await notice_deployment(control.bus)

@@ -23,10 +23,13 @@ from esb.features.drafts.requests import DraftRequest
 
 
 class Draft(Struct, frozen=True, kw_only=True):
-    """An edit has the `text` of its file with marks for the hidden values of `base`, the text that it began with. A
-    submission has a `template`. `written` is the text that an apply has put in place of `base`, at
-    `written_revision`. `files` are new tables and tests, which are written with the text; `created` are those
-    that the folder lacked before that apply, and `action` is its record."""
+    """A change of the configuration that is not applied yet: an edit of a file, or a submitted form.
+
+    An edit has the `text` of its file, with marks for the hidden values of `base`, the text that it began with. A
+    submission has a `template`. `written` is the text that an apply has put in place of `base`, at `written_revision`.
+    `files` are new tables and tests, which are written with the text. `created` are the files that the folder lacked
+    before that apply, and `action` is the apply's record for the journal.
+    """
 
     id: str
     revision: int = 0
@@ -55,7 +58,7 @@ class Draft(Struct, frozen=True, kw_only=True):
 
 
 class ApprovedRoute(Struct, frozen=True, kw_only=True):
-    """A route that a form has added. It stays in the store, so that its two people can see its state."""
+    """The record of a route that a form has added. It lets its author and approver see the route's state."""
 
     name: str
     author: str
@@ -72,12 +75,13 @@ def is_admin(caller: OnBehalf) -> bool:
 
 
 def may_fill_in(config: Config, template: str, caller: OnBehalf) -> bool:
+    """Whether the caller may submit the form of a template, as an admin or as one of its editors."""
     spec = config.templates.get(template)
     return spec is not None and (is_admin(caller) or actor_of(caller) in listed_names(config, spec.editors))
 
 
 def may_apply(config: Config, draft: Draft, caller: OnBehalf) -> bool:
-    """Approvers do not approve their own submissions."""
+    """Whether the caller may apply a draft: an admin, or an approver of its template who is not its author."""
     approvers = config.templates[draft.template].approvers if draft.template in config.templates else ()
     actor = actor_of(caller)
     return is_admin(caller) or (actor in listed_names(config, approvers) and not is_among(actor, [draft.author]))
@@ -93,7 +97,11 @@ async def read_all(control: ControlBus) -> list[Draft]:
 
 
 async def read_draft(control: ControlBus, request: DraftRequest) -> Draft:
-    """Raises NotFound, also without the right to see it, and DraftOutdated when the request has another revision."""
+    """Reads the requested draft from the store.
+
+    Raises NotFound if it is missing or the caller may not see it, and DraftOutdated if the request names another
+    revision.
+    """
     found = await control.query(queries.read_draft, "config", request["draft"])
     draft = None if found is None else msgspec.json.decode(found[1], type=Draft)
     if draft is None or not may_see(control.config, draft, request):
@@ -104,7 +112,7 @@ async def read_draft(control: ControlBus, request: DraftRequest) -> Draft:
 
 
 async def save_draft(control: ControlBus, draft: Draft) -> Draft:
-    """Saves and returns the next revision. Raises DraftOutdated."""
+    """Saves a draft as its next revision, and returns that. Raises DraftOutdated if it has changed meanwhile."""
     draft = replace(draft, revision=draft.revision + 1, at=control.current_time)
     about = msgspec.json.encode(replace(draft, base="", text="", written="", files={}, created={}))
     row = queries.DraftRow(draft.id, "config", draft.revision, about)
@@ -114,14 +122,16 @@ async def save_draft(control: ControlBus, draft: Draft) -> Draft:
 
 
 async def delete_draft(control: ControlBus, draft: Draft) -> None:
-    """Raises DraftOutdated."""
+    """Deletes a draft from the store. Raises DraftOutdated if it has changed meanwhile."""
     if not await control.access.commit(partial(queries.delete_draft, id=draft.id, revision=draft.revision)):
         raise DraftOutdated("the draft has changed in the meantime; look at it again")
 
 
 async def finish_draft(control: ControlBus, draft: Draft) -> None:
-    """Deletes a written draft whose text runs, unless it was edited since. The journal gets its record if a start or a
-    watcher has applied the file."""
+    """Records a draft as applied once its text runs, and deletes it unless it was edited since.
+
+    If a start or a watcher has applied the file, the apply is also added to the journal.
+    """
     stored = control.config.names.stored("route", draft.route)
     route = ApprovedRoute(name=stored, author=draft.author, approver=draft.approver, at=control.current_time)
     row = queries.DraftRow(f"route.{route.name}", "route", 1, msgspec.json.encode(route))

@@ -36,7 +36,7 @@ MAX_DRAFTS_OF_PERSON: Final = 50
 
 
 def merge_lines(base: str, first: str, second: str) -> str:
-    """The text with both changes. Raises ValueError when they touch the same line."""
+    """Merges two edited versions of `base` line by line. Raises ValueError if both change the same line."""
     old = base.splitlines(keepends=True)
     edits = {
         (start, stop, "".join(new[low:high]))
@@ -55,6 +55,7 @@ def merge_lines(base: str, first: str, second: str) -> str:
 
 
 async def begin_draft(control: ControlBus, caller: OnBehalf, file: str) -> Draft:
+    """Returns a new, unsaved draft of a file. Raises BadRequest if the caller has too many drafts."""
     if sum(item.author == actor_of(caller) for item in await read_all(control)) >= MAX_DRAFTS_OF_PERSON:
         raise BadRequest(f"you have {MAX_DRAFTS_OF_PERSON} drafts; discard one first")
     return Draft(id=secrets.token_hex(6), author=actor_of(caller), file=file)
@@ -83,7 +84,7 @@ async def _read_edit(control: ControlBus, request: RevisionRequest) -> Draft:
 
 
 async def save_text(control: ControlBus, request: SaveRequest) -> DraftSummary:
-    """Saves a text, also one with errors."""
+    """Saves the edited text of a draft, even if the text has errors."""
     if len(request["text"]) > MAX_TEXT_CHARS:
         raise BadRequest(f"the text has more than {MAX_TEXT_CHARS:,} characters")
     draft = await _read_edit(control, request)
@@ -139,8 +140,11 @@ async def submit_form(control: ControlBus, request: FormRequest) -> DraftSummary
 
 
 async def _check_form(bus: Bus, draft: Draft) -> list[Problem]:
-    """The problems at their fields. One wrong field hides the faults that later checks find, so the form is checked
-    again with stand-ins for the wrong fields."""
+    """Checks a submitted form, and returns its problems, each placed at its field.
+
+    One wrong field hides the faults that later checks find, so the form is checked again with stand-ins for wrong
+    fields.
+    """
     spec = bus.config.templates[draft.template]
     found = list[Problem]()
     while (checked := await check_draft(bus, draft)).config is None:

@@ -13,17 +13,17 @@ from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 
 
 def select_lookups(files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """The files that the loader needs."""
+    """Returns the files that are in the folder `lookups`. The loader needs only these."""
     return {name: content for name, content in files.items() if name.startswith(f"{LOOKUPS_FOLDER}/")}
 
 
 def find_taken(folder: Path, files: Mapping[str, bytes]) -> list[str]:
-    """The names under which the folder has other content."""
+    """Returns the names of the files that exist in the folder already, with other content."""
     return [name for name, content in files.items() if _exists(folder / name) and not _has(folder / name, content)]
 
 
 def select_missing(folder: Path, files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """The files that the folder lacks. Only these may be removed when a change is taken back."""
+    """Returns the files that the folder lacks. Only these may be removed when a change is taken back."""
     return {name: content for name, content in files.items() if not _exists(folder / name)}
 
 
@@ -39,8 +39,11 @@ def _has(path: Path, content: bytes) -> bool:
 
 
 def write_with_files(folder: Path, name: str, old: str, new: str, files: Mapping[str, bytes]) -> None:
-    """Writes the new files first, since a watcher loads the text as soon as it changes. Raises DraftOutdated; the new
-    files are removed then."""
+    """Creates the missing files, and then replaces the text `old` of the file `name` by `new`.
+
+    The new files come first, since a watcher loads the text as soon as it changes. On failure they are removed again,
+    and DraftOutdated is raised.
+    """
     if taken := find_taken(folder, files):
         raise DraftOutdated(f"{taken[0]} already exists with other content; nothing was overwritten")
     missing = select_missing(folder, files)
@@ -62,7 +65,7 @@ def _create(path: Path, content: bytes) -> None:
 
 
 def make_folders(folders: Iterable[Path]) -> None:
-    """Raises DraftOutdated."""
+    """Creates the folders with their parents. Raises DraftOutdated if that fails."""
     for folder in folders:
         try:
             folder.mkdir(parents=True, exist_ok=True)
@@ -79,8 +82,10 @@ def remove_files(folder: Path, files: Mapping[str, bytes]) -> None:
 
 
 def replace_text(path: Path, old: str, new: str) -> None:
-    """Keeps a byte order mark, and a link to the file. A missing file counts as an empty one. Raises DraftOutdated when
-    the file has another text."""
+    """Replaces the content `old` of a file by `new`. Raises DraftOutdated if the file has another text.
+
+    A byte order mark, and a link to the file, are kept. A missing file counts as an empty one.
+    """
     try:
         content = path.read_bytes() if _exists(path) else b""
         mark = codecs.BOM_UTF8 if content.startswith(codecs.BOM_UTF8) else b""

@@ -22,7 +22,10 @@ _OF_ALL: Final = ("bus", "store")
 
 
 class OwnRoute(TypedDict):
-    """`problems` are titles only: a reason may have a path of the server, or a part of a message."""
+    """The state of a route that the caller has requested or approved through a form.
+
+    `problems` are titles only, because a reason may contain a path of the server or a part of a message.
+    """
 
     name: str
     state: RouteState
@@ -35,11 +38,13 @@ class OwnRoute(TypedDict):
 
 
 class OwnRoutes(TypedDict):
+    """The response of `/drafts/routes`."""
+
     routes: list[OwnRoute]
 
 
 async def list_own_routes(control: ControlBus, request: OnBehalf) -> OwnRoutes:
-    """The newest first. Raises Busy."""
+    """Lists the routes that the caller has requested or approved, the newest first. Raises Busy."""
     rows = await control.query(queries.read_drafts, "route")
     routes = [msgspec.json.decode(row.about, type=ApprovedRoute) for row in reversed(rows)]
     if not (own := [item for item in routes if actor_of(request) in (item.author, item.approver)]):

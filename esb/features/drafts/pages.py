@@ -26,7 +26,7 @@ FIELD_PREFIX: Final = "field."
 
 
 async def _read_seen(visit: Visit) -> dict[str, Any]:
-    """The draft of the address, and the revision that the person has seen."""
+    """Returns the draft's ID from the URL, and from the form the revision that the person has seen."""
     revision = (await visit.form()).get("revision", "")[:9]
     return {"draft": visit.request.match_info.get("id"), "revision": int(revision) if revision.isdecimal() else 0}
 
@@ -48,7 +48,7 @@ async def show_draft(visit: Visit, **values: Any) -> web.Response:
 
 
 async def save_text(visit: Visit) -> web.Response:
-    """Saves, and goes on to the page of the pressed button unless the text has errors."""
+    """Saves the editor's text, and redirects to the page of the pressed button unless the text has errors."""
     form = await visit.form()
     seen = await _read_seen(visit)
     try:
@@ -63,7 +63,7 @@ async def save_text(visit: Visit) -> web.Response:
 
 
 async def _show_unsaved(visit: Visit, text: str, error: Refused) -> web.Response:
-    """The typed text is shown again, also when its draft is gone."""
+    """Shows the typed text again after saving has failed, even if its draft is gone."""
     notice = describe_refusal("Not saved", error)
     try:
         return await show_draft(visit, http_status=error.status, notice=notice, unsaved=text)
@@ -72,6 +72,7 @@ async def _show_unsaved(visit: Visit, text: str, error: Refused) -> web.Response
 
 
 async def _act(visit: Visit, endpoint: str, done: str, address: str = "") -> web.Response:
+    """Posts the draft to an endpoint, and redirects with the notice `done` or with the refusal."""
     seen = await _read_seen(visit)
     try:
         await visit.post(DraftSummary, endpoint, **seen, reason=(await visit.form()).get("reason"))
@@ -148,7 +149,7 @@ async def show_plan(visit: Visit) -> web.Response:
 
 
 def _no_command(*words: str) -> str:
-    """The commands of a plan work on the files on disk."""
+    """Gives a draft's plan no command line to show, because commands work on the files on disk."""
     return ""
 
 
@@ -167,6 +168,7 @@ async def apply(visit: Visit) -> web.Response:
 
 
 async def sign(visit: Visit) -> web.Response:
+    """Adds the person's signature to the plan of a draft, and returns to the plan."""
     form, moves, fields = await read_plan_form(visit)
     try:
         response = await visit.post(Approved, "/approve", **fields, key=form.get("key", ""), wanted=form.get("wanted"))
@@ -177,7 +179,7 @@ async def sign(visit: Visit) -> web.Response:
 
 
 async def _count_submissions(visit: Visit) -> int:
-    """The filled forms that wait for the approval of this person."""
+    """Counts the submitted forms that wait for the approval of this person."""
     drafts = (await visit.get(DraftList, "/drafts"))["drafts"]
     return sum(1 for item in drafts if item["template"] and item["may_apply"] and not item["rejection"])
 

@@ -1,4 +1,4 @@
-"""Drafts: changes that are not applied yet. Each write names the revision that its author has seen."""
+"""The SQL for drafts, which are changes that are not applied yet. Each write names the revision it expects."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ DraftKind = Literal["table", "config", "route", "applied", "edits"]
 
 
 class DraftRow(Struct, frozen=True):
-    """A draft without its content, which may be large. The owner of the kind encodes `about`."""
+    """A row of the store's table `draft` without its content, which may be large.
+
+    `about` is the draft's metadata, encoded by the module that owns the `kind`.
+    """
 
     id: str
     kind: DraftKind
@@ -30,7 +33,7 @@ def read_drafts(db: sqlite3.Connection, kind: DraftKind) -> list[DraftRow]:
 
 
 def read_draft(db: sqlite3.Connection, kind: DraftKind, id: str) -> tuple[DraftRow, bytes] | None:
-    """A draft with its content."""
+    """Returns the row and the content of a draft, or None if there is no such draft."""
     row = db.execute("SELECT revision, about, content FROM draft WHERE kind = ? AND id = ?", (kind, id)).fetchone()
     if row is None:
         return None

@@ -6,26 +6,35 @@ from esb.admin.request_types import OnBehalf, PlanRequest, PlaygroundRequest
 
 
 class DraftRequest(OnBehalf):
+    """A request that names a draft by its ID."""
+
     draft: str
 
 
 class RevisionRequest(DraftRequest, total=False):
-    """`revision` is the one that the caller has seen."""
+    """A request to act on a draft. `revision` is the revision that the caller has seen."""
 
     revision: Required[int]
     reason: str
 
 
 class OpenRequest(OnBehalf, total=False):
+    """A request to begin a draft of a file, by default of the main file."""
+
     file: str
 
 
 class SaveRequest(RevisionRequest):
+    """A request to save the text of a draft."""
+
     text: str
 
 
 class FormRequest(OnBehalf, total=False):
-    """With `draft` and `revision` an earlier submission is changed."""
+    """A request to submit the form of a template.
+
+    With `draft` and `revision` an earlier submission is changed.
+    """
 
     template: Required[str]
     route: Required[str]
@@ -36,14 +45,20 @@ class FormRequest(OnBehalf, total=False):
 
 
 class DraftPlanRequest(DraftRequest, PlanRequest):
+    """A request for the plan of a draft."""
+
     pass
 
 
 class DraftMessage(DraftRequest, PlaygroundRequest):
+    """A request to try a message on a draft in the playground."""
+
     pass
 
 
 class DraftApplyRequest(RevisionRequest, total=False):
+    """A request to apply a draft. `plan` is the hash of the plan that the caller has seen."""
+
     plan: Required[str]
     moved: dict[str, str]
     break_glass: bool

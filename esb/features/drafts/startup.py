@@ -39,7 +39,10 @@ def import_records(transaction: Transaction, records: Records) -> None:
 
 
 async def import_drafts(bus: Bus) -> None:
-    """The first worker takes over the drafts and the changed rows from the time when the bus had no workers."""
+    """Copies the drafts and the history of tables from the store that the bus had before it had workers.
+
+    Only the first worker does this, and only once.
+    """
     workers = bus.cluster.workers
     if workers.own_folder is None or workers.number != 1 or await bus.store.query(is_imported):
         return
@@ -55,7 +58,7 @@ async def import_drafts(bus: Bus) -> None:
 
 
 async def close_interrupted(control: ControlBus) -> None:
-    """At a start: deletes the drafts that were written before the bus ended, and that run now."""
+    """Finishes the drafts whose apply was interrupted by the end of the bus, and whose text runs now."""
     for item in await read_all(control):
         if item.revision == item.written_revision:
             draft = await read_draft(control, {"draft": item.id})

@@ -26,6 +26,8 @@ from esb.features.drafts.text.hidden_texts import without_numbers
 
 
 class FormField(TypedDict):
+    """One field of a template's form. Without a `default` the field is required."""
+
     name: str
     type: str
     about: str
@@ -34,6 +36,8 @@ class FormField(TypedDict):
 
 
 class TemplateForm(TypedDict):
+    """The form through which an editor requests a route from a template."""
+
     name: str
     about: str
     approvers: list[str]
@@ -41,6 +45,8 @@ class TemplateForm(TypedDict):
 
 
 class DraftSummary(TypedDict):
+    """A draft without its text, as responses list it."""
+
     draft: str
     revision: int
     title: str
@@ -58,12 +64,16 @@ class DraftSummary(TypedDict):
 
 
 class DraftList(TypedDict):
+    """The response of `/drafts`: the drafts, files and forms that the caller may use."""
+
     drafts: list[DraftSummary]
     files: list[str]
     templates: list[TemplateForm]
 
 
 class DraftProblem(TypedDict):
+    """An error or a warning of a draft, with its position."""
+
     code: str
     severity: str
     text: str
@@ -73,7 +83,10 @@ class DraftProblem(TypedDict):
 
 
 class DraftDetails(DraftSummary):
-    """`changes` and `disk_changes` are unified differences from the text that the draft began with."""
+    """A draft with its text and its problems.
+
+    `changes` and `disk_changes` are unified differences from the text that the draft began with.
+    """
 
     text: str
     changes: list[str]
@@ -87,13 +100,15 @@ class DraftDetails(DraftSummary):
 
 @final
 class DraftPlan(SignedPlan):
+    """The plan of a draft, with the number of signatures that it needs."""
+
     draft: DraftSummary
     approve: int
     approvers: str
 
 
 def summarize(control: ControlBus, draft: Draft, caller: OnBehalf) -> DraftSummary:
-    """`defaults` are the values of the fields that were left empty."""
+    """Describes a draft for a response. `defaults` are the values of the fields that were left empty."""
     has_form = draft.template in control.config.templates
     form = _describe_form(control.require_bus(), draft.template)["fields"] if has_form else []
     defaults = {item["name"]: item["default"] or "" for item in form if not draft.fields.get(item["name"], "").strip()}
@@ -176,6 +191,7 @@ async def show_draft(control: ControlBus, request: DraftRequest) -> DraftDetails
 
 
 def _compare(bus: Bus, draft: Draft, on_disk: str) -> tuple[list[str], list[str]]:
+    """Returns two unified differences from the draft's base: to the draft's text, and to the file on disk."""
     base, disk = (find_hidden(bus, draft.file, text).hide() for text in (draft.base, on_disk))
     old = without_numbers(base).splitlines()
     own, other = (
@@ -185,7 +201,10 @@ def _compare(bus: Bus, draft: Draft, on_disk: str) -> tuple[list[str], list[str]
 
 
 async def require_approver(control: ControlBus, draft: Draft, caller: OnBehalf) -> None:
-    """Raises Forbidden; and DraftOutdated when an approver would also apply other changes on disk."""
+    """Raises Forbidden unless the caller may apply the draft.
+
+    Raises DraftOutdated if an approver who is no admin would also apply other changes on disk.
+    """
     if not may_apply(control.config, draft, caller):
         raise Forbidden(f"this needs an admin, or another person of approvers in [template.{draft.template}]")
     if not is_admin(caller) and await describe_unapplied(control.require_bus(), delay_s=0):
@@ -213,6 +232,6 @@ async def plan_draft(control: ControlBus, request: DraftPlanRequest) -> DraftPla
 
 
 async def explain_on_draft(control: ControlBus, request: DraftMessage) -> PastedExplanation:
-    """The playground. Raises ConfigError for a draft with errors."""
+    """Runs a pasted message through a draft in the playground. Raises ConfigError if the draft has errors."""
     checked = await check_draft(control.require_bus(), await read_draft(control, request))
     return await explain_with(control, checked.require_config(), request)

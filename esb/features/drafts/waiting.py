@@ -16,7 +16,7 @@ def describe_wait(subject: str, authors: Sequence[str], approvers: Sequence[str]
 
 
 async def list_waiting(control: ControlBus) -> list[WaitingDraft]:
-    """Submitted forms; and where changes need signatures, the edits that have been saved."""
+    """Lists the drafts that wait for approval: submitted forms, and saved edits if changes need signatures."""
     config = control.config
     return [
         _describe(draft, config)

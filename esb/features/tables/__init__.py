@@ -1,4 +1,9 @@
-"""Shows and changes the tables of the running configuration. Begin with `requests.py` and `responses.py`."""
+"""Shows and changes the routing tables, decision tables, lookups and holidays of the running configuration.
+
+Begin with `requests.py` and `responses.py`, then `table.py` and `draft.py`. A change passes through `editing.py`,
+`review.py`, `applying.py`, `changes.py` and `aftermath.py`. `exchange.py` brings it to the other workers and nodes, and
+`open_edits.py` protects it against a deployment.
+"""
 
 from __future__ import annotations
 

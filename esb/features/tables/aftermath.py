@@ -1,4 +1,6 @@
-"""The work in one store after a change of a table: messages that lacked a row, waiting deliveries, dead letters."""
+"""Follows up a change of a table in one store: releases messages that lacked a row, updates waiting deliveries, and
+replays dead letters.
+"""
 
 from __future__ import annotations
 
@@ -85,6 +87,7 @@ async def _changed_targets(control: ControlBus, table: Table, change: str) -> li
 
 
 def _sum_up(control: ControlBus, stored: list[UpdateReport]) -> Finished:
+    """Sums up the reports of an update: the number of replaced or parked deliveries, and the reports' lines."""
     reports: list[UpdateReport] = translate_names(stored, list[UpdateReport], control.names)
     return {
         "count": sum(report["counts"].get(name, 0) for report in reports for name in (*REPLACED, *PARKED)),
@@ -140,8 +143,11 @@ async def finish_change(
 async def _find_mended(
     control: ControlBus, table: Table, before: Replanner | TableChange, with_rows: Collection[str] = ()
 ) -> HeldItems:
-    """The held messages that lacked a row, and have it now. After a missed change, messages may have run
-    with the new rows: they are held for another reason."""
+    """Finds the held messages that lacked a row of the table, and that have it now.
+
+    If this store has missed a change, messages may have run with the new rows already. Those are held for another
+    reason, and are left out.
+    """
     bus = control.require_bus()
     if isinstance(before, TableChange):
         async with open_version(bus, table, (await read_contents(control, table, before.id))[0]) as (earlier, _):
@@ -157,9 +163,11 @@ async def _find_mended(
 async def _without_resent(
     control: ControlBus, items: HeldItems, *, is_mended: bool = False
 ) -> tuple[HeldItems, list[str]]:
-    """Leaves out the files whose correction has arrived, and says so. Warns where that is less likely.
+    """Removes the held files whose corrected version has arrived. Returns the other items, and warnings.
 
-    With `is_mended` the items have no fault of their own any more, so those that stay get the new reason."""
+    A file that was less likely sent again stays in the list, with a warning. With `is_mended` the items have no fault
+    of their own any more, so the files that remain held get a new reason.
+    """
     resent = await find_resent(control, [letter for _, letter in items])
     kept = {name: item.warning for name, item in resent.items() if item.holds}
     if kept and is_mended:
@@ -176,7 +184,10 @@ async def _without_resent(
 async def _without_unpaired(
     control: ControlBus, items: HeldItems, pair_by: PairBy | None
 ) -> tuple[HeldItems, list[str]]:
-    """Leaves out the rows and documents without a partner, and names them and those with a guessed one."""
+    """Removes the held rows and documents that cannot be paired with a part of the newly planned message.
+
+    Returns the other items, and warnings that name the removed items and the items whose pairing is a guess.
+    """
     planning = Planning(control.config, control.require_bus().registry, command=replace(DEAD_REPLAY, pair_by=pair_by))
     remarks = Remarks(control.names)
     kept = set[str]()
@@ -188,6 +199,7 @@ async def _without_unpaired(
 
 
 async def _find_altered(control: ControlBus, table: Table, change: str) -> HeldItems:
+    """Finds the held items that have another outcome after a change than before it. Raises TableConflict."""
     bus = control.require_bus()
     selections = of_routes(table.routes)
     content, _ = await read_contents(control, table, change)
@@ -228,6 +240,7 @@ async def show_affected(control: ControlBus, request: ChangeRequest) -> Affected
 
 
 async def open_for_action(control: ControlBus, request: ChangeRequest) -> Table:
+    """Returns the requested table if the caller is an operator, an admin, or its editor or approver."""
     table = await open_table(control, request, request["table"])
     if request.get("user_role") != "operator":
         require_responsible(request, table)

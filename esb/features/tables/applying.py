@@ -51,7 +51,10 @@ async def _save_state(control: ControlBus, request: DraftAction, table: Table, d
 
 
 def _write_checked(table: Table, draft: Draft, content: DraftRows) -> bytes:
-    """The new file of a draft that can be applied. Raises TableConflict, BadRequest and DecodeError."""
+    """Checks that a draft can be applied, and returns the new content of the table's file.
+
+    Raises TableConflict, BadRequest and DecodeError.
+    """
     for conflict in find_blocking(table, draft, content):
         raise TableConflict(f"{conflict['text']}; the review shows both changes")
     for error in check_cells(table, content.rows):
@@ -128,8 +131,11 @@ async def discard_draft(control: ControlBus, request: DraftAction) -> Outcome:
 
 
 def _submitter_role(config: Config, draft: Draft) -> str:
-    """A provider tells the groups of a person only at a login. The role of that login counts while a group of the
-    provider still gives it."""
+    """Returns the present role of the person who submitted a draft, or "" if that person has none any more.
+
+    A login provider reports a person's groups only at a login. The role of that login stays valid while a group of the
+    provider still gives it.
+    """
     if draft.submitter in config.users:
         return config.users[draft.submitter].role
     provider = draft.submitter.rpartition("@")[2] if "@" in draft.submitter else None
@@ -138,7 +144,7 @@ def _submitter_role(config: Config, draft: Draft) -> str:
 
 
 def _check_rights(table: Table, draft: Draft) -> None:
-    """The rights may have changed since the draft was submitted. Raises Forbidden."""
+    """Raises Forbidden if the submitter or the approver of a draft has lost the right since its submission."""
     rights.require_editor({"user": draft.submitter, "user_role": _submitter_role(table.config, draft)}, table)
     if table.approvers and draft.approver not in table.approvers:
         raise Forbidden(f"a change of {table.name} needs the approval of {' or '.join(table.approvers)}")
@@ -166,7 +172,10 @@ def _build_change(table: Table, draft: Draft, content: DraftRows, at: float) -> 
 
 
 async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
-    """Applies a draft here, and then on the other members. Raises Busy while they cannot be asked."""
+    """Applies the draft of a table here, and then on the other workers and nodes.
+
+    Raises Busy while they cannot be reached.
+    """
     bus = control.require_bus()
     if (asked := await exchange(control)).alone:
         raise Busy("the broker is down, so the other nodes cannot get the change; try again later")

@@ -23,7 +23,7 @@ _CATALOGS: Final[WeakKeyDictionary[Bus, tuple[Config, dict[str, Table]]]] = Weak
 
 
 async def read_catalog(control: ControlBus) -> dict[str, Table]:
-    """The tables by name. They are read once for each configuration."""
+    """Returns the tables of the running configuration by name. They are read once for each configuration."""
     bus = control.require_bus()
     while bus not in _CATALOGS or _CATALOGS[bus][0] is not bus.config:
         config = bus.config

@@ -41,7 +41,7 @@ def _recipients(config: Config) -> list[str]:
 
 
 def _choices(table: Table) -> list[str]:
-    """The recipients that every route with this table allows. Those that its rows name most often come first."""
+    """Returns the recipients that every route with this table allows in `to`, the most used ones first."""
     limits = [use.options["allow"] for use in table.uses if "allow" in use.options]
     known = limits[0] if limits else _recipients(table.config)
     choices = [name for name in known if all(name in allowed for allowed in limits)]
@@ -81,7 +81,7 @@ def describe_columns(table: Table) -> list[ColumnJson]:
 
 
 def check_cells(table: Table, rows: Sequence[Row]) -> list[CellProblem]:
-    """The first errors, one for each cell. Blank rows are not saved, so they have none."""
+    """Returns the first errors in the cells of these rows, at most one for each cell. Blank rows are skipped."""
     return list(islice(_find_errors(table, rows), MAX_ERRORS))
 
 
@@ -121,7 +121,10 @@ class _RowCheck:
         self._is_unique = use.kind == "lookup" or is_first
 
     def find_faults(self, row: Mapping[str, str], number: int) -> Iterator[Fault]:
-        """The row and the faults have the columns of the table, which this use may spell in another letter case."""
+        """Yields a column and an error text for each faulty cell of a row.
+
+        The row and the faults have the table's column names, which this use may spell in another letter case.
+        """
         for column, text in self._check_row(dict(zip(self._columns, row.values(), strict=True)), number):
             yield self._columns.get(column, column), text
 
@@ -161,6 +164,7 @@ class _RowCheck:
                 yield column, f'"{row[column]:.60}" is not {_describe_type(self._table, kind)}'
 
     def _check_case(self, row: Mapping[str, str], number: int) -> Iterator[Fault]:
+        """Checks the target, map, drop reason and name in a row of a routing table."""
         names = list(filter(None, NAME_SEPARATOR.split(row.get("to", ""))))
         maps = self._table.config.maps
         allowed = self._use.options.get("allow")

@@ -83,8 +83,10 @@ async def read_table_file(bus: Bus, name: str, config_hash: str) -> bytes:
 
 
 async def load_changed(bus: Bus, name: str, content: bytes, folder: Path) -> tuple[Config, list[Problem]]:
-    """The running configuration with another content of one table, and its warnings. It needs `folder` for as long as
-    it is used. Raises ConfigError."""
+    """Loads the running configuration with other content for one table. Returns it with its warnings.
+
+    Its files are written to `folder`, which must exist for as long as it is used. Raises ConfigError.
+    """
     running = bus.config
     registry = bus.registry
 
@@ -100,8 +102,10 @@ async def load_changed(bus: Bus, name: str, content: bytes, folder: Path) -> tup
 
 
 async def require_rules(bus: Bus, name: str, config: Config) -> list[Problem]:
-    """Returns the warnings of the house rules for a changed table, and raises RulesBroken. Both are located at the
-    table: its editor knows no other file."""
+    """Checks the house rules for a changed table. Returns their warnings, or raises RulesBroken.
+
+    All problems are located at the table, because its editor knows no other file.
+    """
     try:
         problems = await require_no_new_breach(bus, config)
     except RulesBroken as error:
@@ -114,8 +118,10 @@ def _at_table(name: str, problem: Problem) -> Problem:
 
 
 async def apply_change(bus: Bus, change: TableChange, contents: bytes) -> None:
-    """Runs, writes and records a change. The caller holds `files_lock`. Raises TableConflict, ConfigError and
-    StoreError."""
+    """Puts a change of a table into effect, writes its file, and adds it to the history.
+
+    The caller holds `files_lock`. Raises TableConflict, ConfigError and StoreError.
+    """
     running = bus.config
     _, content = await asyncio.to_thread(unpack_contents, contents)
     version = version_of(await read_table_file(bus, change.name, running.hash))
@@ -147,6 +153,7 @@ def _prune_snapshots(newest: Path, running: Config) -> None:
 
 
 async def _commit(bus: Bus, running: Config, config: Config, change: TableChange, contents: bytes) -> None:
+    """Makes a change durable: saves it as pending, writes the table's file, and records it in the journal."""
     if bus.config is not running:
         raise TableConflict("the configuration was changed at the same time; try again")
     if config is not running and bus.parts[CanarySlot].is_running:
@@ -187,6 +194,7 @@ async def _commit(bus: Bus, running: Config, config: Config, change: TableChange
 
 
 def _save_for_start(bus: Bus, config: Config) -> None:
+    """Saves the changed configuration as the last good one, which the next start can fall back on."""
     workers = bus.cluster.workers
     if config is not bus.config and workers.number != 0:  # worker 1 writes to the folder of store 0
         locations.save_last_good(config)
@@ -195,8 +203,11 @@ def _save_for_start(bus: Bus, config: Config) -> None:
 
 
 def write_table(config: Config, change: TableChange, contents: bytes) -> list[str]:
-    """Writes the file, or else a stored table and returns the versions that it replaces. Raises TableConflict when the
-    file has another change, and OSError."""
+    """Writes the changed table to its file, or to the data folder if the file is read-only.
+
+    In the second case it returns the versions of the file that the stored table replaces, and otherwise []. Raises
+    TableConflict if the file has another change, and OSError.
+    """
     before, content = unpack_contents(contents)
     with _locking(locations.bus_data_folder(config.data_folder)):
         known = read_all_edits(config).get(change.name)
@@ -235,7 +246,7 @@ def _write_or_store(config: Config, name: str, content: bytes) -> list[str]:
 
 @contextmanager
 def _locking(data: Path) -> Iterator[None]:
-    """The workers of a machine write the same file."""
+    """Holds a file lock for the tables, because the workers of a machine write the same files."""
     with (data / "tables.lock").open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield
@@ -258,8 +269,11 @@ async def recover(bus: Bus) -> list[TableChange]:
 
 
 async def check_stored(bus: Bus) -> None:
-    """Forgets a stored table once its file has the same content, and reports one that another file has displaced. The
-    caller holds `files_lock`."""
+    """Compares the tables whose last change is only in the store with their files.
+
+    A stored table is forgotten once its file has the same content. A file that was replaced by other content is
+    reported. The caller holds `files_lock`.
+    """
     for name, change in (await bus.store.query(history.read_newest)).items():
         path = bus.config.folder / LOOKUPS_FOLDER / name
         trouble = ""
@@ -273,7 +287,7 @@ async def check_stored(bus: Bus) -> None:
 
 
 async def forget_stored(bus: Bus, change: TableChange) -> None:
-    """Lets the file count again, if this change was only in the store."""
+    """Deletes the stored copy of a table that replaced its read-only file, so that the file is used again."""
     if change.replaces:
         await asyncio.to_thread(_delete_stored, bus.cluster.workers.folder, change)
         contents = await bus.store.query(history.read_content, change.name, change.id)
@@ -288,8 +302,10 @@ def _delete_stored(data: Path, change: TableChange) -> None:
 
 
 def restore_stored(data: Path) -> bool:
-    """Writes the tables and open edits that only the store has, as after a backup's restore. Runs before a start,
-    and returns whether there were any."""
+    """Writes the stored tables and open edits from the store to the data folder, if that lacks them.
+
+    This runs before a start, and is needed after a backup was restored. Returns whether any file was written.
+    """
     with suppress(StoreError, OSError):  # the start reports them
         stores = find_stores(data)
         files = query_store(stores.get(1) or stores[min(stores)], _read_missing, data) if stores else {}

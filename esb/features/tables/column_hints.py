@@ -41,7 +41,10 @@ def _parse_clear(reader: CellReader, cells: Sequence[str]) -> Iterator[Condition
 
 
 def _give_examples(conditions: Sequence[Condition], name: str, declared: str) -> str:
-    """The kind of a column's values, with examples. Its name counts only if the cells leave the kind open."""
+    """Describes the kind of a column's values with example conditions, such as `a time: < 12:00`.
+
+    The column's name is considered only if the cells leave the kind open.
+    """
     ranges = [item for cell in conditions for item in (cell, *cell.ranges) if item.is_range]
     limits = [end for item in ranges for end in (item.low, item.high) if end is not None]
     words = [word for cell in conditions for word in _list_words(cell)]
@@ -80,7 +83,10 @@ def _list_words(cell: Condition) -> list[str]:
 
 
 def _are_codes(digits: Sequence[str]) -> bool:
-    """Whether numbers have leading zeros, or one length of five digits or more without being round amounts."""
+    """Whether these digits look like codes rather than amounts.
+
+    Codes have leading zeros, or all have the same length of five digits or more without all being round.
+    """
     if any(re.match(r"0\d", text) for text in digits):
         return True
     lengths = set(map(len, digits))

@@ -63,7 +63,7 @@ def tables(context: click.Context, file: Path | None, as_json: bool) -> None:
 
 
 def _subcommand(example: str) -> Callable[[Callable[..., None]], click.Command]:
-    """Declares the command that the example begins with."""
+    """Returns a decorator that declares a subcommand of `esb tables`. Its name is the example's first word."""
     declare = tables.command(example.split()[0], epilog=f"Example: esb tables {example}")
     return lambda function: declare(config_option(table_options(function)))
 
@@ -138,7 +138,10 @@ def download(path: Path, file: Path | None, as_json: bool, **fields: Any) -> Non
 
 
 def _read_unexported(file: Path | None, config: Config) -> dict[str, StoredTable]:
-    """The changes that are only in the store. For a stopped bus they are those that its next start would read."""
+    """Returns the changed tables that are only in the store, because their files are read-only.
+
+    For a stopped bus, these are the tables that its next start would read.
+    """
     from esb.config.locations import rejection_reason
 
     try:
@@ -177,7 +180,7 @@ def export(folder: Path | None, file: Path | None, as_json: bool) -> None:
 
 
 def _parse_edit(cells: Sequence[str], row: int | None, before: int | None, op: str | None) -> dict[str, Any]:
-    """Raises UsageError for options that describe no edit, or two."""
+    """Turns the options of `esb tables edit` into one edit. Raises UsageError if they describe none, or two."""
     if wrong := [cell for cell in cells if "=" not in cell]:
         raise click.UsageError(f'"{wrong[0]}" is not COLUMN=TEXT')
     op = op or ("set" if row else "put")
@@ -255,6 +258,7 @@ def _confirm(file: Path | None, draft: str, revision: int | None, question: str)
 def _decide(
     verb: str, *, file: Path | None, as_json: bool, draft: str, revision: int | None, yes: bool = True, **fields: Any
 ) -> None:
+    """Posts an action such as apply or reject for a draft, and prints the outcome. Asks first unless `yes`."""
     if not yes:
         revision = _confirm(file, draft, revision, f"{verb.capitalize()} this change?")
     outcome: Outcome = _call(file, "POST", f"/tables/{verb}", **_name_draft(file, draft, revision), **fields)
@@ -363,6 +367,8 @@ def accept(file: Path | None, as_json: bool, **fields: Any) -> None:
 
 
 def _add_follow_up(verb: str, about: str, *options: Callable[[Any], Any]) -> None:
+    """Declares a subcommand that updates or replays the messages which a change of a table alters."""
+
     def follow_up(dry_run: bool, reason: str | None, file: Path | None, as_json: bool, **fields: Any) -> None:
         insisting = {"keep_newer": False} if fields.pop("overwrite", False) else {}
         if fields.pop("delivered", False):

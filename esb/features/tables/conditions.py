@@ -42,7 +42,10 @@ def open_reader(table: Table, use: TableUse) -> CellReader:
 
 
 def _read_rules(table: Table, use: TableUse, rows: Sequence[Row]) -> Iterator[Rule]:
-    """A draft has no lines, so the numbers stand for them. Leaves out blank rows, and those with a wrong condition."""
+    """Parses the rows into decision rules. Leaves out blank rows, and rows with an invalid condition.
+
+    A draft has no lines, so a rule gets the number of its row as its line.
+    """
     places = [table.columns_of(use).index(name) for name in use.options["when"]]
     parse = cache(open_reader(table, use).parse)
     for number, (_, cells) in enumerate(rows, 1):
@@ -69,7 +72,7 @@ def _find_unreachable(table: Table, use: TableUse, rows: Sequence[Row]) -> dict[
 
 
 def warn_of_unreachable(table: Table, rows: Sequence[Row]) -> list[CellProblem]:
-    """The first rows that no use of the table can reach. Blocks."""
+    """Returns warnings for the first rows that never match, because a row above always wins. Blocks."""
     first, *others = [_find_unreachable(table, use, rows) for use in table.uses]
     return [
         {
@@ -117,7 +120,7 @@ def _require_values(decision: Decision, values: Sequence[Decimal | str]) -> None
 
 
 def _read_typed(table: Table, decision: Decision, column: str, text: str) -> Decimal | str:
-    """A person types a number as the cells have it. A code such as 01067 stays a text."""
+    """Converts a typed test value to a number if it is written like the cells' numbers. 01067 stays a text."""
     is_code = column in decision.text_columns or _PADDED.match(text)
     number = None if is_code else table.parse_number(text)
     return text if number is None else number
@@ -130,7 +133,10 @@ def _describe_match(table: Table, number: int, row: Row) -> MatchingRow:
 
 
 def _as_compared(table: Table, column: str, value: Any, zone: tzinfo) -> Any:
-    """The day of a timestamp, or the number of a text with a decimal mark, if the column compares them so."""
+    """Converts a message's value to the form in which a column compares it.
+
+    A timestamp may become its day, and a text with a decimal mark its number.
+    """
     decision = _running_decision(table, table.use)
     if decision is None or column not in decision.when.keys() - decision.text_columns:
         return value
@@ -143,7 +149,7 @@ def _as_compared(table: Table, column: str, value: Any, zone: tzinfo) -> Any:
 
 
 def write_cell(table: Table, column: str, value: Any, zone: tzinfo) -> str:
-    """The condition that this value meets, and no other. Blocks."""
+    """Returns the text of a condition cell that matches exactly this value. Blocks."""
     listed = normalize(without_guesses(_as_compared, table, column, value, zone))
     if isinstance(listed, str):
         return CellReader(table.parse_number).write_exactly(str(listed))

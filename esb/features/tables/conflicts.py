@@ -53,6 +53,7 @@ def find_blocking(table: Table, draft: Draft, own: DraftRows) -> Iterator[Confli
 
 
 async def find_conflicts(control: ControlBus, table: Table, draft: Draft, own: DraftRows) -> list[ConflictJson]:
+    """Returns the conflicts of a draft with applied changes, the file on disk, and the table's other drafts."""
     conflicts: list[ConflictJson] = await asyncio.to_thread(list, find_blocking(table, draft, own))
     for other in await read_drafts(control):
         if other.table == table.name and other.id != draft.id and any(other.counts.values()):
@@ -64,7 +65,10 @@ async def find_conflicts(control: ControlBus, table: Table, draft: Draft, own: D
 
 
 async def describe_overtaken(control: ControlBus, name: str = "") -> list[str]:
-    """The scheduled drafts, of one table or of all, that will fail because their table has changed."""
+    """Returns a warning for each scheduled draft that will fail because its table has changed.
+
+    With `name`, only the drafts of that table are checked.
+    """
     drafts = [item for item in await read_drafts(control) if item.state == "scheduled" and name in ("", item.table)]
     tables = await read_catalog(control) if drafts else {}
     return [

@@ -29,7 +29,7 @@ from esb.features.tables.table import Table
 
 
 async def restore_changes(control: ControlBus, request: DecisionRequest) -> Outcome:
-    """Makes the edits again on top of the deployed file."""
+    """Restores the edits that a deployed file lacks, on top of that file."""
     return await _decide(control, request, "restore")
 
 
@@ -53,6 +53,7 @@ def _build_rows(table: Table, decision: Decision) -> tuple[DraftRows, str]:
 
 
 async def _decide(control: ControlBus, request: DecisionRequest, decision: Decision) -> Outcome:
+    """Creates and submits the draft that restores the lost edits, or that accepts the deployed file."""
     await notice_deployments(control)
     async with control.require_bus().parts[ChangeState].files_lock:
         table = await open_table(control, request, request["table"])

@@ -30,6 +30,7 @@ from esb.features.tables.views import read_history
 async def _open_change(
     control: ControlBus, table: Table, change: str, since: float = 0.0
 ) -> AsyncIterator[ChangeScope]:
+    """Opens planners with the table's rows from before a change, to compare messages. Raises TableConflict."""
     content, _ = await read_contents(control, table, change)
     async with AsyncExitStack() as stack:
         try:
@@ -42,7 +43,10 @@ async def _open_change(
 async def _find_start(
     control: ControlBus, table: Table, request: AfterChangeRequest | ProcessAfterChangeRequest
 ) -> float:
-    """An order from before a mistyped row went to the target that was right then."""
+    """Returns the time since which the rows that a change replaced were in force, or 0.0 for no limit.
+
+    Earlier messages are left out, because an order from before a mistyped row went to the target that was right then.
+    """
     if request.get("since") or request.get("earlier"):
         return 0.0
     entries = await read_history(control, table, MAX_CHANGES)
@@ -50,14 +54,17 @@ async def _find_start(
 
 
 async def list_delivered(control: ControlBus, request: DeliveredRequest) -> ChangedList:
-    """Nothing is changed."""
+    """Lists the deliveries that went out with a value which a change has replaced. Nothing is changed."""
     table = await open_table(control, request, request["table"])
     async with _open_change(control, table, request["change"]) as change:
         return await find_changed(control, request, change)
 
 
 async def resend_delivered(control: ControlBus, request: ResendRequest) -> ReplayStarted:
-    """Sends them again, as a replay. `last` and `configuration` of the list make sure that no others are sent."""
+    """Starts a replay of the deliveries that went out with a value which a change has replaced.
+
+    `last` and `configuration` come from the list of these deliveries, and make sure that no others are sent.
+    """
     table = await open_for_action(control, request)
     request = {**request, "actor": actor_of(request), "reason": request.get("reason") or f"{table.name} was changed"}
     async with _open_change(control, table, request["change"]) as change:
@@ -65,7 +72,7 @@ async def resend_delivered(control: ControlBus, request: ResendRequest) -> Repla
 
 
 async def preview_after_change(control: ControlBus, request: AfterChangeRequest) -> AgainPreview:
-    """Nothing is changed."""
+    """Lists the deliveries that a change of a table would make different, add or leave out. Sends nothing."""
     table = await open_table(control, request, request["table"])
     since = await _find_start(control, table, request)
     async with _open_change(control, table, request["change"], since) as change:
@@ -73,7 +80,7 @@ async def preview_after_change(control: ControlBus, request: AfterChangeRequest)
 
 
 async def process_after_change(control: ControlBus, request: ProcessAfterChangeRequest) -> ReplayStarted:
-    """Sends what that preview has found different or missing."""
+    """Starts a replay that sends the deliveries which a change of a table makes different or adds."""
     table = await open_for_action(control, request)
     request = {**request, "actor": actor_of(request), "reason": request.get("reason") or f"{table.name} was changed"}
     since = await _find_start(control, table, request)

@@ -40,7 +40,10 @@ log = logging.getLogger("esb.config")
 
 
 async def notice_deployments(control: ControlBus) -> None:
-    """Examines the files that were written since their last edit. The first worker does this for all."""
+    """Checks whether table files that were rewritten since their last edit have lost edits.
+
+    The first worker does this for all workers.
+    """
     bus = control.require_bus()
     if bus.cluster.workers.own_folder is not None and bus.cluster.workers.number != 1:
         return
@@ -59,7 +62,10 @@ async def notice_deployments(control: ControlBus) -> None:
 
 
 async def _copy_to_store(control: ControlBus, edited: dict[str, OpenEdits]) -> None:
-    """A backup has only the store. `restore_stored` writes the files again."""
+    """Copies the open edits of all tables into the store, because a backup contains only the store.
+
+    `restore_stored` writes their files again.
+    """
     store = control.require_bus().store
     copies = {row.id: row for row in await control.query(queries.read_drafts, "edits")}
     for name in copies.keys() - edited.keys():
@@ -73,8 +79,10 @@ async def _copy_to_store(control: ControlBus, edited: dict[str, OpenEdits]) -> N
 
 
 def _read_deployed(table: Table) -> TableFile | None:
-    """The file of a table, if the running rows come from it: not before it is applied, after a rollback, or while the
-    store replaces it."""
+    """Returns the table's file on disk if the running rows come from it, and otherwise None.
+
+    They do not before the file is applied, after a rollback, or while a stored table replaces it.
+    """
     try:
         content = (table.config.folder / LOOKUPS_FOLDER / table.name).read_bytes()
         is_replaced = read_disk(table.config, table.name, keeps_edits=False) != content
@@ -86,6 +94,7 @@ def _read_deployed(table: Table) -> TableFile | None:
 
 
 async def _examine(control: ControlBus, table: Table, known: OpenEdits) -> None:
+    """Compares a rewritten table file with the known edits, and adds a loss of edits to the history."""
     stamp = await asyncio.to_thread(read_stamp, table.config, table.name)
     if stamp == known.stamp and table.version == known.running:
         await _forget_old_edits(control, table, known)
@@ -119,7 +128,10 @@ async def _forget_old_edits(control: ControlBus, table: Table, known: OpenEdits)
 async def _add_to_history(
     control: ControlBus, file: TableFile, seen: OpenEdits, restored: Restored, person: str
 ) -> None:
-    """The entry leads from the file with the edits to the file without them, so that its undo restores only them."""
+    """Adds an entry to a table's history for a deployment that lacks edits.
+
+    The entry leads from the file with the edits to the file without them, so that its undo restores only these edits.
+    """
     edited = list(enumerate(restored.rows, 1))
     deployed = await asyncio.to_thread(align_rows, file, edited, [cells for _, cells in file.rows], len(edited) + 1)
     rows = await asyncio.to_thread(compare_rows, file, edited, deployed)
@@ -153,7 +165,10 @@ def _describe(known: OpenEdits) -> str:
 
 
 async def read_undecided(control: ControlBus) -> dict[str, str]:
-    """A sentence for each table whose file waits for a decision. After a rollback other rows run, and none waits."""
+    """Returns a sentence for each table whose deployed file lacks edits and waits for a decision.
+
+    A table that was rolled back is left out, because other rows run.
+    """
     found = await asyncio.to_thread(_read_undecided, control.config)
     tables = await read_catalog(control) if found and control.bus is not None else {}
     rolled_back = {name for name in found.keys() & tables.keys() if tables[name].version != found[name].running}
@@ -168,6 +183,7 @@ def _read_undecided(config: Config) -> dict[str, OpenEdits]:
 
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
+    """Returns a problem for the status for each table whose deployed file lacks edits."""
     return [
         {
             "component": f"deployment.{name}",

@@ -32,12 +32,15 @@ def align_rows(table: TableFile, old: Sequence[Row], new: Sequence[Cells], first
 
 
 def changed_cells(columns: Sequence[str], old: Cells, new: Cells) -> dict[str, str]:
-    """The former text of each changed cell."""
+    """Returns the former text of each changed cell of a row, by column."""
     return {name: was for name, was, now in zip(columns, old, new, strict=True) if was != now}
 
 
 def find_moved(old: Sequence[Row], new: Sequence[Row]) -> set[int]:
-    """The ids of the fewest rows whose moves explain the new order: those outside a longest increasing sequence."""
+    """Returns the IDs of the fewest rows whose moves explain the new order.
+
+    These are the rows outside a longest increasing subsequence.
+    """
     places = {id: at for at, (id, _) in enumerate(old)}
     ends: list[int] = []
     previous: dict[int, int] = {}
@@ -52,7 +55,7 @@ def find_moved(old: Sequence[Row], new: Sequence[Row]) -> set[int]:
 
 
 def compare_rows(table: TableFile, old: Sequence[Row], new: Sequence[Row]) -> list[RowChange]:
-    """The changes from old to new. A blank row counts as absent."""
+    """Lists the rows that were added, changed, moved or removed. A blank row counts as absent."""
 
     def change(number: int, id: int, cells: Cells) -> RowChange:
         return {"kind": "added", "row": id, "number": number, "key": table.label(cells), "cells": cells, "before": {}}
@@ -82,7 +85,7 @@ def count_changes(changes: Sequence[RowChange]) -> ChangeCounts:
 def merge_rows(
     table: TableFile, base: Sequence[Row], draft: Sequence[Row], other: Sequence[Cells], *, prefer_draft: bool = True
 ) -> tuple[list[Cells], list[Clash]]:
-    """The rows with the changes of both sides, and the cells that they have changed differently."""
+    """Merges a draft and another version of `base`. Returns the rows, and the cells that both changed differently."""
     old = dict(base)
     mine = {id: cells for id, cells in draft if not is_blank(cells)}
     added = [(id, cells) for id, cells in mine.items() if id not in old]
@@ -111,7 +114,10 @@ def merge_rows(
 
 
 def merge_order(mine: Mapping[int, Cells], theirs: Mapping[int, Cells], moved: set[int]) -> Iterator[int]:
-    """The other side's order. A row that the draft has added or moved follows the same row as in the draft."""
+    """Yields the row IDs of a merge, in the order of `theirs`.
+
+    A row that the draft `mine` has added or moved follows the same row as in the draft.
+    """
     following = defaultdict[int, list[int]](list)
     anchor = 0
     for id in mine:

@@ -1,4 +1,4 @@
-"""The draft of a table, and its place in the store."""
+"""The draft of a table, and how it is saved in the store."""
 
 from __future__ import annotations
 
@@ -34,8 +34,11 @@ merged into it, of an older one that is no longer stored, or it named no version
 
 
 class Draft(Struct, frozen=True, kw_only=True):
-    """`base` is the version of the table that it changes, `disk` a version of the file that was merged into it.
-    `submitter` is the user who asked to apply it. With `has_failed` it could not be applied at its time."""
+    """An edit of a table that is not applied yet, with its approval state.
+
+    `base` is the version of the table that it changes, `disk` a version of the file that was merged into it.
+    `submitter` is the user who asked to apply it. With `has_failed` it could not be applied at its time.
+    """
 
     id: str
     table: str
@@ -61,7 +64,7 @@ class Draft(Struct, frozen=True, kw_only=True):
 
     @property
     def replaces_file(self) -> bool:
-        """Whether it has an effect even if it has the running rows."""
+        """Whether applying the draft overwrites or settles the file on disk, even if no running row changes."""
         return bool(self.decision) or self.disk not in ("", self.base)
 
     def reopened(self, note: str = "") -> Draft:
@@ -73,7 +76,7 @@ class Draft(Struct, frozen=True, kw_only=True):
 
 
 class DraftRows(Struct, frozen=True, dict=True):
-    """The id of a row in `base` is its number."""
+    """The rows of a draft, and the rows `base` that it began with. The ID of a row in `base` is its number."""
 
     columns: list[str]
     base: list[Row]
@@ -97,7 +100,10 @@ async def read_drafts(control: ControlBus) -> list[Draft]:
 async def open_draft(
     control: ControlBus, caller: OnBehalf, id: str, revision: int | None = None
 ) -> tuple[Table, Draft]:
-    """A draft that the caller may read. Raises NotFound, Forbidden, and TableConflict for another revision."""
+    """Returns a draft and its table, if the caller may read them.
+
+    Raises NotFound, Forbidden, and TableConflict if the draft has another revision.
+    """
     draft = next((item for item in await read_drafts(control) if item.id == id), None)
     if draft is None:
         raise NotFound(f"there is no draft {id!r:.40}; it may have been applied or discarded")

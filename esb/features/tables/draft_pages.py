@@ -1,5 +1,7 @@
-"""The ways to a draft of a table: the grid with the requests of its script, an upload, a missing row, and undo.
-Then its review, and the decisions about it: apply, approve, send back, merge and discard."""
+"""The pages that create a draft of a table: the editing grid, an upload, adding a missing row, and undo.
+
+They also show the draft's review, and apply, approve, reject, merge or discard it.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +29,7 @@ _READ_ROWS: Final = 2 * ROWS_OF_PAGE
 
 
 def parse_field(form: Mapping[str, str], name: str, kind: Any) -> Any:
-    """The value of a field that has JSON; None for an empty one. Raises BadRequest."""
+    """Decodes a form field that contains JSON. Returns None for an empty field. Raises BadRequest."""
     try:
         return msgspec.json.decode(form[name], type=kind) if form.get(name) else None
     except (msgspec.DecodeError, UnicodeError, RecursionError):
@@ -35,7 +37,7 @@ def parse_field(form: Mapping[str, str], name: str, kind: Any) -> Any:
 
 
 def _basis_of(form: Mapping[str, str]) -> dict[str, Any]:
-    """The draft or the version that the person has seen."""
+    """Returns the fields that say what an edit builds on: a draft's revision, or else the table's version."""
     if form.get("draft"):
         return {"draft": form["draft"], "revision": parse_field(form, "revision", int)}
     return {"version": form.get("version") or None}
@@ -48,7 +50,7 @@ def find_own_draft(visit: Visit, table: TableJson) -> DraftJson | None:
 
 
 def leave_ended_draft(visit: Visit, error: Refused) -> web.Response:
-    """Leads from the address of a draft that has ended to the history. Raises any other error again."""
+    """Redirects to the table's history if a draft no longer exists. Raises any other error again."""
     if error.status != 404:
         raise error
     return visit.redirect(table_url(visit, "history"), Notice("info", "This draft was applied or discarded."))
@@ -70,7 +72,10 @@ async def show_grid(visit: Visit) -> web.Response:
 
 
 async def read_cells(visit: Visit) -> web.Response:
-    """The rows for the script. The token is that of the present session: the person may have signed in again."""
+    """Returns the rows of the grid as JSON for its script.
+
+    The response has the present CSRF token, because the person may have signed in again.
+    """
     try:
         found, _ = await read_rows(visit, visit.request.query.get("draft", ""), _READ_ROWS)
     except Refused as error:
@@ -101,7 +106,7 @@ async def match_values(visit: Visit) -> web.Response:
 
 
 async def upload(visit: Visit) -> web.Response:
-    """An upload is a new draft, unless its button names the draft that it replaces."""
+    """Makes a draft from an uploaded file. The draft is new, unless the form names a draft to replace."""
     form = await visit.form()
     file = (await visit.request.post()).get("file")
     if not isinstance(file, web.FileField):
@@ -172,7 +177,10 @@ async def _render(visit: Visit, draft: str, typed: Mapping[str, str], **values: 
 
 
 async def decide(decision: str, visit: Visit) -> web.Response:
-    """A refusal shows the draft as it is now, with the texts that were typed."""
+    """Applies, approves, rejects, discards or merges a draft from its review page.
+
+    After a refusal, the review is shown again with the texts that were typed.
+    """
     form = await visit.form()
     draft = form.get("draft", "")
     fields: dict[str, Any] = {
@@ -196,6 +204,7 @@ async def decide(decision: str, visit: Visit) -> web.Response:
 
 
 async def decide_deployment(decision: str, visit: Visit) -> web.Response:
+    """Restores the edits that a deployed file lacks, or accepts the file, and shows the outcome."""
     await visit.form()
     try:
         outcome = await visit.post(Outcome, f"/tables/{decision}", table=table_of(visit))

@@ -20,7 +20,10 @@ from esb.features.tables.table import Table, TableFile
 
 
 async def read_earlier_edits(bus: Bus, table: Table) -> OpenEdits:
-    """The edits that are still in force. They count as contained, because git may have them."""
+    """Rebuilds the record of a table's edits from its history, as far as they are still in force.
+
+    They count as contained in the file, because version control may have them.
+    """
     changes = await bus.store.query(history.read_changes, table.name)
     edits = []
     for change in reversed(changes):
@@ -36,7 +39,7 @@ async def read_earlier_edits(bus: Bus, table: Table) -> OpenEdits:
 
 
 async def _read_before_start(bus: Bus, table: Table) -> TableFile:
-    """An upgrade and a deployment may come with the same start."""
+    """Returns the table as it was before this start, which may have brought an upgrade and a deployment."""
     for last in await bus.store.query(read_history, 1):
         if last.what == "start" and last.at >= bus.started and last.plan.before:
             content = await read_table_file(bus, table.name, last.plan.before)
@@ -46,7 +49,10 @@ async def _read_before_start(bus: Bus, table: Table) -> TableFile:
 
 
 def _list_edits_of(table: Table, change: TableChange, contents: bytes | None) -> list[RowEdit]:
-    """A lookup may be large, so its files are only read if the summary is incomplete."""
+    """Returns the row edits of one change in the history.
+
+    A lookup may be large, so its stored files are read only if the change's summary is incomplete.
+    """
     summarized = list(_read_summary(table, change))
     if contents and (table.kind != "lookup" or len(summarized) >= MAX_RECORDED_ROWS):
         with suppress(DecodeError):  # the table had other columns

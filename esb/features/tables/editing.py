@@ -44,30 +44,40 @@ MAX_DRAFTS: Final = 20
 
 
 class _Edit(Struct, frozen=True, forbid_unknown_fields=True, tag_field="op", tag=str.lower):
+    """One edit of a draft's rows in a request. The field `op` has the name of its class in lower case."""
+
     pass
 
 
 class Set(_Edit, frozen=True):
+    """An edit that sets cells of the row with this ID."""
+
     row: int
     cells: dict[str, str]
 
 
 class Insert(_Edit, frozen=True):
+    """An edit that adds a row before the row `before`, or at the end."""
+
     cells: dict[str, str] = {}
     before: int | None = None
 
 
 class Put(_Edit, frozen=True):
-    """Sets the cells of the row with the same key, or adds a row."""
+    """An edit that sets the cells of the row with the same key, or adds a row if there is none."""
 
     cells: dict[str, str]
 
 
 class Remove(_Edit, frozen=True):
+    """An edit that removes the row with this ID."""
+
     row: int
 
 
 class Move(_Edit, frozen=True):
+    """An edit that moves a row before the row `before`, or to the end."""
+
     row: int
     before: int | None = None
 
@@ -89,7 +99,7 @@ class RowEditor:
             yield id, self._cells[id]
 
     def apply(self, edits: Sequence[Mapping[str, object]]) -> None:
-        """Raises BadRequest."""
+        """Parses the edits of a request, and applies them to the rows in their order. Raises BadRequest."""
         try:
             parsed = msgspec.convert(edits, list[Set | Insert | Put | Remove | Move])
         except msgspec.ValidationError as error:
@@ -111,7 +121,7 @@ class RowEditor:
 
     @cached_property
     def _by_key(self) -> dict[tuple[str, ...], int]:
-        """The first row of each key. A row that is written so goes before one that has only the same value."""
+        """The ID of the first row of each key. An exact spelling wins over a key with only the same value."""
         keys = (self._table.key_by_value, self._table.key_of)
         return {key_of(cells): id for key_of in keys for id, cells in reversed(self._cells.items())}
 
@@ -168,7 +178,7 @@ class RowEditor:
 
 
 async def edit_table(control: ControlBus, request: EditRequest) -> Edited:
-    """Changes a draft, or makes one."""
+    """Applies edits or an upload to a draft of a table. Creates the draft if the request names none."""
     async with control.require_bus().parts[ChangeState].files_lock:
         table = await open_table(control, request, request["table"])
         require_editor(request, table)
@@ -213,7 +223,10 @@ def _read_upload(table: Table, data: bytes) -> tuple[list[Cells], str]:
 
 
 async def _read_older_rows(control: ControlBus, table: Table, version: str) -> list[Cells] | None:
-    """None when the history no longer has that version, or has it with other columns."""
+    """Reads the rows of an earlier version of a table from its history.
+
+    Returns None if the history no longer has that version, or has it with other columns.
+    """
     for change in await control.query(history.read_changes, table.name, history.MAX_CONTENTS):
         if version in (change.before, change.after):
             with suppress(NotFound, TableConflict):
@@ -235,6 +248,7 @@ async def new_draft(control: ControlBus, table: Table) -> Draft:
 
 
 async def save_rows(control: ControlBus, caller: OnBehalf, table: Table, draft: Draft, content: DraftRows) -> Edited:
+    """Checks and saves the rows of a draft. This ends the draft's submission and approval."""
     if len(content.rows) > MAX_ROWS:
         raise BadRequest(f"a draft has at most {MAX_ROWS:,} rows; change a larger table in its file")
     errors = await asyncio.to_thread(check_cells, table, content.rows)
@@ -254,6 +268,7 @@ async def save_rows(control: ControlBus, caller: OnBehalf, table: Table, draft: 
 
 
 def based_on(table: Table, base: Sequence[Cells], rows: Sequence[Cells]) -> DraftRows:
+    """Builds the content of a draft that changes `base` into `rows`. Matching rows get the same ID."""
     old = list(enumerate(base, 1))
     return DraftRows(table.columns, old, align_rows(table, old, rows, len(old) + 1), len(old) + len(rows) + 1)
 
@@ -336,7 +351,10 @@ def _pair_changed(content: DraftRows, recorded: Sequence[RowChange]) -> DraftRow
 
 
 def _only_part(table: Table, content: DraftRows, key: str | None, column: str | None) -> DraftRows:
-    """Keeps the changes of the row with this key and of this column; each may be left open. Raises BadRequest."""
+    """Reduces a draft to its changes in the row `key` and in `column`. Either may be None for all.
+
+    Raises BadRequest if no change is left.
+    """
     base = dict(content.base)
     labels = {id: {table.label(cells)} for id, cells in content.rows}
     for id, cells in content.base:

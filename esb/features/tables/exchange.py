@@ -31,8 +31,11 @@ MAX_OFFER_BYTES: Final = 5_000_000
 
 
 class Offer(Struct, frozen=True):
-    """Changes of one table, the newest first, with the contents of the first ones. `is_running` says whether the
-    sender runs the newest one; otherwise they are only history."""
+    """Changes of one table that a worker or node sends to the others, the newest first.
+
+    `contents` has the files of the first changes. `is_running` says whether the sender runs the newest change.
+    Otherwise the changes are only history.
+    """
 
     changes: list[TableChange]
     contents: list[bytes]
@@ -43,7 +46,10 @@ _decode_offer: Final = msgspec.msgpack.Decoder(Offer).decode
 
 
 class Exchanged(TypedDict):
-    """`newest` has the time of the last change of each table at the member that responds."""
+    """The response to an exchange of table changes.
+
+    `newest` has the time of the last change of each table at the member that responds.
+    """
 
     newest: NotRequired[dict[str, float]]
     offers: list[str]
@@ -52,9 +58,10 @@ class Exchanged(TypedDict):
 
 
 async def make_offers(control: ControlBus, known: Mapping[str, float]) -> list[str]:
-    """The changes after these times, as far as they fit into one request.
+    """Encodes each table's changes after its time in `known` for other members, as far as one request holds them.
 
-    A member never applies a change that it took as history, so no change may come between the two readings."""
+    History and running table are read under one lock, because a member never applies a change that it took as history.
+    """
     offers = list[str]()
     room = MAX_OFFER_BYTES
     for name, after in known.items():
@@ -99,7 +106,10 @@ async def answer_exchange(control: ControlBus, request: ExchangeRequest) -> Exch
 
 
 async def _adopt_all(control: ControlBus, offers: Sequence[str]) -> Exchanged:
-    """Running changes come first, because another member may offer the same change as history."""
+    """Adopts the table changes that other members offer, and follows up each change that is applied.
+
+    Running changes come first, because another member may offer the same change as history.
+    """
     bus = control.require_bus()
     result: Exchanged = {"offers": [], "notes": [], "warnings": []}
     for offer in sorted(map(_decode_offer, map(b64decode, offers)), key=lambda offer: not offer.is_running):
@@ -121,7 +131,10 @@ async def _adopt_all(control: ControlBus, offers: Sequence[str]) -> Exchanged:
 
 
 async def _adopt(control: ControlBus, offer: Offer) -> bool:
-    """Of two changes that did not know of each other the later one wins; the status then names the other one."""
+    """Saves the offered changes of a table, and applies the newest if its sender runs it. Returns whether it did.
+
+    Of two concurrent changes the later one wins, and the status names the replaced one.
+    """
     bus = control.require_bus()
     newest = offer.changes[0]
     trouble = ""

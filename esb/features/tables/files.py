@@ -1,6 +1,7 @@
 """Reads and writes the file of a table. Errors are sentences for the table's editor.
 
-A file that gets new rows keeps all else, so that version control sees a small difference."""
+Writing new rows leaves the rest of the file as it is, so that version control shows a small difference.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +37,10 @@ class _Line(NamedTuple):
 
 
 def rewrite_table(own: CsvFile, rows: Sequence[Sequence[str]]) -> bytes:
-    """The file with these rows, without blank ones. Raises DecodeError when it would be read as other rows."""
+    """Returns the content of a table's file with these rows, leaving out blank ones.
+
+    Raises DecodeError if the result would be read back as other rows.
+    """
     numbered = {number: list(row) for number, row in enumerate(rows, 1) if "".join(row).strip()}
     filled = list(numbered.values())
     old = [record.cells for record in own.rows]
@@ -112,7 +116,10 @@ def _split_file(text: str, own: CsvFile) -> tuple[str, list[_Line], str]:
 
 
 def _merge_lines(lines: list[_Line], rows: list[list[str]], header: _Line, dialect: CsvDialect, newline: str) -> str:
-    """Takes the text of each row that the file has. Another row is written like the line in whose place it stands."""
+    """Writes the rows as CSV text, and reuses the line of each row that the file has already.
+
+    A new row is formatted like the line that it replaces or follows.
+    """
     places: dict[tuple[str, ...], deque[int]] = defaultdict(deque)
     for at, line in enumerate(lines):
         places[tuple(line.cells)].append(at)
@@ -135,7 +142,7 @@ def _merge_lines(lines: list[_Line], rows: list[list[str]], header: _Line, diale
 
 
 def _write_like(row: list[str], model: _Line, dialect: CsvDialect) -> str:
-    """A row with the spaces, the optional quotes and the empty last columns of another line."""
+    """Formats a row as CSV, with the spaces, optional quotes and empty last columns of the line `model`."""
     texts = dialect.split_raw(model.text.rstrip("\r\n").lstrip("\ufeff"))
     is_whole = len(texts) >= len(row)
     texts += [""] * (len(row) - len(texts))
@@ -150,7 +157,7 @@ def _write_like(row: list[str], model: _Line, dialect: CsvDialect) -> str:
 
 @contextmanager
 def refusing_as_decode_error() -> Iterator[None]:
-    """Turns all that a workbook's reader and writer refuse into DecodeError."""
+    """Turns the errors of a workbook's reader or writer into DecodeError."""
     try:
         yield
     except ImportError as error:

@@ -53,7 +53,7 @@ async def examine_held(
     *,
     only_messages: bool = False,
 ) -> AsyncIterator[tuple[HeldQueue, DeadLetter, T]]:
-    """The held items for which `examine`, which runs in a thread, finds something."""
+    """Calls `examine` in a thread for each selected held item, and yields the items with a truthy result."""
     after = (sys.maxsize if only_messages else 0, 0)
     for kind, selection in ((kind, selection) for kind in KINDS for selection in selections):
         letters = await control.query(read_dead_letters, kind, selection, limit=limit, after=after)
@@ -78,6 +78,7 @@ def _plan_message(replanner: Replanner, item: StoredItem) -> ReplanResult | None
 
 
 def _missed_rows(replanner: Replanner, item: StoredItem) -> Sequence[MissedRow]:
+    """Plans a held message again, and returns the table rows that it looked for in vain if it fails."""
     result = _plan_message(replanner, item)
     return result.missed_rows if result is not None and result.state in FAILED_STATES else ()
 
@@ -85,8 +86,11 @@ def _missed_rows(replanner: Replanner, item: StoredItem) -> Sequence[MissedRow]:
 def has_its_row_now(
     table: Table, before: Replanner, after: Replanner, with_rows: Collection[str], item: StoredItem
 ) -> bool:
-    """Whether a message failed without a row of this table, and passes with the change. Only an operator sends a
-    duplicate or a conflict. `with_rows` are the hashes of configurations that had the change already."""
+    """Whether a held message failed for lack of a row of this table, and passes after the change.
+
+    It is false for a duplicate or a conflict, which only an operator may send. `with_rows` are the hashes of
+    configurations that had the change already.
+    """
     if item.letter.cause in ("duplicate", "conflict") or item.message.config_hash in with_rows:
         return False
     lacked = any(missed.section == use.place[:2] for missed in _missed_rows(before, item) for use in table.uses)
@@ -95,8 +99,10 @@ def has_its_row_now(
 
 
 def is_altered(before: Inputs, after: Inputs, item: StoredItem) -> bool:
-    """Whether the change gives an item another outcome. A delivery that was corrected, that is parked or that may have
-    arrived needs an operator."""
+    """Whether a change of a table gives a held item another outcome.
+
+    It is false for a delivery that was corrected, is parked or may have arrived, because that needs an operator.
+    """
     if item.sent is not None and (item.letter.edited or item.sent.delivery.maybe_sent or item.letter.state != "dead"):
         return False
     with previewing():
@@ -109,7 +115,10 @@ def is_altered(before: Inputs, after: Inputs, item: StoredItem) -> bool:
 
 
 async def list_missing(control: ControlBus, request: MissingRequest) -> MissingRows:
-    """The rows that held messages lack. Their keys are payloads, which a person who can add a row sees in any case."""
+    """Lists the table rows that held messages lack.
+
+    The keys of these rows are message content, which a person who may add a row sees in any case.
+    """
     tables = list((await read_catalog(control)).values())
     if request.get("table"):
         tables = [await rights.open_table(control, request, request["table"])]
@@ -147,6 +156,7 @@ async def list_missing(control: ControlBus, request: MissingRequest) -> MissingR
 def _find_values(
     control: ControlBus, tables: Sequence[Table], missed: MissedRow
 ) -> list[tuple[Table, Mapping[str, Any]]]:
+    """Returns the table in which a row was missed, with the known cells of that row; [] if there is none."""
     uses = [(table, use) for table in tables for use in table.uses if use.place[:2] == missed.section]
     for table, use in uses:
         if "on" in use.options:
@@ -172,6 +182,7 @@ def _write_cells(table: Table, values: Mapping[str, Any], zone: tzinfo) -> dict[
 
 
 async def _without_hidden(control: ControlBus, letter: DeadLetter, values: Mapping[str, Any]) -> dict[str, Any]:
+    """Leaves out the values that are hidden in a held message, and all lists and objects."""
     journey = await control.past_configs.read_journey(letter.id)
     body = await control.access.read_shown(journey.body, journey.body_file)
     redactor = await masking_redactor(control.config, {}).with_message(Received.of(journey, body))

@@ -1,4 +1,4 @@
-"""The changes of tables, and the use of their rows."""
+"""The SQL for the history of changes of tables, and for the counts of how often each row was used."""
 
 from __future__ import annotations
 
@@ -31,9 +31,12 @@ Decision = Literal["", "restore", "accept"]
 
 
 class TableChange(Struct, frozen=True, kw_only=True):
-    """One change, with the same id and time in each store. `before`, `after` and `disk` are versions of the file;
-    `disk` is the one that may be overwritten. `summary` is JSON for the history. With `replaces` the file could not be
-    written: these are the versions of it that the change replaces."""
+    """An entry in the history of a table. It has the same ID and time in each store.
+
+    `before`, `after` and `disk` are versions of the file, and `disk` is the version that may be overwritten. `summary`
+    is JSON for the history. If the file could not be written, `replaces` lists the versions of it that the change
+    replaces.
+    """
 
     id: str
     name: str
@@ -118,7 +121,7 @@ def read_content(db: sqlite3.Connection, name: str, id: str) -> bytes | None:
 
 
 def add_uses(transaction: Transaction, uses: Mapping[tuple[str, str], int]) -> None:
-    """Adds uses by table and key."""
+    """Adds to the counts of how often rows were used, by table and key."""
     transaction.db.executemany(
         "INSERT INTO row_use VALUES (?, ?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n, last = excluded.last",
         [(*key, count, transaction.now) for key, count in uses.items()],
@@ -134,7 +137,7 @@ def prune_uses(transaction: Transaction) -> None:
 
 
 def read_uses(db: sqlite3.Connection, name: str, keys: Sequence[str]) -> dict[str, tuple[int, float]]:
-    """The count and the last time of these rows."""
+    """Returns how often and when each of these rows was last used, by key."""
     query = "SELECT key, n, last FROM row_use WHERE name = ? AND key IN (SELECT value FROM json_each(?))"
     listed = msgspec.json.encode([index_of(db, key) for key in keys]).decode()
     return {key: (n, last) for key, n, last in db.execute(query, (name, listed))}

@@ -1,4 +1,4 @@
-"""Numbers in an upload have the decimal mark of its author, which may be another than the table's. Pure."""
+"""Converts the numbers of an upload from its author's decimal mark to the table's decimal mark. Pure."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _MARKS: Final[tuple[Mark, ...]] = (",", ".")
 
 
 def number_columns(table: Table) -> tuple[set[int], set[int]]:
-    """The places of the columns that have a number, and of those that have conditions."""
+    """Returns the indexes of the table's number columns, and those of its condition columns."""
     conditions = {name for use in table.uses for name in use.options.get("when", ())}
     types = [item for use in table.uses for item in use.options.get("types", {}).items()]
     numbers = {name for name, kind in types if kind in ("int", "decimal")} - conditions
@@ -28,7 +28,10 @@ def number_columns(table: Table) -> tuple[set[int], set[int]]:
 
 
 def with_marks_of_table(table: Table, upload: CsvFile, rows: list[Cells]) -> list[Cells]:
-    """The rows with their numbers as the table writes them. Raises DecodeError for a number that is not clear."""
+    """Rewrites the numbers of uploaded rows with the table's decimal mark.
+
+    Raises DecodeError for an ambiguous number such as 1.250.
+    """
     numbers, conditions = number_columns(table)
     own: Mark = table.file.decimal_mark or "."
     if upload.is_workbook:
@@ -56,7 +59,7 @@ def with_marks_of_table(table: Table, upload: CsvFile, rows: list[Cells]) -> lis
 
 
 def _repeats_unclear(table: Table, rows: Sequence[Cells], columns: set[int]) -> bool:
-    """Whether a column has a number such as 1.250 in the same letters as the table."""
+    """Whether an upload repeats a cell of the table that has an ambiguous number such as 1.250."""
     repeated = ({cells[at] for _, cells in table.rows} & {cells[at] for cells in rows} for at in columns)
     return any(UNCLEAR_NUMBER.search(text) for texts in repeated for text in texts)
 
@@ -67,7 +70,7 @@ def _numbers_in(rows: Sequence[Cells], numbers: set[int], conditions: set[int]) 
 
 
 def _mark_of_upload(table: Table, upload: CsvFile, texts: Sequence[str]) -> Mark:
-    """The mark that the numbers prove, or else the one that the delimiter suggests; "" when it is not known."""
+    """Returns the decimal mark that an upload's numbers prove, or that its delimiter suggests, or else ""."""
     marked = [text for text in texts if "," in text or "." in text]
     fitting = ([mark for mark in _MARKS if cell_number(text, mark) is not None] for text in marked)
     if proven := {marks[0] for marks in fitting if len(marks) == 1}:
@@ -95,6 +98,9 @@ def write_number(table: Table, number: Decimal) -> str:
 
 
 def _clear(table: Table, text: str) -> str:
-    """A table with semicolons and no `decimal` refuses 1.234, but not 1.2340."""
+    """Appends a zero to a number that the table would refuse as ambiguous.
+
+    A table with semicolons and no `decimal` refuses 1.234, but not 1.2340.
+    """
     is_unclear = table.file.mark_of_keys == "?" and UNCLEAR_NUMBER.fullmatch(text.lstrip("-"))
     return f"{text}0" if is_unclear else text

@@ -46,8 +46,10 @@ KEEP_CONTAINED_S: Final = 90 * 86400
 
 
 class FileStamp(Struct, frozen=True):
-    """Shows that somebody has written a file, even with the same content. A copy of the whole bus has other times
-    too, and is recognised by `data_inode`."""
+    """The time and size of a file, which reveal that it was rewritten, even with the same content.
+
+    A copy of the whole bus has other times too, and is recognised by `data_inode`.
+    """
 
     modified_ns: int = 0
     size: int = 0
@@ -55,8 +57,11 @@ class FileStamp(Struct, frozen=True):
 
 
 class OpenEdits(Struct, frozen=True, kw_only=True):
-    """`file`, `running` and `stamp` describe the table when esb last wrote or examined it; the first two are versions.
-    `undecided` names the changes that this file lacks."""
+    """The row edits of one table that a deployed file could overwrite.
+
+    `file`, `running` and `stamp` describe the table when esb last wrote or examined it. The first two are versions.
+    `undecided` names the changes that this file lacks.
+    """
 
     edits: list[RowEdit] = []
     contained: list[RowEdit] = []
@@ -70,16 +75,20 @@ class OpenEdits(Struct, frozen=True, kw_only=True):
     undecided: str = ""
 
     def restore(self, table: TableFile) -> Restored:
+        """Repeats the edits on a version of the table's file, and reports which of them it lacked."""
         return restore_edits(table, [*list_returned(table, self.contained), *self.edits], self.order)
 
     def with_contained(self, table: TableFile, edits: list[RowEdit], now: float) -> OpenEdits:
-        """Sets `contained` to those of the edits that this file has."""
+        """Returns a copy whose `contained` lists the given edits that this file has."""
         lacking = {key_of_edit(table, edit) for edit in restore_edits(table, edits, self.order).open}
         kept = [edit for edit in edits if key_of_edit(table, edit) not in lacking][-MAX_EDITS:]
         return replace(self, contained=[replace(edit, contained_at=edit.contained_at or now) for edit in kept])
 
     def after_deployment(self, table: TableFile, restored: Restored, now: float) -> OpenEdits:
-        """The edits that the file lacks are open, also if an earlier file contained them."""
+        """Returns the record after a file was deployed: edits that it has are contained, the rest open.
+
+        An edit that the file lacks is open even if an earlier file contained it.
+        """
         lacking = {(edit.change, key_of_edit(table, edit)) for edit in restored.open}
         edits = [*self.contained, *self.edits]
         others = [edit for edit in edits if (edit.change, key_of_edit(table, edit)) not in lacking]
@@ -145,7 +154,10 @@ def _is_used(config: Config, name: str) -> bool:
 
 
 def save_edits(config: Config, name: str, edits: OpenEdits) -> None:
-    """An empty record stays, or the edits would be read from the history again."""
+    """Writes the open edits of a table to the data folder.
+
+    An empty record is written too, or the edits would be read from the history again.
+    """
     path = edits_path(bus_data_folder(config.data_folder), name)
     path.parent.mkdir(exist_ok=True)
     write_whole(path, msgspec.msgpack.encode(edits if edits.edits or edits.contained else replace(edits, order=[])))
@@ -172,7 +184,10 @@ def read_disk(config: Config, name: str, *, keeps_edits: bool = True) -> bytes:
 
 
 def record_change(config: Config, change: TableChange, before: bytes, after: bytes) -> None:
-    """Adds the edits of a change whose file is written, or follows its decision."""
+    """Updates a table's open edits after a change was written to its file.
+
+    An ordinary change adds its edits. A decision to accept a deployed file removes the edits that the file lacks.
+    """
     if not _is_used(config, change.name):
         return
     known = read_all_edits(config).get(change.name, OpenEdits())
@@ -215,7 +230,10 @@ def _is_strict(config: Config, name: str) -> bool:
 
 
 def keep_edits(config: Config) -> dict[str, bytes]:
-    """The files of strict routes that lack edits, each with these edits. Raises ConfigError."""
+    """Returns the content of each table file of a strict route that lacks edits, with these edits restored.
+
+    Raises ConfigError if a file cannot hold its edits.
+    """
     if not any(route.strict for route in config.routes.values()):
         return {}
     kept = {}
@@ -238,7 +256,7 @@ def keep_edits(config: Config) -> dict[str, bytes]:
 
 
 def describe_taken_back(before: Config, after: Config) -> Iterator[str]:
-    """Warns of the changes that the tables of another configuration lack."""
+    """Yields a warning for each table whose edits would be lost by changing from `before` to `after`."""
     data = bus_data_folder(after.data_folder)
     used = [name for name in list_edited(data) if _is_used(after, name)]
     for name in used:

@@ -64,7 +64,7 @@ def print_tables(response: TableList) -> None:
 
 
 def _format_row(number: int, id: int) -> str:
-    """`--row` takes the id, which a row keeps when a draft moves it."""
+    """Formats a row's number, and adds its ID for `--row` if a draft has moved the row."""
     return str(number) if number == id else f"{number} (--row {id})"
 
 
@@ -153,7 +153,7 @@ def print_outcome(outcome: Outcome) -> None:
 
 
 def print_question(response: TableHistory, change: str) -> None:
-    """Names the commands that compare the messages since the replaced rows came into force. They send nothing."""
+    """Asks whether the replaced rows were a mistake, and prints commands that compare the messages since then."""
     table = response["table"]
     if table["kind"] == "holidays" or not table["routes"]:
         return

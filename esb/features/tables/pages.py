@@ -53,7 +53,7 @@ def as_sentences(texts: Sequence[str]) -> str:
 
 
 def refusal_notice(what: str, error: Refused) -> Notice:
-    """Raises the error again for a person without the right."""
+    """Turns a refusal into a notice for the page. Raises the error again if the person lacks the right."""
     if error.status == 403:
         raise error
     return Notice("failing", f"{what}: {error}.", detail=error.detail)
@@ -72,7 +72,7 @@ async def read_rows(visit: Visit, draft: str = "", limit: int = ROWS_OF_PAGE) ->
 
 
 async def read_missing_rows(visit: Visit, **selection: str) -> list[MissingRow]:
-    """The rows that held messages lack. A page that offers them is still shown when they cannot be found."""
+    """Returns the rows that held messages lack, or [] on a refusal, so that the page is still shown."""
     try:
         return list((await visit.get(MissingRows, "/tables/missing", **selection))["missing"])
     except Refused:
@@ -96,7 +96,10 @@ async def find_correction(visit: Visit, item_id: str) -> Correction | None:
 
 
 async def show_missing_of_causes(visit: Visit, kind: str, groups: Sequence[GroupJson]) -> Section:
-    """All missing rows of the tables in which the examples of these causes lack a row."""
+    """Renders the missing rows for a list of held items that is grouped by cause.
+
+    It shows all missing rows of each table in which the example of a group lacks a row.
+    """
     examples = [group["example"] for group in groups if not group["target"]][:MAX_SEARCHES]
     names = {row["table"] for example in examples for row in await read_missing_rows(visit, id=example)}
     return visit.render_section("tables/missing.html", missing=await _read_missing_of_tables(visit, sorted(names)))
@@ -154,7 +157,10 @@ async def show_history(visit: Visit) -> web.Response:
 
 
 async def show_affected(visit: Visit) -> web.Response:
-    """Without `change` the last one is meant. Delivered messages are compared only on request, or after an undo."""
+    """Shows the waiting, held and delivered messages that a change of a table affects, by default the last change.
+
+    Delivered messages are compared only on request, or after an undo.
+    """
     found = await visit.get(TableHistory, "/tables/history", table=table_of(visit), limit=MAX_CONTENTS)
     if not found["history"]:
         return visit.redirect(table_url(visit, "history"))

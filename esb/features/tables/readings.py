@@ -1,4 +1,6 @@
-"""Tells an editor how esb reads the cells with conditions, and which cells are used as text against their look."""
+"""Explains to an editor how esb reads each condition cell, and warns of cells that are read as plain text although they
+look like a condition.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,7 @@ def _open_column(table: Table, rows: Sequence[Row], name: str, reader: CellReade
 
 
 def _searches_of(table: Table, rows: Sequence[Row]) -> dict[str, Callable[[str], MisreadCell | None]]:
-    """The search for a misread cell in each column that a route or a decision compares."""
+    """Returns a function for each compared column that finds out whether a cell of it is misread."""
     searches: dict[str, Callable[[str], MisreadCell | None]] = {
         name: _open_column(table, rows, name, reader).find_misread for name, reader in _readers_of(table).items()
     }
@@ -44,7 +46,7 @@ def _searches_of(table: Table, rows: Sequence[Row]) -> dict[str, Callable[[str],
 
 
 def read_cells(table: Table, rows: Sequence[Row], cells: Iterable[Cell]) -> list[CellReading]:
-    """One reading for each different cell that is compared. Blocks."""
+    """Explains in words how each distinct condition cell is read, with a warning if it is misread. Blocks."""
     readers = _readers_of(table)
     searches = _searches_of(table, rows)
     readings = []
@@ -91,7 +93,7 @@ def cells_of_edits(table: Table, edits: Iterable[Mapping[str, object]]) -> Itera
 
 
 def find_warnings(table: Table, rows: Sequence[Row]) -> list[CellProblem]:
-    """The first rows that never match, and the first cells that are misread. Blocks."""
+    """Returns warnings for the first rows that never match, and the first cells that are misread. Blocks."""
     return [*warn_of_unreachable(table, rows), *islice(_warn_of_misread(table, rows), MAX_NAMED_ROWS)]
 
 

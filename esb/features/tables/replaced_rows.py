@@ -11,7 +11,10 @@ if TYPE_CHECKING:
 
 
 def replaced_rows_since(history: Sequence[TableChangeJson], change: str) -> str:
-    """The time at which the first of the cells that a change replaced got its value; "" if the history does not say."""
+    """Returns the time since which the values that a change replaced were in force, or "" if unknown.
+
+    With several cells, this is the earliest time at which one of them got its value.
+    """
     entries = list(dropwhile(lambda entry: entry["id"] != change, history))
     if not entries or len(entries[0]["changes"]) < sum(cast(Mapping[str, int], entries[0]["counts"]).values()):
         return ""

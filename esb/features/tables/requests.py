@@ -8,11 +8,13 @@ from esb.features.replay.requests import ListingAgain, ListingChanged, ResendCha
 
 
 class TableRequest(OnBehalf):
+    """A request that names a table."""
+
     table: str
 
 
 class RowsRequest(TableRequest, Limited, total=False):
-    """The running rows, or those of a `draft`. Each word of `q` must be in a cell of the row."""
+    """A request for the running rows, or for the rows of a `draft`. Each word of `q` must be in a cell of a row."""
 
     draft: str
     q: str
@@ -21,22 +23,28 @@ class RowsRequest(TableRequest, Limited, total=False):
 
 
 class MatchRequest(TableRequest):
-    """`values` has a text for each column of conditions. A column that is left out has no value."""
+    """A request for the rows that match some values.
+
+    `values` has a text for each column of conditions. A column that is left out has no value.
+    """
 
     values: dict[str, str]
     draft: NotRequired[str]
 
 
 class DownloadRequest(TableRequest, total=False):
-    """The format "file" is the table's own file, byte for byte."""
+    """A request to download a table or a draft. The format "file" is the table's own file, byte for byte."""
 
     format: Literal["csv", "xlsx", "file"]
     draft: str
 
 
 class EditRequest(TableRequest, total=False):
-    """Without `draft` a new one is made, of the table's `version` if that is given. `upload` replaces all rows.
-    `edits` are the Structs of `edits.py`, made in their order, all or none."""
+    """A request to edit a draft of a table.
+
+    Without `draft` a new one is made, of the table's `version` if that is given. `upload` replaces all rows. `edits`
+    are the Structs of `editing.py`. They are applied in their order, all or none.
+    """
 
     draft: str
     revision: int
@@ -46,94 +54,134 @@ class EditRequest(TableRequest, total=False):
 
 
 class ReviewRequest(OnBehalf, Withholding, Limited, total=False):
+    """A request to review a draft. `last` is the number of recent messages to test."""
+
     draft: Required[str]
     last: Count
 
 
 class DraftAction(OnBehalf):
+    """A request to act on the revision of a draft that the caller has seen."""
+
     draft: str
     revision: int
     reason: NotRequired[str]
 
 
 class SubmitRequest(DraftAction, total=False):
-    """`at` is the time at which the change takes effect. `update` also updates the deliveries that wait then."""
+    """A request to apply a draft, or to submit it for approval.
+
+    `at` is the time at which the change takes effect. `update` also updates the deliveries that wait then.
+    """
 
     at: str
     update: bool
 
 
 class MergeRequest(DraftAction, total=False):
-    """`prefer` decides the cells that both sides have changed."""
+    """A request to merge other changes of the table into a draft.
+
+    `prefer` decides the cells that both sides have changed.
+    """
 
     prefer: Literal["draft", "other"]
 
 
 class DecisionRequest(TableRequest, total=False):
+    """A request to restore the edits that a deployed file lacks, or to accept the file."""
+
     reason: str
 
 
 class HistoryRequest(TableRequest, Limited):
+    """A request for the history of a table."""
+
     pass
 
 
 class ChangeRequest(TableRequest):
+    """A request that names one change in the history of a table."""
+
     change: str
 
 
 class UndoRequest(ChangeRequest, total=False):
-    """With `key` only that row is taken back, with `column` only the cells of that column."""
+    """A request for a draft that undoes a change.
+
+    With `key` only that row is taken back, with `column` only the cells of that column.
+    """
 
     key: str
     column: str
 
 
 class ChangeAction(ChangeRequest, total=False):
+    """A request to act on the messages that a change of a table affects."""
+
     reason: str
 
 
 class ReplayAction(ChangeAction, total=False):
-    """With `pair_by` a row stays held if only its place pairs it with a corrected one, as under `strict`."""
+    """A request to replay the held items that a change alters.
+
+    With `pair_by` a row stays held if only its place pairs it with a corrected one, as under `strict`.
+    """
 
     pair_by: Literal["nothing"]
 
 
 class DeliveredRequest(ChangeRequest, ListingChanged):
+    """A request for the deliveries that went out with a value which a change has replaced."""
+
     pass
 
 
 class IncludingEarlier(TypedDict, total=False):
-    """Without `earlier` or `since`, the messages from before the replaced rows came into force are only counted."""
+    """The option to include the messages from before the replaced rows.
+
+    Without `earlier` or `since`, the messages from before the replaced rows came into force are only counted.
+    """
 
     earlier: Flag
 
 
 class AfterChangeRequest(ChangeRequest, ListingAgain, IncludingEarlier):
+    """A request to preview which deliveries a change makes different or adds."""
+
     pass
 
 
 class ResendRequest(ChangeRequest, ResendChanged):
+    """A request to send again the deliveries that went out with a replaced value."""
+
     pass
 
 
 class ProcessAfterChangeRequest(ResendRequest, IncludingEarlier):
+    """A request to send the deliveries that a change makes different or adds."""
+
     pass
 
 
 class MissingRequest(OnBehalf, Withholding, total=False):
-    """The rows that one held message lacks, or that held messages lack in one table."""
+    """A request for the rows that the held message `id` lacks, or that held messages lack in one `table`."""
 
     id: str
     table: str
 
 
 class UseRequest(TypedDict):
+    """A request to another worker or node for how often these rows were used."""
+
     table: str
     keys: list[str]
 
 
 class ExchangeRequest(TypedDict):
-    """`newest` has the time of the sender's last change of each table; `offers` are encoded changes."""
+    """A request by which workers and nodes exchange the changes of tables.
+
+    `newest` has the time of the sender's last change of each table; `offers` are encoded changes.
+    """
 
     newest: dict[str, str]
     offers: list[Base64]

@@ -10,6 +10,8 @@ DraftState = Literal["open", "submitted", "scheduled"]
 
 
 class ChangeCounts(TypedDict):
+    """The number of rows that a draft or a change adds, changes, removes and moves."""
+
     added: int
     changed: int
     removed: int
@@ -17,8 +19,11 @@ class ChangeCounts(TypedDict):
 
 
 class DraftJson(TypedDict):
-    """A draft is "submitted" while it waits for an approver, and "scheduled" while it waits for the time `at`. `note`
-    says why it is open again."""
+    """A draft of a table, without its rows.
+
+    A draft is "submitted" while it waits for an approver, and "scheduled" while it waits for the time `at`. `note` says
+    why it is open again.
+    """
 
     id: str
     table: str
@@ -37,7 +42,10 @@ class DraftJson(TypedDict):
 
 
 class TableJson(TypedDict):
-    """`read_only` says why nobody can edit the table. With `in_store` it has changes that its file lacks."""
+    """A table without its rows, with the caller's rights to it.
+
+    `read_only` says why nobody can edit the table. With `in_store` it has changes that its file lacks.
+    """
 
     name: str
     kind: Literal["routing", "decision", "lookup", "holidays"]
@@ -60,11 +68,16 @@ class TableJson(TypedDict):
 
 
 class TableList(TypedDict):
+    """The response of `/tables`."""
+
     tables: list[TableJson]
 
 
 class ColumnJson(TypedDict):
-    """With `is_list` a cell may have several `choices`, with spaces between them."""
+    """A column of a table, with its hint and choices for the editor.
+
+    With `is_list` a cell may have several `choices`, with spaces between them.
+    """
 
     name: str
     about: str
@@ -75,7 +88,10 @@ class ColumnJson(TypedDict):
 
 
 class CellProblem(TypedDict):
-    """`row` is the id of the row. A problem of the whole table has 0 as row and number, and no column."""
+    """An error or a warning about a cell, a row or a whole table.
+
+    `row` is the id of the row. A problem of the whole table has 0 as row and number, and no column.
+    """
 
     table: str
     row: int
@@ -104,8 +120,11 @@ class CellReading(TypedDict):
 
 
 class RowJson(TypedDict):
-    """`id` stays the same within a draft; in the running table it is the number. `before` has the former text of each
-    changed cell, and `errors` a text, by column. `used` is None where uses are not counted."""
+    """A row of a table or of a draft.
+
+    `id` stays the same within a draft; in the running table it is the number. `before` has the former text of each
+    changed cell, and `errors` a text, by column. `used` is None where uses are not counted.
+    """
 
     id: int
     number: int
@@ -118,8 +137,11 @@ class RowJson(TypedDict):
 
 
 class Rows(TypedDict):
-    """`total` counts all rows, `found` those that the request selects. `warnings` name rows that never match, and
-    cells that are misread. `readings` explain the conditions in `rows`."""
+    """One page of the rows of a table or of a draft.
+
+    `total` counts all rows, `found` those that the request selects. `warnings` name rows that never match, and cells
+    that are misread. `readings` explain the conditions in `rows`.
+    """
 
     table: TableJson
     draft: DraftJson | None
@@ -134,7 +156,10 @@ class Rows(TypedDict):
 
 
 class MatchingRow(TypedDict):
-    """`results` are the filled cells that are no conditions, by column."""
+    """A row whose conditions match the given values.
+
+    `results` are the filled cells that are no conditions, by column.
+    """
 
     id: int
     number: int
@@ -142,11 +167,13 @@ class MatchingRow(TypedDict):
 
 
 class MatchingRows(TypedDict):
+    """The response of `/tables/match`."""
+
     rows: list[MatchingRow]
 
 
 class Download(TypedDict):
-    """`content` is base64."""
+    """A table as a file to download. `content` is base64."""
 
     name: str
     media: str
@@ -154,7 +181,10 @@ class Download(TypedDict):
 
 
 class Edited(TypedDict):
-    """`inserted` are the ids of the new rows. `readings` explain the conditions that the edits have written."""
+    """The response to an edit of a draft.
+
+    `inserted` are the ids of the new rows. `readings` explain the conditions that the edits have written.
+    """
 
     draft: DraftJson
     inserted: list[int]
@@ -164,7 +194,10 @@ class Edited(TypedDict):
 
 
 class RowChange(TypedDict):
-    """`key` names the row for a person. A removed row has its former number and cells."""
+    """One added, changed, removed or moved row.
+
+    `key` names the row for a person. A removed row has its former number and cells.
+    """
 
     kind: Literal["added", "changed", "removed", "moved"]
     row: int
@@ -196,12 +229,17 @@ class ConflictJson(TypedDict):
 
 
 class NamedMessage(TypedDict):
+    """The ID of a message, and its name for a person, which may be empty."""
+
     id: str
     name: str
 
 
 class Effect(TypedDict):
-    """`text` is a sentence: "14 of the last 664 messages would go to wms, not to erp"."""
+    """One way in which a draft would change the handling of recent messages.
+
+    `text` is a sentence, such as "14 of the last 664 messages would go to wms, not to erp".
+    """
 
     text: str
     kind: str
@@ -211,7 +249,10 @@ class Effect(TypedDict):
 
 
 class Review(TypedDict):
-    """`summary` has sentences about all tested messages. A draft with errors or a blocking conflict is not tested."""
+    """The review of a draft: its changes, problems, conflicts and effect on recent messages.
+
+    `summary` has sentences about all tested messages. A draft with errors or a blocking conflict is not tested.
+    """
 
     table: TableJson
     draft: DraftJson
@@ -230,7 +271,10 @@ class Review(TypedDict):
 
 
 class Outcome(TypedDict):
-    """`notes` are sentences for the user, `warnings` those that need attention. `change` is the id in the history."""
+    """The result of applying, approving, rejecting or discarding a draft.
+
+    `notes` are sentences for the user, `warnings` those that need attention. `change` is the id in the history.
+    """
 
     state: Literal[DraftState, "applied", "discarded"]
     table: str
@@ -241,7 +285,10 @@ class Outcome(TypedDict):
 
 
 class TableChangeJson(TypedDict):
-    """`changes` has the first changed rows. `undoes` is the id of an earlier change."""
+    """An entry in the history of a table.
+
+    `changes` has the first changed rows. `undoes` is the id of an earlier change.
+    """
 
     id: str
     at: str
@@ -256,13 +303,18 @@ class TableChangeJson(TypedDict):
 
 
 class TableHistory(TypedDict):
+    """A table with its changes, the newest first."""
+
     table: TableJson
     history: list[TableChangeJson]
 
 
 class Affected(TypedDict):
-    """`outdated` counts waiting deliveries that would be made differently now, `held` the dead letters and parked
-    messages that a change alters. The replays are those of this change, the resends those of its delivered messages."""
+    """The numbers of messages that a change of a table affects.
+
+    `outdated` counts waiting deliveries that would be made differently now, `held` the dead letters and parked messages
+    that a change alters. The replays are those of this change, the resends those of its delivered messages.
+    """
 
     outdated: int
     held: int
@@ -277,17 +329,22 @@ class Affected(TypedDict):
 
 
 def replay_prefix(change: str) -> str:
-    """The beginning of the names of the replays that `Affected` counts."""
+    """Returns the prefix of the names of all replays that follow up this change of a table."""
     return f"table-{change}-"
 
 
 class Finished(TypedDict):
+    """The result of updating or replaying the messages that a change affects: their number, and notes."""
+
     count: int
     notes: list[str]
 
 
 class MissingRow(TypedDict):
-    """`cells` are the known cells of the row, by column. `name` tells the rows apart."""
+    """A row that a table lacks, with the held messages that need it.
+
+    `cells` are the known cells of the row, by column. `name` tells the rows apart.
+    """
 
     name: Identity[str]
     table: str
@@ -298,4 +355,6 @@ class MissingRow(TypedDict):
 
 
 class MissingRows(TypedDict):
+    """The response of `/tables/missing`."""
+
     missing: list[MissingRow]

@@ -48,7 +48,7 @@ MAX_NAMED: Final = 20
 
 
 async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
-    """Nothing is changed."""
+    """Returns a draft's changes, errors and conflicts, and its effect on recent messages. Nothing is changed."""
     if not 1 <= request.get("last", DEFAULT_LAST) <= 10_000:
         raise BadRequest("last must be 1 to 10000")
     table, draft = await open_draft(control, request, request["draft"])
@@ -93,7 +93,7 @@ async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
 async def _find_unmeant(
     control: ControlBus, table: Table, draft: Draft, content: DraftRows, changes: Sequence[RowChange]
 ) -> list[CellProblem]:
-    """Warns of the changes that a spreadsheet, or the age of an upload, has made."""
+    """Warns of changes that were probably not intended, but come from a spreadsheet or an outdated upload."""
     may_take_back = draft.upload in ("outdated", "unknown")
     past = await control.query(history.read_changes, table.name, history.MAX_CONTENTS) if may_take_back else []
     found = chain(find_taken_back(table, changes, past), find_slips(table, content, changes))
@@ -106,7 +106,7 @@ def _of_table(table: Table, text: str) -> CellProblem:
 
 
 def _at_cells(table: Table, rows: Sequence[Row], data: bytes, problems: Sequence[Problem]) -> Iterator[CellProblem]:
-    """The loader's problems at their cells. Warnings about other files are left out."""
+    """Converts the loader's problems to problems of cells. Warnings about other files are left out."""
     if not problems:
         return
     file = table.read(data)
@@ -132,6 +132,7 @@ def _at_cells(table: Table, rows: Sequence[Row], data: bytes, problems: Sequence
 async def _add_effects(
     control: ControlBus, request: ReviewRequest, table: Table, changed: Replanner, review: Review
 ) -> None:
+    """Plans recent messages with the running and the changed table, and adds the differences to `review`."""
     if table.kind == "holidays" and table.name not in table.config.holiday_files:
         review["summary"] = ["holidays change only when messages are sent, not their content"]
         return

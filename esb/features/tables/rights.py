@@ -15,15 +15,17 @@ from esb.message.masking import Mask
 
 
 def is_responsible(caller: OnBehalf, table: Table) -> bool:
+    """Whether the caller is an admin, or an editor or approver of the table."""
     return is_admin(caller) or caller.get("user") in (*table.editors, *table.approvers)
 
 
 def may_list(caller: OnBehalf, table: Table) -> bool:
+    """Whether the caller may know of a table. The role editor knows only the tables that name the person."""
     return caller.get("user_role") != "editor" or is_responsible(caller, table)
 
 
 def may_read(caller: OnBehalf, table: Table) -> bool:
-    """A table with hidden values is only for those who are responsible for it."""
+    """Whether the caller may read a table's rows. Only admins, editors and approvers read one with hidden values."""
     if is_responsible(caller, table):
         return True
     mask = Mask(table.config.hidden_fields)
@@ -40,7 +42,10 @@ def may_edit(caller: OnBehalf, table: Table) -> bool:
 
 
 def may_approve(caller: OnBehalf, table: Table, authors: Collection[str] = ()) -> bool:
-    """The owner of the socket states a name without proof, which is not enough where changes need signatures."""
+    """Whether the caller is an approver of the table, and not one of the draft's `authors`.
+
+    The owner of the socket states a name without proof, which is not enough where changes need signatures.
+    """
     is_proven = bool(caller.get("user")) or not table.config.bus.approve
     return is_proven and actor_of(caller) in table.approvers and not is_among(actor_of(caller), authors)
 
@@ -57,13 +62,19 @@ def require_responsible(caller: OnBehalf, table: Table) -> None:
 
 
 async def list_closed(control: ControlBus, caller: OnBehalf, routes: Collection[str]) -> list[str]:
-    """The tables of these routes that the caller may not read. Cases that are written in a route are its settings."""
+    """Returns the table files of these routes that the caller may not read.
+
+    Cases that are written in a route are its settings, and are not listed.
+    """
     tables = (table for table in (await read_catalog(control)).values() if table.uses[0].file)
     return [table.name for table in tables if set(table.routes).intersection(routes) and not may_read(caller, table)]
 
 
 async def open_table(control: ControlBus, caller: OnBehalf, name: str) -> Table:
-    """A table that the caller may read, also by its name without the ending. Raises UnknownName and Forbidden."""
+    """Returns the table with this name if the caller may read it. The name may lack the file's extension.
+
+    Raises UnknownName and Forbidden.
+    """
     tables = await read_catalog(control)
     if name not in tables:
         known = [item.name for item in tables.values() if may_list(caller, item)]

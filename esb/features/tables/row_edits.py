@@ -1,4 +1,4 @@
-"""The edits of single rows, and how they are made again in another version of their table. Pure."""
+"""Records the edits of single rows, and repeats them on another version of their table. Pure."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ NamedCells = dict[str, str]
 
 
 class RowEdit(Struct, frozen=True, kw_only=True, array_like=True):
-    """`before` has the former text of each changed cell. `twins` are the other rows with the same key."""
+    """The edit of one row by an applied change, in a form that can be repeated on another file.
+
+    `before` has the former text of each changed cell. `twins` are the other rows with the same key.
+    """
 
     change: str
     authors: list[str]
@@ -70,7 +73,11 @@ class EditDecoder:
 
 
 class Restored(Struct, frozen=True):
-    """The rows of a file with all edits. The file lacks the `missing` edits; `open` are all edits of their rows."""
+    """The result of repeating edits on a table's file.
+
+    `rows` have all edits. `missing` are the edits that the file lacked, and `open` are all edits of the rows that these
+    touch.
+    """
 
     rows: list[Cells]
     missing: list[RowEdit]
@@ -112,12 +119,12 @@ def list_edits(old: TableFile, new: TableFile, change: str, authors: list[str]) 
 
 
 def _list_neighbours(table: TableFile, id: int) -> list[Key]:
-    """The keys above and below a row; an empty one at the table's edge. The ids of a file's rows count from 1."""
+    """Returns the keys of the rows above and below a row, or () at the table's edge. IDs count from 1."""
     return [table.key_by_value(table.rows[at][1]) if 0 <= at < len(table.rows) else () for at in (id - 2, id)]
 
 
 def list_returned(table: TableFile, edits: Sequence[RowEdit]) -> list[RowEdit]:
-    """All edits of the rows that are exactly as they were before one of these edits."""
+    """Returns all edits of the rows that a file has reverted to their state before one of these edits."""
     if not edits:
         return []
     by_key = group_by(table.rows, lambda row: table.key_by_value(row[1]))
@@ -151,7 +158,10 @@ def _fill(table: TableFile, named: NamedCells, row: Cells | None = None) -> Cell
 
 
 def restore_edits(table: TableFile, edits: Sequence[RowEdit], order: Sequence[NamedCells]) -> Restored:
-    """Makes the edits again. `order` has the rows as the editors left them, if the order of rows has a meaning."""
+    """Repeats recorded edits on a version of a table's file, and finds the edits that it lacked.
+
+    `order` has the rows as the editors left them, if the order of rows has a meaning.
+    """
     rows = dict(table.rows)
     by_key = group_by(table.rows, lambda row: table.key_by_value(row[1]))
     edits_by_key = group_by(edits, lambda edit: key_of_edit(table, edit))
@@ -201,7 +211,7 @@ def _repeat_edits(
 
 
 def _count_contained(table: TableFile, edits: Sequence[RowEdit], found: dict[int, Cells]) -> int:
-    """The number of the first edits whose result is exactly these rows."""
+    """Counts the leading edits that a file has already: their result is exactly the rows `found`."""
     for count in range(len(edits), 0, -1):
         edit = edits[count - 1]
         result = edit.twins if edit.kind == "removed" else [*edit.twins, edit.cells]
@@ -211,7 +221,7 @@ def _count_contained(table: TableFile, edits: Sequence[RowEdit], found: dict[int
 
 
 def _find_undone(edits: Sequence[RowEdit]) -> set[str]:
-    """The columns that have their first text again. A file may give them a new text."""
+    """Returns the columns whose edits cancel out. A deployed file may give these columns a new text."""
     first = {name: text for edit in reversed(edits) for name, text in edit.before.items()}
     last = {name: edit.cells[name] for edit in edits for name in edit.before}
     return {name for name in first if first[name] == last[name]}

@@ -17,7 +17,10 @@ PRUNE_AFTER_ROWS: Final = 100_000
 
 
 class UseRecorder:
-    """Uses are stored under the section of their table, such as `lookup.plants`."""
+    """Collects how often each row of a table was used, and saves the counts in the store.
+
+    Counts are stored under the section of their table, such as `lookup.plants`.
+    """
 
     def __init__(self, running: RunningConfig, planners: PlanRegistry, store: Store) -> None:
         self._running = running
@@ -37,7 +40,7 @@ class UseRecorder:
                     self._unsaved[f"route.{route}", name] += count
 
     async def save(self) -> None:
-        """Counts stay in memory while the store fails, which reports that itself."""
+        """Adds the collected counts to the store. They stay in memory while the store fails."""
         self.collect()
         uses, self._unsaved = self._unsaved, Counter()
         if not uses:

@@ -26,7 +26,7 @@ _TOTAL: Final = re.compile(
 
 
 def find_slips(table: Table, content: DraftRows, changes: Sequence[RowChange]) -> Iterator[CellProblem]:
-    """The traces of a spreadsheet: lost zeros, numbers that can have thousands or a fraction, a line of totals."""
+    """Warns of typical spreadsheet accidents: lost leading zeros, ambiguous numbers, and a line of totals."""
     yield from _lost_zeros(table, changes)
     yield from _unclear_numbers(table, content.base, changes)
     yield from _totals(table, content, changes)
@@ -39,7 +39,7 @@ def _at(table: Table, change: RowChange, column: str, text: str) -> CellProblem:
 
 
 def _lost_zeros(table: Table, changes: Sequence[RowChange]) -> Iterator[CellProblem]:
-    """A key that has lost its zeros is one removed and one added row."""
+    """Warns of cells that have lost their leading zeros. Such a key shows as one removed and one added row."""
     numbers = {table.columns[at] for at in number_columns(table)[0]}
     removed = {_LEADING_ZEROS.sub("", item["key"]): item["key"] for item in changes if item["kind"] == "removed"}
     for item in changes:
@@ -53,7 +53,10 @@ def _lost_zeros(table: Table, changes: Sequence[RowChange]) -> Iterator[CellProb
 
 
 def _unclear_numbers(table: Table, base: Sequence[Row], changes: Sequence[RowChange]) -> Iterator[CellProblem]:
-    """In a column that has such numbers already, the author has seen how they are meant."""
+    """Says how each new ambiguous number such as 1.250 is read.
+
+    A column that has such numbers already is skipped, because the author has seen how they are meant.
+    """
     for at in sorted(set[int]().union(*number_columns(table))):
         name = table.columns[at]
         usual = {found[-4] for _, cells in base for found in UNCLEAR_NUMBER.findall(cells[at])}
@@ -99,7 +102,7 @@ def _has_sum(table: Table, rows: Sequence[Row]) -> bool:
 
 
 def find_taken_back(table: Table, changes: Sequence[RowChange], past: Sequence[TableChange]) -> Iterator[CellProblem]:
-    """The changes of a draft that reverse one of these applied changes, as far as the history has its rows."""
+    """Warns of a draft's changes that reverse an applied change, as far as the history has its rows."""
     by_key: dict[tuple[str, str], RowChange] = {(item["key"], item["kind"]): item for item in changes}
     opposite = {"added": "removed", "removed": "added", "changed": "changed"}
     for applied in past:

@@ -53,7 +53,7 @@ def named_columns(use: TableUse) -> list[str]:
 
 
 class TableFile:
-    """One version of a table's file, read as a use says. Raises DecodeError."""
+    """One version of a table's file, parsed with the options of `use`. Raises DecodeError."""
 
     def __init__(self, use: TableUse, format: int, content: bytes) -> None:
         self.use = use
@@ -109,7 +109,7 @@ class TableFile:
         return tuple([cells[at].strip() for at in self.key])
 
     def key_by_value(self, cells: Cells) -> tuple[str, ...]:
-        """The key that the other spellings of the row's key share in format 2: `100.0` is `100`."""
+        """Returns a row's key in normalised form. In format 2, `100.0` and `100` give the same key."""
         key = self.key_of(cells)
         return tuple([key_of(cell, self.file.mark_of_keys) for cell in key]) if self._has_keys_by_value else key
 
@@ -118,7 +118,10 @@ class TableFile:
 
 
 class Table(TableFile):
-    """`uses` are the places that name it; the first one says how `content` is read."""
+    """A table of the running configuration, with its routes, editors and approvers.
+
+    `uses` are the places of the configuration that name it. The first use says how `content` is read.
+    """
 
     def __init__(self, config: Config, uses: Sequence[TableUse], content: bytes, routes: Sequence[str]) -> None:
         self.config = config
@@ -145,7 +148,7 @@ class Table(TableFile):
         return search_texts(self.rows)
 
     def read(self, content: bytes) -> CsvFile:
-        """Also gives the rows of a table that has no file."""
+        """Parses a version of the table's file. For cases that are written in a route, it returns them as rows."""
         use = self.use
         if not use.file:
             return self._as_file([_WRITTEN_COLUMNS, *map(_case_cells, self.route_of(use).cases)])

@@ -23,8 +23,10 @@ from esb.message.temporary_files import temporary_folder
 async def open_version(
     bus: Bus, table: Table, content: bytes, *, is_draft: bool = False
 ) -> AsyncIterator[tuple[Replanner, list[Problem]]]:
-    """The table's routes with this content of its file, and the warnings. A draft must pass the house rules too.
-    Raises ConfigError."""
+    """Opens planners for the table's routes with other content of its file. Yields them with the warnings.
+
+    A draft must pass the house rules too. Raises ConfigError.
+    """
     folder = Path(tempfile.mkdtemp(prefix="esb-table-", dir=temporary_folder()))
     try:
         config, warnings = await load_changed(bus, table.name, content, folder / "files")

@@ -30,13 +30,13 @@ EXCHANGE_EVERY: Final = 10
 
 
 async def check_start(bus: Bus) -> None:
-    """Lets the first status show a deployment that lacks edits."""
+    """Checks at the start whether a deployment has lost edits, so that the first status shows it."""
     with suppress(EsbError, OSError):  # `keep_tables` tries again, and reports it
         await notice_deployments(create_control_bus(bus))
 
 
 async def keep_tables(bus: Bus) -> None:
-    """Runs until cancelled. No failure ends the bus."""
+    """Runs the regular work for tables every second, until cancelled. A failure is only shown in the status."""
     control = create_control_bus(bus)
     searched = None
     has_tables = False
@@ -54,6 +54,10 @@ async def keep_tables(bus: Bus) -> None:
 
 
 async def check_tables(control: ControlBus, *, is_thorough: bool = True) -> None:
+    """Completes interrupted changes, checks deployed files, and applies the drafts that are due.
+
+    With `is_thorough` it also checks stored tables, and exchanges changes with the other workers and nodes.
+    """
     bus = control.require_bus()
     async with bus.parts[ChangeState].files_lock:
         completed = await recover(bus)

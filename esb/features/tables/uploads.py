@@ -23,7 +23,7 @@ _WORKBOOK_MARK: Final = b"PK\x03\x04"
 
 
 def open_upload(data: bytes, own: CsvFile) -> CsvFile:
-    """A CSV file or a workbook for the table `own`. Reading stops behind `MAX_ROWS`. Raises DecodeError."""
+    """Parses an uploaded CSV file or workbook for the table `own`. Raises DecodeError, also above `MAX_ROWS`."""
     upload = (
         _read_workbook(data, own) if data.startswith(_WORKBOOK_MARK) else _read_text(_without_title(data, own), own)
     )
@@ -55,7 +55,7 @@ def _read(name: str, data: bytes, form: FileForm, own: CsvFile) -> CsvFile:
 
 
 def _without_title(data: bytes, own: CsvFile) -> bytes:
-    """Empties the lines above the one with the names of all columns, so that the others keep their numbers."""
+    """Empties the title lines above the header of an uploaded CSV file. The other lines keep their numbers."""
     lines = data[:65_536].splitlines(keepends=True)[: MAX_TITLE_LINES + 1]
     for at, line in enumerate(lines):
         texts = [line.decode(encoding, "replace").casefold() for encoding in ("utf-8", _EXCEL_ENCODING)]
@@ -66,7 +66,10 @@ def _without_title(data: bytes, own: CsvFile) -> bytes:
 
 
 def _read_workbook(data: bytes, own: CsvFile) -> CsvFile:
-    """A copy of the table's own workbook has the table in its range; a download has it in the first cell."""
+    """Finds and reads the table in an uploaded workbook.
+
+    A copy of the table's own workbook has it in the configured range, and a download has it from the first cell on.
+    """
     name = f"upload{WORKBOOK_SUFFIX}"
     if own.form.sheet or own.form.range:
         with suppress(DecodeError):
@@ -101,7 +104,10 @@ def _read_text(data: bytes, own: CsvFile) -> CsvFile:
 
 
 def _match_columns(given: Sequence[str], wanted: Sequence[str]) -> list[int]:
-    """The place of each wanted column among the given ones. Capitals count only where two names need them."""
+    """Returns the index of each wanted column among the given ones. Raises DecodeError if the columns differ.
+
+    Letter case matters only where two names differ by it alone.
+    """
     exact = {unguard_cell(name): at for at, name in enumerate(given)}
     folded = {name.casefold(): at for name, at in exact.items() if name not in wanted}
     places = [exact[name] if name in exact else folded.pop(name.casefold(), -1) for name in wanted]

@@ -53,8 +53,11 @@ MEDIA_TYPES: Final = {
 def write_download(
     own: CsvFile, format: Format, rows: Sequence[Sequence[str]] | None = None, version: str = ""
 ) -> bytes:
-    """The table, or these rows under its header. No cell is run as a formula, and an upload of the result has the
-    same rows. A workbook notes the `version` that the rows come from. Raises DecodeError."""
+    """Writes a table, or other `rows` under its header, as CSV or as a workbook for a spreadsheet.
+
+    No cell is run as a formula, and an upload of the result has the same rows. A workbook notes the `version` that the
+    rows come from. Raises DecodeError.
+    """
     rows = [record.cells for record in own.rows] if rows is None else rows
     if format == "xlsx":
         with refusing_as_decode_error():
@@ -63,11 +66,15 @@ def write_download(
 
 
 class RowUse(TypedDict):
+    """How often a row was used, and when it was last used."""
+
     used: int
     last: Latest[str]
 
 
 class RowUses(TypedDict):
+    """The response of `/tables/uses`: the use of each row, by key."""
+
     uses: dict[str, RowUse]
 
 
@@ -157,7 +164,7 @@ async def show_rows(control: ControlBus, request: RowsRequest) -> Rows:
 
 
 async def match_rows(control: ControlBus, request: MatchRequest) -> MatchingRows:
-    """Nothing is changed, and no use is counted."""
+    """Returns the rows of a table or draft that match the given values. This does not count as a use."""
     table, _, content = await _open_rows(control, request)
     zone = control.require_bus().services.zone
     return {"rows": await asyncio.to_thread(find_matching_rows, table, content.rows, request["values"], zone)}
@@ -189,14 +196,14 @@ async def _add_uses(control: ControlBus, table: Table, rows: Sequence[RowJson]) 
 
 
 async def count_uses(control: ControlBus, request: UseRequest) -> RowUses:
-    """The uses of rows in this store."""
+    """Returns how often the requested rows were used, as counted in this store."""
     await control.require_bus().parts[UseRecorder].save()
     uses = await control.query(history.read_uses, request["table"], request["keys"])
     return {"uses": {key: {"used": count, "last": format_time(last)} for key, (count, last) in uses.items()}}
 
 
 async def download_table(control: ControlBus, request: DownloadRequest) -> Download:
-    """The rows for a spreadsheet, or the table's own file."""
+    """Returns a table or a draft as CSV, as a workbook, or as the table's own file."""
     table, draft, content = await _open_rows(control, request)
     format = request.get("format", "csv")
     is_file = bool(table.uses[0].file)

@@ -24,8 +24,10 @@ _ODBC: Final = re.compile(r"(^|[;:])\s*(driver|dsn|server)=", re.IGNORECASE)
 def check_addresses(
     spec: TemplateSpec, given: Mapping[str, Any], variables: Mapping[str, Any], adapters: Collection[str] = ()
 ) -> Iterator[Problem]:
-    """A problem for the first field of each address that leaves its part. Beside a connection, the keys of the
-    `adapters` have a path."""
+    """Reports the form fields whose value would escape from its part of an address, such as the host.
+
+    Only the first such field of each address is reported. Beside a connection, the keys of the `adapters` hold a path.
+    """
     known = {name: given.get(name, parameter.default) for name, parameter in spec.params.items()}
     marks = known | {name: f"${{{name}}}" for name in given}
     with_connection = {path[:-1] for path, _ in leaves(spec.route) if path[-1] == CONNECTION}
@@ -53,7 +55,10 @@ def check_addresses(
 
 
 def _find_fault(value: str, filled: str, before: str, after: str) -> str:
-    """`before` and `after` are the template's own texts around the field. `filled` is `before` with its fields."""
+    """Returns advice on what to write if a value does not fit its place in a URL, and "" if it fits.
+
+    `before` and `after` are the template's own texts around the field. `filled` is `before` with its fields.
+    """
     _, slashes, begun = filled.partition("//")
     if not slashes:
         return "" if re.fullmatch(r"[\w+-]+", value) else "only letters and digits"
@@ -69,7 +74,10 @@ def _find_fault(value: str, filled: str, before: str, after: str) -> str:
 
 
 def _choose_host_rule(begin: str, end: str) -> tuple[str, str]:
-    """The pattern and its words for a field between these texts. Behind a fixed text a dot begins another domain."""
+    """Returns the pattern that a field in a URL's host must match, and that rule in words.
+
+    `begin` and `end` are the template's texts around the field. After a fixed text, a dot would begin another domain.
+    """
     if "@" in end:
         return r"[\w.+%-]+", "only letters, digits and . + % -"
     if not begin and not end:

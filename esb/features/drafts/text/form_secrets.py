@@ -37,7 +37,7 @@ def check_secret_names(spec: TemplateSpec, given: Mapping[str, Any]) -> Iterator
 
 
 def _mask(value: Any, mark: str) -> Any:
-    """The value with the mark for each letter of a name, so that it has the same length wherever it is filled in."""
+    """Replaces each character of a value that could be part of a secret's name by `mark`. The length stays."""
     if isinstance(value, list):
         return [_mask(item, mark) for item in value]
     return re.sub(r"[\w.:-]", mark, value) if isinstance(value, str) else value

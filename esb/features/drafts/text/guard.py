@@ -35,8 +35,11 @@ _CODE_SUFFIXES: Final = (".toml", ".py", ".pyc", ".pth", ".so")
 
 
 class Claim(Struct, frozen=True):
-    """One named thing; a path has no links in it. `user` is the kind of part that names it, and `use` stands for all
-    options of that part."""
+    """One file, program, Python code or secret that a configuration uses, and that a draft needs permission for.
+
+    A path in `name` has its links resolved. `user` is the kind of component or section that names it, and `use` stands
+    for all options of that part.
+    """
 
     kind: Literal["reads", "writes", "programs", "python", "secrets"]
     name: str
@@ -46,7 +49,7 @@ class Claim(Struct, frozen=True):
 
 
 def list_claims(outline: Outline) -> Iterator[Claim]:
-    """The claims of all components, by their declarations, and those of the bus's own sections."""
+    """Yields all files, programs, Python code and secrets that the components and sections of a text use."""
     for spec in outline.components:
         yield from _of_component(outline, spec)
     for place in outline.unreadable:
@@ -75,12 +78,13 @@ def list_claims(outline: Outline) -> Iterator[Claim]:
 
 
 def _list_postgres_files(url: str) -> list[str]:
-    """The driver counts these paths from the working directory."""
+    """Returns the files that a PostgreSQL URL names. The driver resolves them from the working directory."""
     query = re.sub(r"[\t\r\n]|#.*", "", url, flags=re.DOTALL).partition("?")[2]  # as urlsplit, which may raise
     return [str(Path(value).absolute()) for key, value in parse_qsl(query) if key in _POSTGRES_FILES]
 
 
 def _of_component(outline: Outline, spec: ComponentSpec) -> Iterator[Claim]:
+    """Yields the claims of one component: its declared reach, and its certificate files."""
     component = spec.component
     user = f"{component.kind} {component.name}"
     place = (*spec.place, component.name)
@@ -102,6 +106,7 @@ def _of_component(outline: Outline, spec: ComponentSpec) -> Iterator[Claim]:
 
 
 def _of_sections(outline: Outline) -> Iterator[tuple[Place, Reach]]:
+    """Yields the files that sections such as `[bus]`, `[auth]` and `[test]` read or write, with their places."""
     for section in ("bus", "listener", "notify", "auth", "secrets", "test", "probe"):
         for place, value in leaves(outline.values.get(section), (section,)):
             if not isinstance(value, str):
@@ -119,7 +124,7 @@ def _of_sections(outline: Outline) -> Iterator[tuple[Place, Reach]]:
 
 
 def _to_claims(outline: Outline, reach: Reach, user: str, use: str, place: Place, start: Place = ()) -> Iterator[Claim]:
-    """Paths count from the folder of the file that has `start`."""
+    """Turns a reach into claims. Relative paths are resolved from the folder of the file that contains `start`."""
     folder = outline.source_map.folder(start or (("esb",) if place[0] in ("listener", "notify") else place))
 
     def resolve(name: str) -> str:
@@ -132,8 +137,10 @@ def _to_claims(outline: Outline, reach: Reach, user: str, use: str, place: Place
 
 
 def guard_draft(file: Path, registry: Registry, on_disk: Mapping[str, str], draft: Mapping[str, str]) -> None:
-    """Raises ConfigError with all that the texts of the draft may not name. They are also checked without the
-    environment, which could cover a value that counts elsewhere."""
+    """Raises ConfigError if a draft names programs, code, secrets or files that the files on disk do not allow.
+
+    The texts are also checked without the environment's overlay, which could cover a value that applies elsewhere.
+    """
     disk = read_outline(file, registry, on_disk)
     problems = list(_check(Allowance(file, disk, disk), disk, read_outline(file, registry, draft)))
     if environment := current_environment():
@@ -148,6 +155,7 @@ def guard_draft(file: Path, registry: Registry, on_disk: Mapping[str, str], draf
 
 
 def _check(allowance: Allowance, disk: Outline, draft: Outline) -> Iterator[Problem]:
+    """Yields a problem for each fixed key that a draft changes, and for each claim that is not allowed."""
     old = section_of(disk.values, "bus")
     new = section_of(draft.values, "bus")
     fixed: list[Place] = [("bus", key) for key in FIXED_BUS_KEYS if old.get(key) != new.get(key)]
@@ -170,7 +178,10 @@ def _list_texts(value: object) -> list[str]:
 
 
 class Allowance:
-    """All that the files on disk allow: what they name themselves, and `[bus] drafts_allow` of `settings`."""
+    """Decides which files, programs, code and secrets a draft may name.
+
+    Allowed is all that the files on disk name themselves, and all that `[bus] drafts_allow` of `settings` permits.
+    """
 
     def __init__(self, file: Path, disk: Outline, settings: Outline) -> None:
         self._folder = file.parent.resolve()
@@ -219,7 +230,7 @@ class Allowance:
                 yield path if path.parent == self._folder else path.parent
 
     def find_problem(self, claim: Claim) -> Problem | None:
-        """The reason why a draft may not make this claim."""
+        """Returns the reason why a draft may not make this claim, or None if the claim is allowed."""
         if (claim.kind, claim.name, claim.user, claim.use) in self._same:
             return None
         if claim.kind in _NOUNS:

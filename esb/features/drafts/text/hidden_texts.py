@@ -23,7 +23,10 @@ COMMENT: Final = "#"
 
 
 class WrittenValue(Struct, frozen=True):
-    """A value as it appears in a text. The place of an assignment in a comment begins with `COMMENT`."""
+    """A value in a TOML text, with its place and its character offsets.
+
+    The place of an assignment in a comment begins with `COMMENT`.
+    """
 
     place: Place
     value: object
@@ -32,13 +35,13 @@ class WrittenValue(Struct, frozen=True):
 
     @property
     def role(self) -> tuple[str | int, str]:
-        """The kind of its section, and its key. The default of a parameter has the key of the parameter."""
+        """The kind of the value's section, and the value's key. A parameter's default has the parameter's key."""
         keys = [part for part in self.place if isinstance(part, str)]
         return self.place[0], keys[-2] if keys[::2] == ["template", "params", "default"] else keys[-1]
 
     @property
     def keys(self) -> tuple[str, ...]:
-        """Its place without the name of its section, and without the numbers of items."""
+        """The keys that lead to the value, without the name of its section and without list indexes."""
         return tuple(part for part in (self.place[0], *(self.place[2:] or self.place[1:])) if isinstance(part, str))
 
 
@@ -56,7 +59,10 @@ def _list_literals(text: str, file: str) -> Iterator[WrittenValue]:
 
 
 class HiddenTexts:
-    """The secret values of one text. Raises ConfigError when it is not TOML."""
+    """Hides the secret values of one TOML text behind numbered marks, and restores them after an edit.
+
+    Raises ConfigError if the text is not TOML.
+    """
 
     def __init__(self, text: str, file: str, is_secret: Callable[[WrittenValue], bool]) -> None:
         self._text = text
@@ -65,29 +71,34 @@ class HiddenTexts:
         self._hidden = {n: item for n, item in literals if is_secret(item) or _ANY_MARK.search(str(item.value))}
 
     def hide(self) -> str:
-        """The text with marks."""
+        """Returns the text with a mark in place of each secret value."""
         return _replace(self._text, [(item, f'"{HIDDEN}{number}"') for number, item in self._hidden.items()])
 
     def list_values(self) -> list[tuple[str, WrittenValue]]:
-        """Each hidden value after its mark."""
+        """Returns a pair of mark and value for each hidden value."""
         return [(f"{HIDDEN}{number}", item) for number, item in self._hidden.items()]
 
     def hide_in(self, message: str) -> str:
-        """A message without these values."""
+        """Masks the secret values wherever they occur in a message."""
         for item in self._hidden.values():
             message = re.sub(rf"(?<!\w){re.escape(str(item.value))}(?!\w)", HIDDEN, message)
         return message
 
     def renumber(self, edited: str, other: HiddenTexts) -> str:
-        """An edited text with the marks that another version of the file has at the same places. A value that is gone
-        there gets a mark that cannot be restored."""
+        """Renumbers the marks in an edited text, so that they refer to `other`, another version of the file.
+
+        A value that is gone in that version gets a mark that cannot be restored.
+        """
         numbers = {item.place: number for number, item in other._hidden.items()}
         new = {number: numbers.get(item.place, 0) for number, item in self._hidden.items()}
         return _MARK.sub(lambda mark: f'"{HIDDEN}{new.get(int(mark[1]), 0)}"', edited)
 
     def restore(self, edited: str) -> str:
-        """An edited text with the values of its marks. Raises ConfigError when it is not TOML, and for a mark that is
-        changed or stands at another key, where its value could be shown."""
+        """Replaces the marks in an edited text by the secret values that they stand for.
+
+        Raises ConfigError if the text is not TOML, and for a mark that was changed or moved to another key, where its
+        value could be shown.
+        """
         changes = []
         for item in _list_literals(edited, self._file):
             if not _ANY_MARK.search(str(item.value)):
@@ -105,8 +116,10 @@ class HiddenTexts:
 
 
 def fill_marks(text: str, literals: Mapping[tuple[tuple[str, ...], str], str]) -> str:
-    """The text with a literal for each pair of keys and mark. A mark that was moved to other keys stays, and so do all
-    marks of a text that is not TOML."""
+    """Replaces the marks in a text by the TOML literals that are given for their keys and mark.
+
+    A mark that was moved to other keys stays, and so do all marks of a text that is not TOML.
+    """
     with suppress(ConfigError):
         items = _list_literals(text, "") if literals and _MARK.search(text) else ()
         found = ((item, literals.get((item.keys, str(item.value)))) for item in items)
@@ -115,12 +128,12 @@ def fill_marks(text: str, literals: Mapping[tuple[tuple[str, ...], str], str]) -
 
 
 def without_numbers(text: str) -> str:
-    """The text with equal marks, for a comparison."""
+    """Removes the numbers from all marks of a text, so that two versions can be compared."""
     return _MARK.sub(f'"{HIDDEN}"', text)
 
 
 def _may_move(old: WrittenValue, new: WrittenValue, value: str) -> bool:
-    """A line may become a comment, if its value is hidden there too."""
+    """Whether a hidden value may be restored at a new place: at the same key, or in a comment that hides it too."""
     is_comment = new.role == (COMMENT, old.role[1]) and _ASSIGNMENT.fullmatch(f"key = {value}") is not None
     return old.role == new.role or is_comment
 

@@ -26,8 +26,11 @@ from esb.plugin.registry import Registry
 
 
 class Outline(Struct, frozen=True):
-    """`values` are merged, and expanded as by the loader. `unreadable` are the places of components that
-    this machine lacks. `shipped` are the components of esb itself, as `target file`."""
+    """The components and expressions of a configuration, parsed without loading anything that they name.
+
+    `values` are merged and expanded as by the loader. `unreadable` are the places of components that this machine
+    lacks. `shipped` are the components of esb itself, such as `target file`.
+    """
 
     values: Mapping[str, Any]
     components: Sequence[ComponentSpec]
@@ -38,13 +41,16 @@ class Outline(Struct, frozen=True):
 
 
 def section_of(values: Mapping[str, Any], key: str) -> Mapping[str, Any]:
-    """A section; {} for any other value, which the loader reports."""
+    """Returns the section under a key, or {} if the value is no section. The loader reports such a value."""
     found = values.get(key)
     return found if isinstance(found, Mapping) else {}
 
 
 def read_outline(file: Path, registry: Registry, texts: Mapping[str, str], *, environment: bool = True) -> Outline:
-    """Raises ConfigError for a text that is not TOML. Other errors are left to the loader."""
+    """Parses the texts of a configuration into an outline.
+
+    Raises ConfigError for a text that is not TOML. Other errors are left to the loader.
+    """
     diagnostics = Diagnostics(SourceMap())
     known = registry.components
     empty_snapshot = None if environment else Path(os.devnull)

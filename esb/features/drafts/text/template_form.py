@@ -28,7 +28,10 @@ _PROBE: Final = "zqprobezq"
 
 
 def write_form_route(config: Config, registry: Registry, template: str, route: str, fields: Mapping[str, str]) -> str:
-    """The TOML of the route. An empty field takes its default. Raises ConfigError, whose places are the fields."""
+    """Checks the fields of a form, and returns the TOML of its route. An empty field takes its default.
+
+    Raises ConfigError with problems whose places are the fields.
+    """
     spec = config.templates[template]
     values = {}
     problems = [
@@ -62,7 +65,10 @@ def write_form_route(config: Config, registry: Registry, template: str, route: s
 
 
 def find_field(spec: TemplateSpec, place: str) -> str:
-    """The field that a problem at this place is about: the given value, or the only field in a text of the template."""
+    """Returns the name of the form field that caused a problem at this place of the configuration.
+
+    For a text of the template, that is the only field in the text. It is "" if the text has several fields, or none.
+    """
     for path, value in leaves(spec.route):
         if place.startswith("template.") and place.endswith(".".join(map(str, ("", "route", *path)))):
             names = [name for name in spec.params if f"${{{name}}}" in str(value)]
@@ -71,13 +77,13 @@ def find_field(spec: TemplateSpec, place: str) -> str:
 
 
 def choose_stand_in(parameter: TemplateParameter, config: Config) -> str:
-    """A text that most templates accept for a field; "" where it has a default."""
+    """Returns a placeholder value that most templates accept for a field, or "" if the field has a default."""
     texts = {"boolean": "true", "duration": "1m", "size": "1MB", "target": next(iter(config.targets), "")}
     return texts.get(parameter.type, "1") if parameter.default is None else ""
 
 
 def _parse_field(text: str, parameter: TemplateParameter, config: Config) -> Any:
-    """Raises ValueError."""
+    """Converts the text of a form field to the type of its parameter. Raises ValueError with advice."""
     if not text or len(text) > MAX_FIELD_CHARS:
         raise ValueError(f"write at most {MAX_FIELD_CHARS} characters" if text else "a value is needed")
     match parameter.type:
@@ -104,7 +110,7 @@ def _check_text(text: str) -> str:
 
 
 def _list_expressions(config: Config, registry: Registry, added: str) -> Iterator[str]:
-    """All expressions of the configuration with this route. In other texts they are in braces."""
+    """Yields all expressions of the configuration with the route `added`, including those in braces in texts."""
     main = config.file.name
     outline = read_outline(config.file, registry, {**config.file_texts, main: f"{config.file_texts[main]}\n{added}"})
     found = [(item.text, item.is_template) for item in outline.expressions]
@@ -132,6 +138,7 @@ def _list_braced(text: str) -> Iterator[str]:
 
 
 def _check_in_expressions(name: str, text: str, expressions: list[str]) -> Iterator[Problem]:
+    """Reports a field whose text could change the meaning of an expression that it is filled into."""
     if any(_PROBE in _STRINGS.sub("", item) for item in expressions) and not _NUMBER.fullmatch(text):
         yield Problem("C951", "the template computes with this field, so it must be a number", place=name)
     elif expressions and re.search(r"""["'\\]""", text):
