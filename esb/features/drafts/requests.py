@@ -47,13 +47,9 @@ class FormRequest(OnBehalf, total=False):
 class DraftPlanRequest(DraftRequest, PlanRequest):
     """A request for the plan of a draft."""
 
-    pass
-
 
 class DraftMessage(DraftRequest, PlaygroundRequest):
     """A request to try a message on a draft in the playground."""
-
-    pass
 
 
 class DraftApplyRequest(RevisionRequest, total=False):

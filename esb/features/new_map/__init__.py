@@ -1,5 +1,8 @@
-"""`esb new map`: finds the maps between two samples, and marks what the samples do not prove. Begin with
-`suggestion.py`."""
+"""`esb new map`: infers the maps between two samples, and marks the rules that the samples do not prove.
+
+Begin with `suggestion.py`. `scopes.py` lists the values of the source, `terms.py` defines a candidate rule, and
+`matching.py` builds an outline with `field_choice.py` and `list_choice.py`. `map_text.py` writes it as TOML.
+"""
 
 from __future__ import annotations
 

@@ -19,8 +19,11 @@ _CODE: Final = re.compile(r"(?!-?\d+[.,]\d+$)[^\n]{1,40}")
 
 
 def find_code_sources(wanted: Wanted, scope: Scope) -> list[CodeSource]:
-    """The fields whose value decides the wanted one in all cases, the most probable first. A single value can be a
-    constant too, so it needs a field with a similar name."""
+    """Finds the source fields that could be the key of a lookup for a wanted code, the most probable first.
+
+    Each value of such a field always goes with the same wanted value. A single wanted value can be a constant too, so
+    it needs a field with a similar name.
+    """
     if not all(_CODE.fullmatch(text_of(value)) for value in wanted.distinct) or find_formats(wanted.distinct):
         return []
     if wanted.name.has("amount", "price", "quantity"):
@@ -51,7 +54,7 @@ def _rate(column: Column, wanted: Wanted) -> float:
 
 
 def _find_rows(column: Column, wanted: Wanted) -> list[tuple[str, str]]:
-    """The wanted value for each value of a column; none if a value has two, or is no code."""
+    """Returns the lookup rows from a column's values to the wanted values; [] if a key is ambiguous or no code."""
     rows: dict[str, str] = {}
     for case in wanted.filled:
         key = text_of(column.values[case]).strip()

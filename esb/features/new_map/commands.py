@@ -118,7 +118,7 @@ def new_map(name: str, sources: Sequence[str], results: Sequence[str], file: Pat
 
 
 def _open_project(file: Path | None, name: str) -> tuple[Config, Registry]:
-    """The configuration that gets the route; that of a new project if none is named and the folder has none."""
+    """Loads the configuration that gets the route, or a new project's if none is named and the folder has none."""
     if file is None and not any(map(os.environ.get, ("ESB_CONFIG", "ESB_TABLE"))) and not Path("routes.toml").exists():
         registry = load_plugins()
         text = NEW_PROJECT.format(time_zone=machine_zone())
@@ -134,8 +134,10 @@ def _open_project(file: Path | None, name: str) -> tuple[Config, Registry]:
 
 
 def _read_given(names: Sequence[str], project: Path, planned: Mapping[str, bytes], *, is_input: bool) -> Given:
-    """The files of one option, each `FILE` or `FILE#PART`. `planned` are the contracts of the other option. Raises
-    UnusableSample and OSError."""
+    """Reads the samples and the schema that `--from` or `--to` names, each as `FILE` or `FILE#PART`.
+
+    `planned` are the contract files of the other option. Raises UnusableSample and OSError.
+    """
     from esb.features.new_map.schema_route import Given
     from esb.features.new_map.schemas import gather_files, open_schema
 
@@ -162,7 +164,7 @@ def _read_given(names: Sequence[str], project: Path, planned: Mapping[str, bytes
 
 
 def _schemas_near(main: Path) -> Iterator[str]:
-    """The files that may belong to the same set of schemas, the nearest first. A folder above may be very large."""
+    """Yields the JSON files near a schema that it may refer to, the nearest first, up to a limit."""
     found = (path for folder in main.parents[:3] for depth in range(3) for path in folder.glob("*/" * depth + "*.json"))
     return (path.as_posix() for path in islice(found, _MAX_NEAR_FILES) if os.access(path, os.R_OK))
 
@@ -173,7 +175,7 @@ def _read_if_present(name: str) -> bytes | None:
 
 
 def _write_files(config: Config, registry: Registry, files: Mapping[Path, bytes], inbox: Path) -> None:
-    """Writes the configuration last, and only if it is valid. Otherwise the new files are removed again."""
+    """Writes the new files, and then the configuration if it is valid. Otherwise removes the new files again."""
     others = [path for path in files if path != config.file]
     texts = {**config.file_texts, config.file.name: files[config.file].decode("utf-8-sig")}
     try:

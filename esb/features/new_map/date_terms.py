@@ -1,4 +1,4 @@
-"""Candidates for days and times. The bus's own functions read and write them."""
+"""Candidate rules that convert dates and times. They are computed with the bus's own date functions."""
 
 from __future__ import annotations
 
@@ -79,13 +79,13 @@ def _formats_of(text: str) -> tuple[Format, ...]:
 
 
 def find_formats(values: Sequence[Any]) -> list[Format]:
-    """The formats that read all values."""
+    """Returns the date formats that can parse all of these values."""
     texts = [text_of(value) for value in values]
     return [form for form in _formats_of(texts[0]) if all(_reads(text, form) for text in texts[1:])] if texts else []
 
 
 class DateTerms:
-    """The days and times of a scope, for a bus in one time zone."""
+    """Finds the source fields that are dates or times, and the rules that format them as a wanted field."""
 
     def __init__(self, scope: Scope, zone: tzinfo) -> None:
         self._scope = scope
@@ -128,7 +128,7 @@ class DateTerms:
         return text.then("date({}, {})", read, ", ".join(map(literal, [form[0], *options])), cost=0.1 + cost)
 
     def list_terms(self, wanted: Wanted) -> Iterator[Term]:
-        """The readings that give the wanted values in some format."""
+        """Yields the rules that parse a source date, and format it so that it gives the wanted values."""
         formats = _find_wanted_formats(wanted) if self.readings else []
         if not formats:
             return
@@ -177,7 +177,10 @@ class DateTerms:
         return term.then("int({})", int) if wanted.needs_number else term
 
     def _doubt_zone(self, reading: Term, rivals: Sequence[Term], wanted: Wanted) -> str:
-        """A time of another zone can fall on two days. A sample near midnight shows which one is wanted."""
+        """Returns a doubt if the samples do not show in which time zone a date is wanted, and else "".
+
+        A time of another zone can fall on two days. Only a sample near midnight shows which day is wanted.
+        """
         text = text_of(_first(reading, wanted))
         moment = reading.result(wanted.probes[0])
         offset = _OFFSET.search(text)
@@ -199,7 +202,7 @@ def _from_epoch(value: Any, unit: int, zone: tzinfo) -> datetime:
 
 
 def _without_same_meaning(formats: Sequence[Format]) -> list[Format]:
-    """One of the formats that differ only in directives which read the same. An offset is read wherever it can be."""
+    """Keeps one of each group of date formats that parse alike. A format with an offset is preferred."""
     with_offsets_first = sorted(formats, key=lambda form: "z" not in form[0])
     return first_of_each(
         with_offsets_first, lambda form: re.sub(r"%:?z|Z", "", form[0]).replace("%3f", "%f").replace("%b", "%B")

@@ -27,8 +27,11 @@ Variable = Literal["body", "item", "group", "index"]
 
 
 class Ref(Struct, frozen=True):
-    """A path. `depth` counts the lists around the map whose variable it begins with. `steps` are written out, such
-    as `.Party` and `[@role=BY]`."""
+    """A path within an expression, kept as a variable and its steps.
+
+    `depth` counts the lists around the map whose variable it begins with. `steps` are written out, such as `.Party` and
+    `[@role=BY]`.
+    """
 
     variable: Variable
     depth: int = 0
@@ -42,7 +45,10 @@ Expression = tuple[str | Ref, ...]
 
 
 def compose(template: str, *arguments: Expression | Ref | str) -> Expression:
-    """The template with an argument in the place of each `{}`. Texts of samples belong into the arguments."""
+    """Builds an expression from a template, with one argument in place of each `{}`.
+
+    Text from a sample must be passed as an argument, never in the template.
+    """
     first, *others = template.split("{}")
     parts: list[str | Ref] = [first]
     for argument, after in zip(arguments, others, strict=True):
@@ -53,7 +59,10 @@ def compose(template: str, *arguments: Expression | Ref | str) -> Expression:
 
 
 def if_present(key: Expression, call: Expression) -> Expression:
-    """A lookup that leaves its field out if the key has no value. `optional()` would do so for a missing row too."""
+    """Wraps a lookup so that its field is left out if the key has no value.
+
+    `optional()` would also leave the field out for a missing row.
+    """
     return compose("has({}) ? optional.of({}) : optional.none()", key, call)
 
 
@@ -62,7 +71,7 @@ def join(separator: str, expressions: list[Expression]) -> Expression:
 
 
 def literal(value: Any) -> str:
-    """A single value in CEL."""
+    """Writes a single value as a CEL literal."""
     if isinstance(value, str):
         return json.dumps(value, ensure_ascii=not value.isprintable())
     if isinstance(value, Decimal) or (type(value) is int and abs(value) >= 2**63):
@@ -76,12 +85,12 @@ def field_step(key: str, form: str) -> str:
 
 
 def spell(expression: Expression) -> str:
-    """An expression with its plain paths, for the reason of a mark."""
+    """Writes an expression as text with its full paths, for the reason of a mark."""
     return "".join(part if isinstance(part, str) else part.variable + "".join(part.steps) for part in expression)
 
 
 def with_variables(expression: Expression, depth: int, item: str, index: str = "index") -> Expression:
-    """The expression with variables of a loop in the place of the item and the index of one depth."""
+    """Replaces the item and the index of one depth in an expression by the variables of a loop."""
     names = {"item": item, "index": index}
     return tuple(
         names[part.variable] + "".join(part.steps)
@@ -96,7 +105,7 @@ def refs_of(expression: Expression) -> list[Ref]:
 
 
 def free_name(wish: str, taken: Collection[str]) -> str:
-    """A name for a variable that is like the wish, and neither taken nor a word of the language."""
+    """Returns a variable name like `wish` that is neither taken nor a reserved word."""
     words = re.findall(r"[A-Z]+[0-9]*(?![a-z])|[A-Z]?[a-z]+[0-9]*", wish.rpartition(":")[2]) or ["value"]
     name = (words[0].lower() + "".join(word.title() for word in words[1:]))[:24]
     name = {"header": "head", "item": "line"}.get(name, f"the{name.title()}") if name in _RESERVED else name

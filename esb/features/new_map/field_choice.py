@@ -30,7 +30,7 @@ _MONEY: Final = ("amount", "price", "value")
 
 
 class FieldChooser:
-    """Finds the rules of the fields of one map. `index` is the position of its item."""
+    """Chooses the rule for each field of one map. `index` is the position of the map's item in its list."""
 
     def __init__(self, scope: Scope, zone: tzinfo, index: Column | None = None) -> None:
         self.scope: Final = scope
@@ -48,7 +48,10 @@ class FieldChooser:
         return [*fields, *numbers.list_operands(self.scope, [one for one in self._totals if not one.doubt], 6)]
 
     def choose(self, wanted: Wanted) -> Rule | Gap:
-        """The simplest rule that fits. Further kinds of rules are only tried while the rule has a doubt."""
+        """Returns the simplest rule that gives the wanted values, or a gap if there is none.
+
+        More complex kinds of rules are tried only if no simple rule is proven.
+        """
         if not wanted.filled:
             return self._choose_blank(wanted)
         shape = numbers.NumberShape(wanted)
@@ -70,7 +73,10 @@ class FieldChooser:
         return Rule(best.expression, doubt)
 
     def _find_related(self, wanted: Wanted, cases: Sequence[int]) -> list[Column]:
-        """The columns that share a word or the digits with the wanted value of a case, or are a part of one."""
+        """Returns the source columns whose values resemble the wanted ones in these cases, the closest first.
+
+        Two values resemble each other if they share a word or their digits, or if one contains the other.
+        """
         probes = [(case, text_of(wanted.values[case]).casefold()) for case in cases]
 
         def is_related(column: Column) -> bool:
@@ -106,7 +112,10 @@ class FieldChooser:
         yield from list_fallbacks(self._list_partial(wanted), wanted)
 
     def _list_partial(self, wanted: Wanted) -> Iterator[Term]:
-        """The simple terms that give one of the values, if a field with such a value is missing for another one."""
+        """Yields simple terms that give only some of the wanted values, as parts of a fallback rule.
+
+        There are none unless a related field lacks its value in some case.
+        """
         related = [one for one in self._find_related(wanted, wanted.probes) if not one.doubt]
         is_sparse = any(not has_value(column.values[case]) for column in related for case in wanted.probes)
         if not is_sparse or not wanted.probes[1:]:
@@ -142,7 +151,7 @@ class FieldChooser:
         return self._neutral_operand(best, wanted)
 
     def _find_twin(self, column: Column, best: Term, wanted: Wanted) -> Column | None:
-        """Another column that could replace one operand."""
+        """Returns another column with the same values that could replace this operand of a term, or None."""
         if column.is_derived:
             return None
         for other in self.scope.columns:
@@ -154,7 +163,7 @@ class FieldChooser:
         return None
 
     def _neutral_operand(self, best: Term, wanted: Wanted) -> str:
-        """A quantity of 1 or a charge of 0 hides a calculation."""
+        """Returns a doubt if a quantity of 1 or a charge of 0 could hide a calculation of an amount."""
         if not wanted.name.has(*_MONEY) or any(number_of(value) is None for value in _plain(wanted)):
             return ""
         if len(best.sources) == 1 and not best.sources[0].is_derived and _has_same_name(best.sources[0], wanted):
@@ -168,7 +177,10 @@ class FieldChooser:
         return ""
 
     def _may_be_missing(self, term: Term, wanted: Wanted) -> bool:
-        """Whether the item of a field is a guess, or the field is a cell or a remark that a record can do without."""
+        """Whether the source field of a term may be absent in other documents, so that it needs a default.
+
+        That is assumed if its list item is a guess, or if it is a cell or a remark that a record can do without.
+        """
         column = term.sources[0]
         source = self.scope.source
         if any(one.doubt and not one.is_derived for one in term.sources):
@@ -195,7 +207,10 @@ class FieldChooser:
         return Gap(f"no rule gives {', '.join(map(show, wanted.distinct[:3]))} from {source}", codes)
 
     def _has_origin(self, wanted: Wanted) -> bool:
-        """Whether a field seems to decide the only value: it has the same name, or the value's number as a part."""
+        """Whether a source field seems to determine the only wanted value, which then is no constant.
+
+        Such a field has the same name, or contains the value's number.
+        """
         text = text_of(wanted.distinct[0])
         words = wanted.name.own - GENERAL_WORDS
         is_number = len(text) > 4 and text.isdigit()
@@ -206,7 +221,7 @@ class FieldChooser:
         )
 
     def _choose_blank(self, wanted: Wanted) -> Rule:
-        """A field that has no value in any sample is the copy of such a field with a similar name, or a constant."""
+        """Chooses the rule for a field that is empty in all samples: a copy of a similar field, or a constant."""
         blank = next((value for value in wanted.values if value is not ABSENT), None)
         similar = (column for column in self.scope.columns if wanted.name.own & column.name.own)
         if fitting := _fit_all(map(Term.of, islice(similar, _MAX_RELATED)), wanted):
@@ -215,7 +230,7 @@ class FieldChooser:
 
 
 def _is_of_one_document(wanted: Wanted) -> bool:
-    """Whether the only value is a day, an amount, a uuid or a digest, which the next document will not have."""
+    """Whether the only wanted value is a date, an amount, a UUID or a digest, and so cannot be a constant."""
     text = text_of(wanted.distinct[0])
     is_amount = wanted.name.has("amount", "price") and bool(number_of(next(_plain(wanted))))
     is_day = (wanted.name.has("date", "time") or not text.isdigit()) and len(text) >= 8 and bool(find_formats([text]))
@@ -223,7 +238,7 @@ def _is_of_one_document(wanted: Wanted) -> bool:
 
 
 def _choose_default(wanted: Wanted) -> object:
-    """The field without a value, as the wanted samples write other such fields."""
+    """Returns the value for an empty field, in the way in which the wanted samples write other empty fields."""
     blank = next(iter(wanted.side.blanks), ABSENT)
     return None if blank == "" and wanted.side.has_types and not wanted.needs_text else blank
 
@@ -241,14 +256,14 @@ def _plain(wanted: Wanted) -> Iterator[object]:
 
 
 def _is_written_position(term: Term) -> bool:
-    """Whether the sender numbers its items, so that they need not be counted."""
+    """Whether a term reads the sender's own line number, so that the items need not be counted."""
     column = term.sources[0]
     is_line_id = column.name.has("id") and any(is_line_name(key) and not key.endswith("s") for key in column.keys)
     return not column.is_derived and column.cost < 0.5 and (column.name.has("position", "line") or is_line_id)
 
 
 def _fit_all(terms: Iterable[Term], wanted: Wanted) -> list[Term]:
-    """The terms that fit. Of those with the same sources the first one counts."""
+    """Returns the terms that give the wanted values. Of terms with the same sources, only the first is kept."""
     found: dict[tuple[Column, ...], Term] = {}
     for term in terms:
         if term.sources in found:
@@ -295,7 +310,10 @@ def _is_plausible(term: Term, wanted: Wanted) -> bool:
 
 
 def _is_rival(other: Term, best: Term, wanted: Wanted) -> bool:
-    """Whether a term that fits too leaves the best one open. A detour does not, nor a field that means the same."""
+    """Whether `other`, which fits the samples too, is likely enough to make the best term a guess.
+
+    A needlessly complex term is no rival, nor is a field that means the same.
+    """
     own = best.sources[0]
     its = other.sources[0]
     if set(other.sources) == set(best.sources):
@@ -316,7 +334,7 @@ def _is_rival(other: Term, best: Term, wanted: Wanted) -> bool:
 
 
 def _is_repetition(other: Column, best: Column, wanted: Wanted, *, is_named: bool) -> bool:
-    """Whether another field only repeats the best one, as the lines repeat a value of the head."""
+    """Whether another field only repeats the best field, as order lines repeat a value of the header."""
     distance = other.cost - best.cost
     if best.name.has("currency") and other.name.has("currency"):
         return distance >= 0.5 or all(key.startswith("@") for key in other.keys[-1:])

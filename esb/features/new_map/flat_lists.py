@@ -1,4 +1,4 @@
-"""Lists within lists as one flat list, whose items have the item of each level: the rows of a table."""
+"""Flattens nested lists into one list, such as the rows of a table. Each row keeps the item of each level."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from esb.features.new_map.scopes import Computed, Keys, SourceList, as_items, ch
 
 
 def flatten(outer: SourceList, inner: SourceList, source: Side) -> SourceList:
-    """The items of a list in all items of another one."""
+    """Returns the items of the list `inner` within all items of the list `outer`, as one list."""
     path = inner.keys[len(outer.keys) :]
 
     def items_of(case: int) -> list[Any]:
@@ -33,7 +33,7 @@ def _items_at(node: Any, path: Keys, source: Side) -> Sequence[Any]:
 
 
 class Levels:
-    """Lists within one another, from the outermost. Each is flattened over those before it."""
+    """Nested source lists, from the outermost, combined into flat rows that each hold the item of every level."""
 
     def __init__(self, lists: Sequence[SourceList], source: Side) -> None:
         self._lists = lists

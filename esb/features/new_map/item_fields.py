@@ -27,7 +27,7 @@ Numbers = Sequence[Sequence[int]]
 
 
 class Condition(Struct, frozen=True):
-    """A test of the item `x`. `holds` takes the number of an item."""
+    """A candidate filter for a list: a test of the item `x`. `holds` evaluates it for the item with a number."""
 
     expression: Expression
     holds: Callable[[int], bool]
@@ -35,7 +35,11 @@ class Condition(Struct, frozen=True):
 
 
 class Order(Struct, frozen=True):
-    """The `calls` behind a list that bring its items into the order of `numbers`. `words` describe them."""
+    """A candidate ordering of a list.
+
+    `calls` are appended to the list's expression, and bring its items into the order of `numbers`. `words` describe
+    them.
+    """
 
     calls: Expression
     numbers: Numbers
@@ -44,7 +48,10 @@ class Order(Struct, frozen=True):
 
 
 class ItemFields:
-    """The fields of the items of a list that a map in `outer` reads. The items are numbered through all cases."""
+    """Proposes filters and sort keys for a source list, from the fields of its items.
+
+    The list is read by a map in the scope `outer`. Its items are numbered through all cases.
+    """
 
     def __init__(self, outer: Scope, items: Sequence[Any]) -> None:
         reader = Reader(outer.source).read_item(Place(Ref("item", outer.depth + 1), ()), items)
@@ -69,7 +76,10 @@ class ItemFields:
                 yield from self._list_code_tests(copy, codes, is_repeated=len(values) < self._scope.size)
 
     def _list_code_tests(self, copy: Term, codes: Sequence[Any], *, is_repeated: bool) -> Iterator[Condition]:
-        """A value that only one item has is a code only if the name of its field says so."""
+        """Yields filters that compare a field with its codes.
+
+        If no value repeats, the values count as codes only if the field's name says so.
+        """
         flags = [code for code in codes if text_of(code) == "true"]
         is_named = copy.sources[0].name.has(*_CODE_WORDS)
         cost = 0 if flags else 0.4 if is_named else 1
@@ -84,7 +94,7 @@ class ItemFields:
         return Condition(compose(template, self._in_loop(term), *values), lambda at: holds(term.result(at)), cost)
 
     def list_orders(self, numbers: Numbers) -> Iterator[Order]:
-        """The items reversed, or sorted by a field as a number, else as a day or a time, else as a text."""
+        """Yields candidate orderings: reversed, and sorted by each field as a number, else a date, else a text."""
         yield Order((".reverse()",), [own[::-1] for own in numbers], 0.4, "reversed")
         days = {term.sources[0]: term for term in reversed(DateTerms(self._scope, UTC).readings)}
         for column in self.columns:
@@ -93,7 +103,10 @@ class ItemFields:
                 yield from self._list_sortings(key, numbers)
 
     def _list_sortings(self, key: Term, numbers: Numbers) -> Iterator[Order]:
-        """Upwards and downwards. On the way down, items with equal keys can be reversed or keep their order."""
+        """Yields the ascending and descending orders by a key.
+
+        In descending order, items with equal keys can be reversed or keep their order.
+        """
         up, down = ([sorted(own, key=key.result, reverse=is_down) for own in numbers] for is_down in (False, True))
         call = compose(".sortBy(x, {})", self._in_loop(key))
         cost = _weigh_key(key.sources[0])

@@ -31,8 +31,11 @@ Leaves = dict[tuple[int, int], list[Any]]
 
 
 class Arrangement(Struct, frozen=True, kw_only=True):
-    """A candidate for `each`, with its items in each case. With `by` an item is the list of a group's rows, and
-    with `levels` it has the item of each level. `keys` lead to the innermost list."""
+    """A candidate for the `each` of a map: an expression for a source list, with its items in each case.
+
+    With `by`, an item is the list of a group's rows. With `levels`, it holds the item of each level. `keys` lead to the
+    innermost list.
+    """
 
     expression: Expression
     items: Lists
@@ -45,7 +48,7 @@ class Arrangement(Struct, frozen=True, kw_only=True):
 
 
 class ListChooser:
-    """Chooses for one wanted list. `wanted` has its items in each case of the scope."""
+    """Chooses the source list from which one wanted list is made. `wanted` has that list's items in each case."""
 
     def __init__(self, scope: Scope, path: Keys, wanted: Lists) -> None:
         self._scope = scope
@@ -60,8 +63,10 @@ class ListChooser:
         self._known_keys: dict[int, tuple[Any, frozenset[str]]] = {}
 
     def choose(self) -> Arrangement | None:
-        """The arrangement whose items share most values with the wanted ones; None if no list explains them. The
-        values in lists within the items count only if no list has one of the others."""
+        """Returns the arrangement whose items share most values with the wanted items, or None if none does.
+
+        The values in lists within the wanted items count only if no source list has any of their other values.
+        """
         own = {place: list(leaves_of(self._wanted[place[0]][place[1]], 0)) for place in self._probes}
         every = {place: list(leaves_of(self._wanted[place[0]][place[1]])) for place in self._probes}
         found = [one for source in self._list_sources() for one in self._arrange(source)]
@@ -80,7 +85,7 @@ class ListChooser:
         return best
 
     def _rate(self, found: Arrangement, leaves: Leaves) -> int:
-        """The number of wanted values that are in the item at their position."""
+        """Counts the wanted values that occur in the source item at the same position."""
         keys = {(case, at): self._keys_of(found.items[case][at]) for case, at in leaves}
         return sum(_is_among(value, keys[place]) for place, values in leaves.items() for value in values)
 
@@ -98,7 +103,7 @@ class ListChooser:
                 yield from self._list_flattened(found, ())
 
     def _list_splits(self) -> Iterator[Arrangement]:
-        """The parts of a text between its separators. An empty text has no part."""
+        """Yields the lists that splitting a source text at a separator gives. An empty text has no part."""
         longest = self._counts.index(max(self._counts))
         if self._is_one:
             return
@@ -119,7 +124,10 @@ class ListChooser:
                     )
 
     def _list_flattened(self, found: SourceList, above: Sequence[SourceList]) -> Iterator[Arrangement]:
-        """A list, and the lists within its items. `above` are the lists around it, from the outermost."""
+        """Yields a source list as a candidate, and then the flattened lists within its items.
+
+        `above` are the lists around it, from the outermost.
+        """
         scope = self._scope
         if found.cost >= 0.5 and any(len(found.items[case]) > 200 for case in scope.probes):
             return  # a long list of an outer map, which would be read for each item
@@ -150,7 +158,7 @@ class ListChooser:
                     yield from self._list_flattened(flatten(found, inner, scope.source), (*above, found))
 
     def _arrange(self, source: Arrangement) -> Iterator[Arrangement]:
-        """The ways in which a list gives the wanted numbers of items."""
+        """Yields the ways to get the wanted numbers of items from a list: as it is, filtered, sorted or grouped."""
         counts = [len(items) for items in source.items]
         is_whole = counts == self._counts
         is_short = any(map(operator.lt, counts, self._counts))
@@ -171,7 +179,10 @@ class ListChooser:
     def _list_filters(
         self, source: Arrangement, fields: ItemFields, items: Sequence[Any], numbers: Numbers
     ) -> Iterator[tuple[Arrangement, Numbers]]:
-        """The conditions that keep the wanted numbers of items. Samples prove none: a further code may be kept too."""
+        """Yields the filtered lists that have the wanted numbers of items.
+
+        Each is a guess, because samples cannot show whether items with a further code are kept too.
+        """
         for test in fields.list_conditions():
             kept = (list(filter(test.holds, own)) for own in numbers)
             if all(len(own) == count for own, count in zip(kept, self._counts, strict=True)):
@@ -188,7 +199,7 @@ class ListChooser:
     def _list_orders(
         self, source: Arrangement, fields: ItemFields, items: Sequence[Any], numbers: Numbers
     ) -> Iterator[Arrangement]:
-        """The items in another order. Many items prove one, unless a second key gives it too."""
+        """Yields a list in each candidate order. Many items prove an order, unless a second key gives it too."""
         orders = list(fields.list_orders(numbers))
         for order in orders:
             is_alone = sum(other.numbers == order.numbers for other in orders) == 1
@@ -202,7 +213,7 @@ class ListChooser:
             )
 
     def _is_in_order(self, source: Arrangement) -> bool:
-        """Whether no other position fits the probed items better than their own."""
+        """Whether the source items are in the wanted order already: each fits best at its own position."""
         for case, at in self._probes:
             leaves = list(leaves_of(self._wanted[case][at]))
             near = (source.items[case][at], *source.items[case][:_PROBED_PAIRS])
@@ -212,7 +223,7 @@ class ListChooser:
         return True
 
     def _list_groups(self, source: Arrangement, fields: Sequence[Column]) -> Iterator[Arrangement]:
-        """Groups by one field, or else by two."""
+        """Yields the groupings by one field, or else by two, that give the wanted numbers of items."""
         found: list[tuple[float, Arrangement]] = []
         for size in (1, 2):
             for at, keys in enumerate(combinations(fields if size == 1 else fields[:12], size) if not found else ()):
@@ -247,7 +258,7 @@ class ListChooser:
         return lists
 
     def _rank_key(self, key: Column) -> float:
-        """An identifier, with the name of the wanted list, is the most probable key."""
+        """Rates a field as the key of groups. An identifier that is named like the wanted list rates highest."""
         name = key.name
         is_value = name.has("date", "amount", "price", "quantity", "name")
         return 1.5 * bool(name.own & self._name.own) + name.has("id") - 1.5 * is_value

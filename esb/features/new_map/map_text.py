@@ -41,8 +41,11 @@ class LookupKey(Struct, frozen=True):
 
 
 class LookupOffer(Struct, frozen=True):
-    """A lookup table for the field of the mark with this `path`, in the map `map`. `section` is its `[lookup.NAME]`,
-    which reads `file` in the folder `lookups`. `keys` are the candidates, the most probable first."""
+    """A proposed lookup table for a field whose value looks like a code.
+
+    `path` is that of the field's mark in the map `map`. `section` is the `[lookup.NAME]`, which reads `file` in the
+    folder `lookups`. `keys` are the candidate source fields, the most probable first.
+    """
 
     path: str
     map: str
@@ -128,7 +131,7 @@ class MapWriter:
         return Mark(kind, format_path(path, self._form), reason).comment
 
     def offer_lookup(self, codes: Sequence[CodeSource], path: Keys, map_name: str, key: str, names: Names) -> str:
-        """Adds an offer, and returns its most probable rule."""
+        """Proposes a lookup table for a field, and returns the map's line for its most probable key."""
         name = self.new_name(f"{self._name}-{_name_field(path)}")
         keys = []
         for code in codes:
@@ -153,7 +156,10 @@ class _FieldWriter:
     """The named values that are lists."""
 
     def write_sections(self, keys: Keys, node: Fields) -> Iterator[Line]:
-        """Objects that have only objects become headers, where that spares long keys."""
+        """Yields the TOML lines of an object's fields.
+
+        An object that contains only objects gets section headers, where that avoids long keys.
+        """
         objects = [child for child in node.fields.values() if isinstance(child, Fields) and not _is_gap(child)]
         longest = max(len(".".join(field_path(path))) for path, _ in _list_fields(node, ()))
         if len(objects) == len(node.fields) and (len(objects) == 1 or longest > _LONG_KEY_CHARS):
@@ -179,7 +185,7 @@ class _FieldWriter:
         yield from (Line(text, field_path(path), place) for text in line.split("\n"))
 
     def _list_comments(self, node: Node, path: Keys, key: str) -> Iterator[str]:
-        """The marks of a field, and of what its expression has within it."""
+        """Yields the GUESS and GAP comments of a field and of the nodes inlined in it, and lookup offers."""
         writer = self._writer
         if reason := node.reason if isinstance(node, Gap) else getattr(node, "doubt", ""):
             if isinstance(reason, Rival) and isinstance(node, Rule) and key:
@@ -208,7 +214,7 @@ class _FieldWriter:
         return compose("optional({})", value) if isinstance(node, (Each, Wrapped)) and node.is_optional else value
 
     def _inline(self, node: Node, path: Keys, loops: int = 0) -> Expression:
-        """A node as one expression. The list of a map within becomes a named value."""
+        """Writes a node as one expression. A nested list that needs its own map becomes a named value."""
         match node:
             case Rule():
                 return node.expression
@@ -271,7 +277,10 @@ def _is_gap(node: Node) -> bool:
 
 
 def with_doubt(node: Node, doubt: str) -> Node:
-    """A list at the top has no path, so its fields take its doubt."""
+    """Marks a node, or each field of an object, with a doubt.
+
+    This is used for a list at the top of a document, which has no path of its own for a mark.
+    """
     if not doubt or isinstance(node, Gap):
         return node
     if isinstance(node, Fields):
@@ -284,13 +293,13 @@ def _by_option(node: Each, names: Names) -> dict[str, Any]:
 
 
 def format_keys(keys: Keys) -> str:
-    """Dotted keys. A name that a map would read otherwise is written in brackets."""
+    """Writes a path as a dotted TOML key. A name that a map would read otherwise is written in brackets."""
     exact = (f'["{key}"]' if re.search(r"\.|^let +\w+$|^each$|^\[|^$", key) else key for key in keys)
     return ".".join(map(format_key, exact))
 
 
 def format_step(step: dict[str, Any]) -> str:
-    """An inline table whose expressions are in single quotes."""
+    """Writes the options of a step as an inline TOML table, with its expressions in single quotes."""
 
     def format_option(key: str, value: Any) -> str:
         if key == "by":

@@ -21,7 +21,10 @@ _ADVICE: Final = {
 
 
 class Rival(str):
-    """The reason of a GUESS whose field has another rule that fits too. Only the map can spell that rule exactly."""
+    """The reason of a GUESS for which another rule fits too.
+
+    It carries that rule as `expression`, because only the map's writer can spell it with the map's names.
+    """
 
     expression: Expression
 
@@ -33,12 +36,12 @@ def describe_rival(rule: Expression) -> Rival:
 
 
 def join_reasons(first: str, second: str) -> str:
-    """The reason for a rule of two parts. A part that is proven has none."""
+    """Joins the doubts of two parts of a rule into one reason. A proven part has the doubt ""."""
     return f"{first}{_BETWEEN_REASONS}{second}" if first and second else first or second
 
 
 def shorten(reason: str) -> str:
-    """A reason of which each part fits a line."""
+    """Cuts each part of a mark's reason to at most 80 characters."""
     return _BETWEEN_REASONS.join(
         part if len(part) <= _MAX_REASON_CHARS else f"{part[: _MAX_REASON_CHARS - 3]}..."
         for part in reason.split(_BETWEEN_REASONS)

@@ -38,9 +38,10 @@ MAX_FIELDS: Final = 1000
 
 
 def find_outline(source: Side, wanted: Side, zone: tzinfo, tables: Sequence[CodeTable] = ()) -> Node:
-    """The outline for the samples. Raises UnusableSample for too many fields.
+    """Finds the tree of rules that makes the wanted samples. Raises UnusableSample for too many fields.
 
-    An element that came once may turn out to be a list. The other rules must know that, so they are found again."""
+    If an element that came once turns out to be a list, matching runs again, because the other rules depend on that.
+    """
     first = _Matcher(source, wanted, zone, frozenset(), tables)
     outline = first.match_document()
     return _Matcher(source, wanted, zone, frozenset(first.lines), tables).match_document() if first.lines else outline
@@ -48,6 +49,8 @@ def find_outline(source: Side, wanted: Side, zone: tzinfo, tables: Sequence[Code
 
 @dataclass(eq=False, repr=False)
 class _Matcher:
+    """One pass over the wanted documents, which builds the outline. `_repeating` are elements known to be lists."""
+
     _source: Side
     _wanted: Side
     _zone: tzinfo
@@ -62,7 +65,7 @@ class _Matcher:
         return self._match(chooser, (), self._wanted.trees)
 
     def _match(self, chooser: FieldChooser, path: Keys, nodes: Sequence[Any]) -> Node:
-        """The node for these values. The chooser is that of their map."""
+        """Returns the outline node for the wanted values at a path. `chooser` belongs to the enclosing map."""
         if any(isinstance(node, list) for node in nodes):
             return self._match_list(chooser, path, nodes)
         if each := self._match_each(chooser, path, nodes, self._find_hidden_list(chooser.scope, path, nodes)):
@@ -81,7 +84,10 @@ class _Matcher:
         return prefer_table(chooser.choose(wanted), wanted, chooser.scope, self._tables)
 
     def _match_fields(self, chooser: FieldChooser, path: Keys, nodes: Sequence[Any], keys: Sequence[str]) -> Fields:
-        """A constant, or another rule whose source is always there, can depend on a field that its neighbours read."""
+        """Returns the outline node of a wanted object.
+
+        A constant that only some cases have gets a condition on a source field that its neighbours read.
+        """
         values = {key: [child_of(node, key, self._wanted) if node != "" else ABSENT for node in nodes] for key in keys}
         fields = {key: _unless_open(self._match(chooser, (*path, key), values[key])) for key in keys}
         for key in (key for key in keys if ABSENT in values[key] and not any(list_refs(fields[key]))):
@@ -92,12 +98,12 @@ class _Matcher:
         return Fields(fields)
 
     def _match_some(self, chooser: FieldChooser, path: Keys, nodes: Mapping[int, Any]) -> Node:
-        """The node for values that only these cases have."""
+        """Returns the outline node for wanted values that only some cases have. `nodes` has them by case."""
         own = chooser if len(nodes) == chooser.scope.size else FieldChooser(chooser.scope.select([*nodes]), self._zone)
         return self._match(own, path, list(nodes.values()))
 
     def _find_hidden_list(self, scope: Scope, path: Keys, nodes: Sequence[Any]) -> Arrangement | None:
-        """The source of an element that came once, if the names show that it repeats with that source."""
+        """Finds the source list of a wanted element that occurs once, if the names show that it repeats."""
         is_xml = self._wanted.format == "xml"
         lists = [as_items(node) for node in nodes]
         if not self._wanted.hides_lists or len(path) < 1 + is_xml or path[-1].startswith(("@", "#", "[]")):
@@ -137,8 +143,11 @@ class _Matcher:
         return Each(("[]",), (), Fields(dict.fromkeys(keys, gap)), "") if keys else gap  # a document needs a map
 
     def _match_only_item(self, chooser: FieldChooser, path: Keys, lists: Sequence[Sequence[Any]]) -> Wrapped | None:
-        """An item that some cases lack depends on a field that it reads, and that they lack. None if there is no such
-        field, or if the item is not made of fields."""
+        """Matches a wanted list of at most one item, for which the source has no list.
+
+        If some cases lack the item, it gets a condition on a field that it reads and that they lack. Returns None if
+        there is no such field, or if the item is not made of source fields.
+        """
         present = {case: items[0] for case, items in enumerate(lists) if items}
         item = self._match_some(chooser, (*path, "[]"), present)
         is_always = all(lists)
@@ -155,7 +164,10 @@ class _Matcher:
     def _match_each(
         self, chooser: FieldChooser, path: Keys, nodes: Sequence[Any], found: Arrangement | None
     ) -> Each | None:
-        """None if there is no list, or if too little is read from its items."""
+        """Builds the loop that makes a wanted list from the source list `found`.
+
+        Returns None if there is no such list, or if too little is read from its items.
+        """
         if found is None:
             return None
         lists = [as_items(node) for node in nodes]
@@ -202,7 +214,7 @@ class _Matcher:
 
 
 def _read_levels(reader: Reader, item: Ref, levels: Levels, items: Sequence[dict[str, Any]]) -> None:
-    """Reads the item of each level. The list of the next level only gives its totals."""
+    """Adds the columns of each level of a flattened list to a reader, without the fields of the next level."""
     inner: Keys | None = None
     for name, keys in reversed(list(zip(levels.names, levels.keys, strict=True))):
         start = len(reader.columns)
@@ -213,8 +225,10 @@ def _read_levels(reader: Reader, item: Ref, levels: Levels, items: Sequence[dict
 
 
 def _is_read(item: Node, depth: int | None) -> bool:
-    """Whether half of an item's values come from the source's item at this depth, or with None from any field. A
-    proven value of the head counts for neither half."""
+    """Whether at least half of a wanted item's values are read from the source's item at this depth.
+
+    With the depth None, any source field counts. A proven value from outside the item counts for neither half.
+    """
     leaves = [node for _, node in walk(item) if isinstance(node, (Rule, Gap))]
     own = [node for node in leaves if any(depth in (None, ref.depth) for ref in list_refs(node))]
     others = [node for node in leaves if node not in own and (isinstance(node, Gap) or node.doubt)]
@@ -226,7 +240,10 @@ def _reads_first_item(node: Node) -> bool:
 
 
 def _unless_open(node: Node) -> Node:
-    """One gap for an object without any rule, or that reads a first item and has constants or an item within it."""
+    """Replaces an object by one gap if none of its fields has a rule, or if its rules are all weak guesses.
+
+    They are weak if one reads the first item of a list, and the object has constants or reads a nested first item.
+    """
     own = list(node.fields.values()) if isinstance(node, Fields) else []
     rules = [one for one in own if isinstance(one, Rule)]
     is_nested = len(own) > 1 and any(ref.steps.count("[0]") > 1 for rule in rules for ref in list_refs(rule))
@@ -249,7 +266,7 @@ def _with_condition(root: Node, condition: Expression) -> Node:
 
 
 def _find_condition(scope: Scope, node: Node, cases: Collection[int]) -> Expression:
-    """Tests a field that the node reads, and that only these cases have; empty if there is none."""
+    """Returns a `has()` test of a field that the node reads and that exactly these cases have, or else ()."""
     read = set(list_refs(node))
     for column in (one for one in scope.columns if read.intersection(one.expression)):
         if all(has_value(column.values[case]) == (case in cases) for case in range(scope.size)):

@@ -14,7 +14,10 @@ _LONG_PATH_CHARS: Final = 40
 
 
 class Names:
-    """The named values of one map. `outer` are those of the map around it, `item_name` is the name of its items."""
+    """The named values (`let`) of one map, with which its expressions are written.
+
+    `outer` are the names of the enclosing map, and `item_name` is the name of this map's items.
+    """
 
     def __init__(self, outer: Names | None, item_name: str = "") -> None:
         self.outer: Final = outer
@@ -25,13 +28,16 @@ class Names:
         self._item_name = singular(item_name) or "record"
 
     def add(self, wish: str) -> str:
-        """A name that no other value of these maps has."""
+        """Reserves and returns a name like `wish` that no other value of these maps has."""
         name = free_name(wish, self.taken)
         self.taken.add(name)
         return name
 
     def name_long_paths(self, root: Node) -> None:
-        """Names the long beginnings that three paths of the body share. Each gets its last name, if that is unique."""
+        """Gives a name to each long path prefix that three or more rules share.
+
+        A prefix is named after its last field, and only if that name is unique.
+        """
         paths = (re.match(r"body(\.\w+)*|", self.write((ref,))) for ref in list_refs(root))
         starts = (path[0][: dot.start()] for path in paths if path for dot in re.finditer(r"\.", path[0]))
         shared = {start: start.rpartition(".")[2] for start, count in Counter(starts).items() if count > 2}

@@ -81,7 +81,7 @@ def singular(name: str) -> str:
 
 
 class Name:
-    """The words of a field's own name, and those of the names above it."""
+    """The normalised words in a field's name and in the names above it, for comparing fields by name."""
 
     def __init__(self, keys: Sequence[str], form: str, more: Iterable[str] = ()) -> None:
         names = _hl7_names(tuple(keys)) if form == "hl7" else keys
@@ -92,14 +92,14 @@ class Name:
         self.all: Final[Words] = self.own.union(*parts)
 
     def likeness(self, other: Name) -> float:
-        """From 0 for names without a common word to 2 for equal paths."""
+        """Rates how similar two names are, from 0 for no common word to 2 for equal paths."""
         own, near, every = (_spell_out(words, other.all) for words in (self.own, self.near, self.all))
         its, its_near, its_every = (_spell_out(words, self.all) for words in (other.own, other.near, other.all))
         by_own = (len(own & its) + len((own & its_near) | (near & its)) / 2) / max(1, len(own | its))
         return by_own + len(every & its_every) / max(1, len(every | its_every)) / 2
 
     def resembles(self, other: Name) -> bool:
-        """Whether the last name of one path is near the end of the other."""
+        """Whether one field's own name shares a word with the last two names in the other field's path."""
         return bool(self.own & other.near or self.near & other.own)
 
     def has(self, *words: str) -> bool:
@@ -108,7 +108,7 @@ class Name:
 
 @lru_cache(20_000)
 def _spell_out(words: Words, others: Words) -> Words:
-    """The words, with one of the others in the place of its abbreviation: `value` for `val`, `debtor` for `dbtr`."""
+    """Replaces each abbreviation by the word of `others` that it stands for: `val` by `value`, `dbtr` by `debtor`."""
 
     def spell_out(word: str) -> str:
         is_open = len(word) > 2 and word not in others and word not in _MEANING

@@ -61,7 +61,7 @@ def _round(number: Any, places: int) -> Decimal:
 
 
 class NumberShape:
-    """How a wanted field writes its numbers. `numbers` is empty if it has other values."""
+    """The format of a wanted field's numbers: decimal mark and places. `numbers` is empty for other values."""
 
     def __init__(self, wanted: Wanted) -> None:
         self._wanted = wanted
@@ -72,8 +72,10 @@ class NumberShape:
         self._places = {places_of(number) for number in self.numbers}
 
     def write(self, term: Term, *, is_exact: bool = True) -> Iterator[Term]:
-        """The ways to write a number as the field has it, the most probable first. A result that `is_exact` has no
-        more places than its operands."""
+        """Yields a numeric term rounded or formatted like the wanted field, the most probable way first.
+
+        A result that `is_exact` has no more decimal places than its operands.
+        """
         result = term.result(self._wanted.probes[0])
         if result is not ABSENT and (result is None or abs(result - self.numbers[0]) > 1):
             return  # no rounding gives the first value, which spares most terms their formats
@@ -117,7 +119,7 @@ class NumberShape:
 
 
 def list_conversions(column: Column, wanted: Wanted, shape: NumberShape, scope: Scope) -> Iterator[Term]:
-    """The number of a column as the field writes it, also in another unit."""
+    """Yields terms that convert a column's number to the wanted format, also scaled by 10, 100 or 1000."""
     readings = list(read_numbers(column, scope))
     values = scope.probe(column)
     is_whole = all(isinstance(value, str) and value.isdigit() and len(value) < 19 for value in values)
@@ -136,7 +138,7 @@ def list_conversions(column: Column, wanted: Wanted, shape: NumberShape, scope: 
 
 
 def list_positions(wanted: Wanted, shape: NumberShape, index: Column) -> Iterator[Term]:
-    """The position of an item, counted from 0 or 1, or in steps."""
+    """Yields terms that number the items of a list: from 0, from 1, or in steps such as 10."""
     if not shape.numbers or shape.numbers[0] != int(shape.numbers[0]):
         return
     first = int(shape.numbers[0])
@@ -153,14 +155,14 @@ def list_positions(wanted: Wanted, shape: NumberShape, index: Column) -> Iterato
 
 
 def list_operands(scope: Scope, columns: Sequence[Column], most: int = _MAX_OPERANDS) -> list[Term]:
-    """The nearest columns that are numbers and no identifiers."""
+    """Returns the nearest numeric columns as operands. Positions, postcodes, dates and phones are left out."""
     amounts = (column for column in columns if not column.name.has("position", "zip", "date", "phone"))
     numbers = (next(read_numbers(column, scope), None) for column in sorted(amounts, key=lambda column: column.cost))
     return list(islice(filter(None, numbers), most))
 
 
 def combine(template: str, compute: Callable[..., Any], *terms: Term, cost: float = 1) -> Term:
-    """A calculation with terms of one source each."""
+    """Builds the term for a calculation from terms that have one source each."""
 
     def calculate(*values: Any) -> Any:
         return compute(*(Decimal(term.compute(value)) for term, value in zip(terms, values, strict=True)))
@@ -175,7 +177,7 @@ def combine(template: str, compute: Callable[..., Any], *terms: Term, cost: floa
 
 
 def list_calculations(wanted: Wanted, shape: NumberShape, scope: Scope, operands: Sequence[Term]) -> Iterator[Term]:
-    """One step of arithmetic, or a sign."""
+    """Yields terms with one arithmetic step: a product, sum or difference of two fields, or a changed sign."""
     if not shape.numbers:
         return
     is_shown = len(wanted.distinct) > 1 or wanted.name.has("amount", "price", "quantity", "weight")
@@ -195,7 +197,7 @@ def list_calculations(wanted: Wanted, shape: NumberShape, scope: Scope, operands
 
 
 def _list_signs(operand: Term, shape: NumberShape, scope: Scope, wanted: Wanted) -> Iterator[Term]:
-    """An amount whose sign follows from a code, which is one for debit."""
+    """Yields terms that negate an amount when another field has a code for debit."""
     negative = next((case for case, number in zip(wanted.probes, shape.numbers, strict=True) if number < 0), None)
     if negative is None or operand.result(negative) != -shape.numbers[wanted.probes.index(negative)]:
         return
@@ -263,7 +265,7 @@ def _list_totals_of(found: SourceList, scope: Scope, level: int) -> Iterator[Col
 
 
 def _multiply(one: Term, other: Term) -> Term:
-    """The product in an item. An amount is rounded to cents before it is added."""
+    """Returns the product of two fields of an item. With a price it is rounded to cents, before it is summed."""
     term = combine("{} * {}", operator.mul, one, other)
     is_amount = any(column.name.has("price") for column in term.sources)
     return term.then("round({}, 2)", partial(_round, places=2)) if is_amount else term

@@ -13,7 +13,10 @@ from esb.message.shapes.shape import UNKNOWN_SHAPE, Field, Shape
 
 
 def with_optional(node: Node, wanted: Shape, scopes: Sequence[Shape]) -> Node:
-    """`scopes` are the shapes of the body, and of the item of each list around the node."""
+    """Wraps each proven rule in `optional()` if both schemas allow its field to be absent.
+
+    `scopes` are the shapes of the body, and of the item of each list around the node.
+    """
     if isinstance(node, Each) and not node.by:
         fields = _follow(node.items, scopes) if len(node.items) == 1 else []
         item = fields[-1].shape if fields else UNKNOWN_SHAPE
@@ -34,7 +37,7 @@ def with_optional(node: Node, wanted: Shape, scopes: Sequence[Shape]) -> Node:
 
 
 def _follow(expression: Expression, scopes: Sequence[Shape]) -> list[Field]:
-    """The fields along the only path of an expression; none when a step is unknown, or chooses items."""
+    """Returns the schema's fields along an expression's only path; [] if a step is unknown or selects items."""
     refs = refs_of(expression)
     if len(refs) != 1 or refs[0].variable not in ("body", "item") or refs[0].depth >= len(scopes):
         return []

@@ -25,7 +25,10 @@ class CodeSource(Struct, frozen=True):
 
 
 class Rule(Struct, frozen=True):
-    """The rule of a field. With a `doubt` it is a GUESS. A `constant` is the value of the expression."""
+    """The expression that computes a wanted field.
+
+    With a `doubt` it is a GUESS. `constant` is set for a fixed value.
+    """
 
     expression: Expression
     doubt: str = ""
@@ -34,14 +37,14 @@ class Rule(Struct, frozen=True):
 
 
 class Gap(Struct, frozen=True):
-    """A field without a rule."""
+    """A wanted field for which no rule was found. `codes` are source fields that could be the key of a lookup."""
 
     reason: str
     codes: Sequence[CodeSource] = ()
 
 
 class Fields(Struct, frozen=True):
-    """An object."""
+    """An object of the wanted document, with a node for each of its fields."""
 
     fields: dict[str, Node]
 
@@ -97,7 +100,7 @@ def without_lists(path: Keys) -> Keys:
 
 
 def rewrite(node: Node, change: Callable[[Keys, Node], Node], path: Keys = ()) -> Node:
-    """The tree in which `change` has replaced each node, from the top. It gets paths without `[]`."""
+    """Returns the tree with each node replaced by the result of `change`, top down. Its paths have no `[]`."""
     match node := change(path, node):
         case Fields(fields):
             return Fields({key: rewrite(child, change, (*path, key)) for key, child in fields.items()})
@@ -117,7 +120,7 @@ def with_gaps(root: Node, reasons: Mapping[Keys, str]) -> Node:
 
 
 def without_doubts(root: Node, is_marked: Callable[[str], bool]) -> Node:
-    """The item of a list without the doubts for which the mark of that list stands."""
+    """Removes the doubts for which `is_marked` is true, because the mark of the enclosing list covers them."""
 
     def change(path: Keys, node: Node) -> Node:
         return node if isinstance(node, (Fields, Gap)) or not is_marked(node.doubt) else replace(node, doubt="")
@@ -126,8 +129,10 @@ def without_doubts(root: Node, is_marked: Callable[[str], bool]) -> Node:
 
 
 def with_texts(root: Node, paths: Collection[Keys]) -> Node:
-    """The tree in which the rules at these paths give texts. The `shape` of a read makes numbers of some texts, and
-    an element with attributes is an object within an expression."""
+    """Wraps the rules at these paths in `string()`.
+
+    The `shape` of a read makes numbers of some texts, and an element with attributes is an object within an expression.
+    """
 
     def change(path: Keys, node: Node) -> Node:
         return replace(node, expression=_as_text(node.expression)) if isinstance(node, Rule) and path in paths else node

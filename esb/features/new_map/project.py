@@ -32,7 +32,7 @@ _MAX_NAME_CHARS: Final = 44
 
 
 def list_files(config: Config, name: str, source: Given, wanted: Given, suggestion: Suggestion) -> dict[Path, bytes]:
-    """The content of each file, the configuration first. All other files are new."""
+    """Returns the content of all files that add a suggested route: the changed configuration, then the new files."""
     folder = config.file.parent
     target = _free_name(f"{name[: _MAX_NAME_CHARS - 4]}-out", config.targets.__contains__)
     tests = _free_name(name, lambda one: any(Path(folder, "tests", one + end).exists() for end in ("", ".toml")))

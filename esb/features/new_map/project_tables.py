@@ -33,7 +33,7 @@ class _UnreadTable(Exception):
 
 
 class TableFile:
-    """The rows of one file. `options` are those of a lookup that say how it is read. Raises _UnreadTable."""
+    """The parsed rows of one table file of the project, read with a lookup's `options`. Raises _UnreadTable."""
 
     def __init__(self, name: str, data: bytes, options: Mapping[str, Any]) -> None:
         if len(data) > MAX_TABLE_BYTES:
@@ -70,7 +70,7 @@ class TableFile:
         return {column: {key_of(row[column]) for row in self.rows} for column in self.columns}
 
     def index(self, column: str) -> Mapping[str, Mapping[str, Any]]:
-        """The rows by their value in a column; none if a value occurs twice."""
+        """Returns the rows by their value in a column, or {} if a value occurs twice."""
         if column not in self._indexes:
             rows = {text_of(row[column]).strip(): row for row in self.rows}
             by_value = {key_of(text): row for text, row in rows.items()}
@@ -79,7 +79,10 @@ class TableFile:
 
 
 class CodeTable(Struct, frozen=True):
-    """The lookup `name`, which finds the column `value` by the column `key`. With `gives_row` it returns the row."""
+    """A lookup that a rule can use: it finds the column `value` of a file by the column `key`.
+
+    With `gives_row` the lookup returns the whole row.
+    """
 
     name: str
     file: TableFile
@@ -90,13 +93,13 @@ class CodeTable(Struct, frozen=True):
 
     @property
     def section(self) -> str:
-        """Its `[lookup.NAME]`. The rows of a query are read from their file."""
+        """The TOML section `[lookup.NAME]` that declares this lookup. A query's rows are read from their file."""
         value = {} if self.gives_row else {"value": self.value}
         options = {"csv": self.file.name, **self.file.options, "key": self.key, **value}
         return f"[lookup.{self.name}]\n" + "".join(f"{key} = {format_value(one)}\n" for key, one in options.items())
 
     def find(self, key: Any) -> Any:
-        """Raises ValueError if no row has the key."""
+        """Returns the value for a key. Raises ValueError if no row has the key."""
         rows = self.file.index(self.key)
         if (row := rows.get(text_of(key).strip()) or rows.get(key_of(key))) is None:
             raise ValueError(key)
@@ -104,7 +107,7 @@ class CodeTable(Struct, frozen=True):
 
 
 class ProjectTables(Struct, frozen=True):
-    """`unread` has a sentence for each file that cannot be used."""
+    """The lookups that a suggestion may use. `unread` has a sentence for each file that cannot be used."""
 
     tables: Sequence[CodeTable] = ()
     unread: Sequence[str] = ()
@@ -114,8 +117,11 @@ NO_TABLES: Final = ProjectTables()
 
 
 def read_tables(folder: Path, lookups: Mapping[str, Any], unsaved: Mapping[str, str] = {}) -> ProjectTables:
-    """The declared `lookups` with one key, and a lookup for each other pair of columns in the files. `folder` is that
-    of the configuration. `unsaved` are texts that replace files, by their names."""
+    """Reads the project's table files, and returns all lookups that they allow.
+
+    These are the declared `lookups` with one key, and a lookup for each other pair of columns. `folder` is that of the
+    configuration. `unsaved` are texts that replace files, by their names.
+    """
     declared = {name: options for name, options in lookups.items() if isinstance(options, Mapping)}
     paths = (path for path in (folder / LOOKUPS_FOLDER).glob("[!.~]*") if path.is_file())
     tables = list[CodeTable]()
@@ -155,7 +161,7 @@ def _list_declared(name: str, file: TableFile, options: Mapping[str, Any]) -> It
 
 
 def _list_undeclared(file: TableFile, declared: Collection[tuple[str, str]], taken: set[str]) -> Iterator[CodeTable]:
-    """Adds the names of the lookups to `taken`."""
+    """Yields a lookup for each undeclared pair of columns with a unique key, and adds its name to `taken`."""
     for key, value in permutations(file.columns, 2):
         if (key, value) not in declared and file.index(key):
             words = [Path(file.name).stem, *([] if file.columns == (key, value) else [value])]

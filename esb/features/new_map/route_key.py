@@ -26,7 +26,10 @@ _IDENTIFIER: Final = re.compile(r"(?=.*\d).{1,64}")
 
 
 def find_route_keys(source: Side) -> dict[str, str]:
-    """The `keys` of a route for such documents: the identifier at their top, or none. Rows have no common one."""
+    """Returns the `keys` for a route with such documents: their identifier, such as the order number.
+
+    The result is empty if there is none. Rows have no common identifier.
+    """
     columns = [] if source.has_rows else Scope.of_body(source, frozenset()).columns
     named = (
         (at, _name_key(column, source))
@@ -60,7 +63,9 @@ def _name_key(column: Column, source: Side) -> str:
 
 
 def _rank(column: Column, source: Side) -> tuple[bool, bool, int]:
-    """The document's own number comes before that of the message, and before that of another document."""
+    """Returns the sort key of an identifier: the document's own number comes before a message's or another
+    document's.
+    """
     root = words_of(local_name(column.keys[0])) if source.format == "xml" else frozenset()
     others = column.name.near - root - _FILLERS - {"id"}
     return "message" in others, bool(others) and source.format == "xml", len(column.keys)

@@ -41,7 +41,10 @@ class UnusableSample(Exception):
 
 
 class Sample(Struct, frozen=True):
-    """A document. `format` is one of `FORMATS`; `name` stands for it in reasons and errors."""
+    """An example document of the input or of the wanted result.
+
+    `format` is one of `FORMATS`. `name` stands for it in reasons and errors.
+    """
 
     content: bytes
     format: str
@@ -49,7 +52,7 @@ class Sample(Struct, frozen=True):
 
 
 class Side(Struct, frozen=True, kw_only=True, dict=True):
-    """The samples of the senders, or those of the receiver. `options` are those with which they were read."""
+    """The parsed samples of one side of a map: the input, or the wanted result. They were read with `options`."""
 
     format: str
     name: str
@@ -91,7 +94,7 @@ class Side(Struct, frozen=True, kw_only=True, dict=True):
 
 
 def _list_blanks(nodes: Sequence[Any]) -> Iterator[Any]:
-    """Null, "" and ABSENT, for each field that has no value in one of the nodes. These are nodes of the same path."""
+    """Yields how each empty field of these nodes is written: as None, "" or ABSENT. The nodes have the same path."""
     nodes = [item for node in nodes for item in (node[:200] if isinstance(node, list) else [node])]
     objects = [node for node in nodes if isinstance(node, dict)]
     if not objects:

@@ -51,7 +51,7 @@ _OTHER_DESCRIPTIONS: Final = {
 
 
 def find_schema_kind(content: bytes) -> SchemaKind:
-    """The kind of a schema; "" for a sample."""
+    """Returns the kind of schema that a file contains, such as "WSDL", or "" if the file is a sample."""
     text = _decode(content)
     if text.startswith("<"):
         root = parse_xml(content)
@@ -67,14 +67,14 @@ def find_schema_kind(content: bytes) -> SchemaKind:
 
 
 def describe_unreadable(content: bytes) -> str:
-    """The kind of a file that describes documents in a way that esb cannot read, with advice; else ""."""
+    """Names a kind of description that esb cannot read, such as an SQL table, with advice; else ""."""
     text = _decode(content[:20_000])
     found = (advice for pattern, advice in _OTHER_DESCRIPTIONS.items() if re.search(pattern, text))
     return "" if text.startswith(("<", "{", "[")) else next(found, "")
 
 
 def read_header(content: bytes) -> list[str]:
-    """The columns of a file that has only a header of several columns; else none."""
+    """Returns the column names if a CSV file has only a header of several columns, and otherwise []."""
     text = _decode(content[:_MAX_HEADER_BYTES]).encode()
     if len(content) > _MAX_HEADER_BYTES or b"\0" in text or text.startswith((b"[", b"MSH|")):
         return []
@@ -93,7 +93,7 @@ def parse_xml(content: bytes) -> Any:
 
 
 def parse_json(content: bytes) -> Any:
-    """The tree; None for another content."""
+    """Parses JSON. Returns None if the content is not JSON."""
     with suppress(ValueError, RecursionError):
         return json.loads(content)
     return None
@@ -106,7 +106,10 @@ def _decode(content: bytes) -> str:
 
 
 def _is_json_schema(tree: Any) -> bool:
-    """A document may have a `$schema` too, which names its own schema. Without a type, each key must be a keyword."""
+    """Whether a JSON document is a JSON Schema rather than a sample.
+
+    A sample may have a `$schema` too, which names its own schema. Without a type, each key must be a keyword.
+    """
     if "$schema" in tree:
         return "json-schema.org/" in str(tree["$schema"])
     is_typed = any(name in _as_list(tree.get("type")) for name in ("object", "array"))

@@ -50,7 +50,10 @@ def suggest_route(
     taken: Collection[str] = (),
     project: ProjectTables = NO_TABLES,
 ) -> Suggestion:
-    """As `suggest_maps`. Without wanted samples the maps have only gaps. Raises UnusableSample."""
+    """Suggests the maps and steps of a route from samples, schemas, or both.
+
+    The options are those of `suggest_maps`. Without wanted samples the maps have only gaps. Raises UnusableSample.
+    """
     for given in (source, target):
         for sample in given.samples:
             if given.schema and given.schema.format == "xml" != sample.format:
@@ -98,8 +101,11 @@ def _find_namespaces(schema: Schema) -> dict[str, str]:
 
 
 class _GapWriter:
-    """Writes the maps of one route. `taken` are the names of the project's maps. `present` are the paths that a wanted
-    sample has, without prefixes: they get no gap."""
+    """Writes maps with a GAP comment for each field that the result's schema requires.
+
+    `taken` are the names of the project's maps. `present` are the paths that a wanted sample has, without prefixes.
+    They get no gap.
+    """
 
     def __init__(self, name: str, schema: Schema, taken: Collection[str], present: Collection[Keys] = ()) -> None:
         self._name = name
@@ -136,7 +142,10 @@ class _GapWriter:
         )
 
     def write_fields(self, shape: Shape, path: Keys = (), keys: Keys = ()) -> Iterator[str]:
-        """`keys` are the names from the top of the map, with their prefixes."""
+        """Yields the lines for the required fields and open choices of a shape.
+
+        `keys` are the names from the top of the map, with their prefixes.
+        """
         fields = shape.fields()
         above = without_lists(path)
         given = {name for name in fields if (*above, name) in self._present}
@@ -171,7 +180,7 @@ class _GapWriter:
             yield from inner
 
     def _write_value(self, shape: Shape, path: Keys, keys: Keys, is_list: bool) -> str:
-        """The only code of a field is its rule."""
+        """Returns the GAP comment for a required value, or a constant rule if the schema allows only one code."""
         self._field_count += 1
         code = shape.codes[0] if len(shape.codes) == 1 else None
         if isinstance(code, str) and not is_list and not self._present:

@@ -44,7 +44,10 @@ def list_some(values: Collection[object], most: int) -> str:
 
 
 class OpenChoice(UnusableSample):
-    """A schema describes several documents. `parts` are their names, or with `is_file` those of files."""
+    """The error for a schema that describes several documents, of which the user must choose one.
+
+    `parts` are their names, or with `is_file` the names of files.
+    """
 
     def __init__(self, file: str, noun: str, wish: str, parts: list[str], *, is_file: bool = False) -> None:
         problem = f'has no {noun} "{wish}"' if wish else f"has {len(parts)} {noun}s"
@@ -59,8 +62,11 @@ class MissingFile(UnusableSample):
 
 
 class Schema(Struct, frozen=True, kw_only=True):
-    """`files` are by their paths in the project. `root` is the root element of XML, and `prefixes` has the schema's own
-    prefix of each namespace. `options` are those of a `read` or a `write`."""
+    """A given schema as a contract of the project, with the files that it needs.
+
+    `files` are by their paths in the project. `root` is the root element of XML, and `prefixes` has the schema's own
+    prefix of each namespace. `options` are those of a `read` or a `write`.
+    """
 
     name: str
     contract: str
@@ -75,9 +81,11 @@ class Schema(Struct, frozen=True, kw_only=True):
 def open_schema(
     found: Mapping[str, bytes], part: str, project: Path, planned: Mapping[str, bytes] = {}, *, is_input: bool = False
 ) -> Schema:
-    """The contract for the files of `gather_files`, under a name that the project lacks or has with the same content.
-    `part` names a root element, a definition or an operation. `planned` are further files of the project. Nothing is
-    written. Raises UnusableSample."""
+    """Turns the files of `gather_files` into a contract. Nothing is written to the project.
+
+    The contract gets a name that the project lacks, or has with the same content. `part` names a root element, a
+    definition or an operation. `planned` are further files of the project. Raises UnusableSample.
+    """
     title = posixpath.basename(next(iter(found)))
     stem = re.sub(r"[^A-Za-z0-9._-]+", "-", PurePosixPath(title).stem.partition("@")[0]).strip("-._")
     stem = stem.removesuffix(".openapi").removesuffix(".schema") or "schema"
@@ -114,9 +122,12 @@ def _is_free(path: Path, planned: bytes | None, content: bytes) -> bool:
 def gather_files(
     main: str, content: bytes, read: Callable[[str], bytes | None], others: Callable[[], Iterable[str]] = tuple
 ) -> dict[str, bytes]:
-    """The schema at the absolute path `main`, and those of the files that it needs which `read` has, by their paths
-    from their common folder. A file with an address is beside the file that names it, or at `HOST/PATH`. Else
-    it is the nearest of the paths of `others` with that `$id`."""
+    """Collects a schema and all files that it refers to, by their paths from their common folder.
+
+    `main` is an absolute path. Files for which `read` returns None are left out. A file that is named by a URL is
+    looked for beside the file that names it, and at `HOST/PATH`. Otherwise it is the nearest path of `others` with that
+    `$id`.
+    """
     found = {main: content}
     waiting = [main]
     for name in waiting:
@@ -197,8 +208,11 @@ def _make_schema(found: Mapping[str, bytes], name: str, part: str, folder: Path,
 
 
 def _add_pointer(found: Mapping[str, bytes], name: str, definition: str | None) -> dict[str, bytes]:
-    """The contract's own file first. Several files get a folder, and a pointer to the main one. XML Schema has no
-    `definition`. A file that is named like a contract keeps its version."""
+    """Returns the files of a contract by their paths, beginning with the contract's own file.
+
+    Several files get a folder, and the contract's file then points to the main one. XML Schema has no `definition`. A
+    file that is named like a contract keeps its version.
+    """
     main = next(iter(found))
     version = re.fullmatch(r"[^/]+@([A-Za-z0-9][\w.-]*)\.(?:xsd|json)", main)
     file = f"{name}@{version[1] if version else 1}.{'xsd' if definition is None else 'json'}"
@@ -214,7 +228,7 @@ def _add_pointer(found: Mapping[str, bytes], name: str, definition: str | None) 
 
 
 def _choose(file: str, noun: str, wish: str, usual: Mapping[str, str], others: Mapping[str, str] = {}) -> str:
-    """The value of the named part, or of the only usual one."""
+    """Returns the value of the schema's part `wish`, or of its only usual part. Raises OpenChoice and ValueError."""
     if not usual and not others:
         raise ValueError(f"it has no {noun} that describes a document")
     if not wish and len(usual) == 1:
@@ -260,7 +274,7 @@ def _choose_definition(file: str, wish: str, content: bytes) -> str:
 
 
 def _choose_root(file: str, wish: str, shape: Shape, schemas: list[Any]) -> str:
-    """An element of the schema's own namespace is preferred, and one that no other element contains."""
+    """Chooses the root element of an XML schema: `wish`, or the only outermost one in the schema's namespace."""
     used = {one.get("ref").rpartition(":")[2] for schema in schemas for one in schema.iterfind(".//{*}element[@ref]")}
     own = shape.limits["namespace"]
     usual = {name: name for name, field in shape.fields().items() if name not in used and field.namespace == own}
@@ -268,7 +282,11 @@ def _choose_root(file: str, wish: str, shape: Shape, schemas: list[Any]) -> str:
 
 
 def _format_field_list(columns: list[str], is_input: bool) -> bytes:
-    """A header does not say which columns are required, but a map without rules must not deliver empty rows."""
+    """Writes the contract for a CSV header, as a list of fields.
+
+    A header does not say which columns are required. But a map without rules must not deliver empty rows, so a result's
+    row needs some value.
+    """
     parent, rule = ("rows", "") if is_input else ("", _FILLED_ROW)
     if len(set(columns)) < len(columns):
         raise ValueError("two columns have the same name")

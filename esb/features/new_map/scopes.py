@@ -33,7 +33,7 @@ Keys = tuple[str, ...]
 
 
 class Computed:
-    """Values that are computed when they are read."""
+    """A read-only sequence whose value for a case is computed on access."""
 
     def __init__(self, compute: Callable[[int], Any]) -> None:
         self._compute = compute
@@ -43,8 +43,11 @@ class Computed:
 
 
 class Column(Struct, frozen=True, eq=False, kw_only=True):
-    """`keys` are the names on the way from the body. `cost` grows with the detours of the expression. `doubt` says why
-    the samples cannot prove it."""
+    """The values that one source expression has in all cases.
+
+    `keys` are the names on the path from the body. `cost` grows with the complexity of the expression. `doubt` says why
+    the samples cannot prove it.
+    """
 
     expression: Expression
     values: Sequence[Any] | Computed
@@ -62,8 +65,11 @@ class Column(Struct, frozen=True, eq=False, kw_only=True):
 
 
 class SourceList(Struct, frozen=True, eq=False, kw_only=True):
-    """The items of a path in each case. It `is_single` if no sample shows that the element can repeat, and
-    `is_selection` if a selector has chosen the items."""
+    """A list in the source, with its items in each case.
+
+    It `is_single` if no sample shows that the element can repeat, and `is_selection` if a selector has chosen the
+    items.
+    """
 
     ref: Ref
     items: Sequence[Sequence[Any]] | Computed
@@ -75,7 +81,7 @@ class SourceList(Struct, frozen=True, eq=False, kw_only=True):
 
 
 class Place(Struct, frozen=True):
-    """A path, and what is known of the way to it."""
+    """A path in the source, with the cost and the doubt that have accumulated along it."""
 
     ref: Ref
     keys: Keys
@@ -91,7 +97,7 @@ def child_of(node: Any, key: str, source: Side) -> Any:
 
 
 def as_items(node: Any) -> Sequence[Any]:
-    """A node as `each` takes it."""
+    """Returns a node as a list, as `each` takes it: a single value is one item, and an empty value is none."""
     return node if isinstance(node, list) else [node] if has_value(node) else []
 
 
@@ -128,7 +134,10 @@ class Reader:
         self.lists: list[SourceList] = []
 
     def read(self, place: Place, nodes: Sequence[Any]) -> Reader:
-        """Reads a node for each case. Raises UnusableSample for too many fields."""
+        """Adds the columns and lists at and below a place. `nodes` has the place's value in each case.
+
+        Raises UnusableSample for too many fields.
+        """
         if any(isinstance(node, list) for node in nodes) or self._is_known_list(place.keys):
             self._read_list(place, [as_items(node) for node in nodes])
             return self
@@ -137,7 +146,7 @@ class Reader:
         return self.read_item(self._with_constant_qualifier(place, nodes), nodes)
 
     def read_item(self, place: Place, nodes: Sequence[Any]) -> Reader:
-        """Like `read`, for nodes that are no lists."""
+        """Adds the columns and lists at and below a place whose nodes are not lists themselves."""
         source = self._source
         keys = keys_of(nodes)
         if source.format == "hl7" and place.keys[-1:] and hl7_level(place.keys) == 1:
@@ -222,7 +231,10 @@ class Reader:
     def _without_uniform(
         self, place: Place, lists: Sequence[Sequence[Any]], columns: Sequence[Column]
     ) -> Iterator[Column]:
-        """A field that all items have alike is proven. A document in which they differ is refused."""
+        """Rewrites the columns that are equal in all items of a list, from the first item to `same()`.
+
+        Such a column is proven, and a document in which the items differ is refused.
+        """
         for column in columns:
             if not is_uniform(lists, column.keys[len(place.keys) :], self._source):
                 yield column
@@ -281,7 +293,10 @@ class Reader:
             self.columns[start:] = [column for column in self.columns[start:] if column.keys[: len(own)] != own]
 
     def _with_constant_qualifier(self, place: Place, nodes: Sequence[Any]) -> Place:
-        """An element with a qualifier can repeat in other documents, so it gets a selector."""
+        """Adds a selector such as `[@role=BY]` to an XML element whose qualifier is always the same.
+
+        An element with a qualifier can repeat in other documents.
+        """
         if self._source.format != "xml" or len(place.keys) < 2:
             return place
         for key in filter(_SELECTOR_FIELD.fullmatch, keys_of(nodes[:_PROBED_ITEMS])):
@@ -298,8 +313,10 @@ class Reader:
 
 
 def _rank_qualifier(name: Name, texts: set[str], *, is_pair: bool) -> float:
-    """Grows with the signs that a field is a qualifier; 0 if it is none. A name or an id is one only in a pair of a
-    key and a value."""
+    """Rates how likely a field is a qualifier, which tells the items of a list apart; 0 if it is none.
+
+    A name or an ID is a qualifier only in a pair of a key and a value.
+    """
     is_value = name.has("position", "date", "amount", "quantity", "price", "value", "country", "currency", "unit")
     if not 0 < len(texts) <= _MAX_QUALIFIER_VALUES or max(map(len, texts)) > 60:
         return 0
@@ -319,7 +336,7 @@ def _selector(field: str, value: str) -> str:
 
 
 def hl7_level(keys: Keys) -> int:
-    """1 for a field, 2 for a component."""
+    """Returns the depth of an HL7 path below its segment: 1 for a field, 2 for a component."""
     return next((at for at, key in enumerate(reversed(keys)) if not key.isdigit()), 0)
 
 
@@ -333,7 +350,7 @@ def is_uniform(lists: Sequence[Sequence[Any]], path: Keys, source: Side) -> bool
 
 
 class Scope(Struct, frozen=True, eq=False, dict=True):
-    """The columns and lists of one map, in `size` cases. `depth` counts the lists around it."""
+    """All source columns and lists that one map can read, in `size` cases. `depth` counts the lists around the map."""
 
     source: Side
     depth: int
@@ -378,7 +395,7 @@ class Scope(Struct, frozen=True, eq=False, dict=True):
         return sorted({*range(min(self.size, 20)), *range(0, self.size, self.size // 20 + 1)})
 
     def probe(self, column: Column) -> list[Any]:
-        """The values of a column in those cases, if it has one there."""
+        """Returns the non-empty values of a column in the probed cases."""
         values = [column.values[case] for case in self.probes]
         return [value for value in values if has_value(value)]
 

@@ -33,9 +33,12 @@ _STEPS_ON_ONE_LINE: Final = 110
 
 
 class Suggestion(Struct, frozen=True, kw_only=True):
-    """`maps` is the TOML of all maps, and of the lookups that they need and the project has not declared. `steps` and
+    """The maps and steps that are proposed for a route, with their guesses and gaps.
+
+    `maps` is the TOML of all maps, and of the lookups that they need and the project has not declared. `steps` and
     `keys` are for a route that uses them. The lines of the `marks` are those in `maps`. No rule there uses one of the
-    `lookups` yet. `results` are what the steps make of each sample."""
+    `lookups` yet. `results` are what the steps make of each sample.
+    """
 
     maps: str
     steps: Sequence[Mapping[str, Any]]
@@ -63,12 +66,14 @@ def suggest_maps(
     shape: Schema | None = None,
     accepts: Schema | None = None,
 ) -> Suggestion:
-    """The maps, in format 2, that make the second sample of each pair from the first. Their names and those of the
-    lookups begin with `name`, and are not among `taken`. `time_zone` is that of the bus. Rules may look values
-    up in the tables of the `project`. `shape` is the schema of the input, and `accepts` that of the result.
-    Raises UnusableSample.
+    """Infers the maps, in format 2, that make the second sample of each pair from the first.
 
-    It reads and changes no project. It computes for up to some seconds, and cannot be called in an event loop."""
+    Their names and those of the lookups begin with `name`, and are not among `taken`. `time_zone` is that of the bus.
+    Rules may look values up in the tables of the `project`. `shape` is the schema of the input, and `accepts` that of
+    the result. Raises UnusableSample.
+
+    It reads and changes no project. It computes for up to some seconds, and cannot be called in an event loop.
+    """
     make_codec = open_codecs(registry, time_zone)
     sources = [pair[0] for pair in pairs]
     source = read_side(sources, make_codec, is_wanted=False)
@@ -115,7 +120,10 @@ def suggest_maps(
 
 
 def _write_tables(outline: Node, project: ProjectTables, *, has_offers: bool) -> str:
-    """The lookups that must be declared. Where codes are still open, comments name the files that were not tried."""
+    """Returns the TOML of the used lookups that the project has not declared yet.
+
+    If lookups are offered, comments name the table files that could not be tried.
+    """
     sections = [f"\n{table.section}" for table in list_used_tables(outline, project.tables) if not table.is_declared]
     return "".join([*sections, *(f"\n# {printable(reason)}\n" for reason in project.unread if has_offers)])
 
@@ -127,7 +135,7 @@ def _require_rule(outline: Node, wanted: Side) -> None:
 
 
 def _find_rules_at_fault(outline: Node, differences: Mapping[Keys, str]) -> dict[Keys, str]:
-    """The nearest node at or above each difference, unless a gap there explains it."""
+    """Assigns each difference to the nearest outline node at or above it, unless a gap there explains it."""
     nodes = group_pairs((without_lists(path), node) for path, node in walk(outline))
     faults = {}
     for path, reason in differences.items():

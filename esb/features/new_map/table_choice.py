@@ -21,7 +21,7 @@ _ROWS_EVIDENCE: Final = 6
 
 
 def prefer_table(node: Rule | Gap, wanted: Wanted, scope: Scope, tables: Sequence[CodeTable]) -> Rule | Gap:
-    """A lookup in the place of a gap or a guess, if a table gives all wanted values. A copy stays."""
+    """Replaces a gap or a guess by a lookup, if a project's table gives all wanted values. A copy is kept."""
     if not tables or not wanted.filled or (isinstance(node, Rule) and not node.doubt):
         return node
     fitting = sorted(_list_fitting(wanted, scope, tables), key=lambda pair: _cost(pair[0], pair[1], wanted))

@@ -45,34 +45,39 @@ class Wanted:
 
     @cached_property
     def distinct(self) -> Sequence[Any]:
-        """The values of those cases."""
+        """The first different values that the field must have."""
         return [self.values[case] for case in self.probes]
 
     @cached_property
     def evidence(self) -> float:
-        """Grows with the different values, and a little with the cases in which they change."""
+        """A measure of how unlikely a rule gives the field's values by chance.
+
+        It grows with the different values, and a little with the number of cases if the values change.
+        """
         return weigh_evidence(self.distinct) + (min(len(self.filled) / 3, 2) if len(self.distinct) > 1 else 0)
 
     @cached_property
     def needs_text(self) -> bool:
-        """Whether a number would not do."""
+        """Whether the values must be strings, because the wanted format tells them from numbers."""
         return self.side.has_types and all(isinstance(value, str) for value in self.distinct)
 
     @cached_property
     def needs_number(self) -> bool:
-        """Whether a text would not do."""
+        """Whether all wanted values are typed as numbers, so that a string would not match."""
         return all(map(is_number, self.distinct))
 
     def has_fixed_places(self, source: Side, column: Column) -> bool:
-        """Whether the field is a text with two places, which a cell of a workbook, a sum and an amount in JSON have
-        only by chance."""
+        """Whether a column's number needs formatting, because the field is a text with two decimal places.
+
+        A cell of a workbook, a sum and an amount in JSON have two places only by chance.
+        """
         is_amount = all(isinstance(one, str) and _AMOUNT.fullmatch(one) for one in self.distinct)
         is_money = source.has_types and self.name.has("amount", "price", "charge")
         is_money = is_money and is_number(column.values[self.probes[0]])
         return is_amount and (source.format == "xlsx" or column.is_derived or is_money)
 
     def is_met(self, case: int, result: Any, *, is_copy: bool = False) -> bool:
-        """Whether a result is written as the value of a case."""
+        """Whether a rule's result, once written in the wanted format, equals the wanted value of a case."""
         wanted = self.values[case]
         if self.side.has_types:
             return bool(result == wanted and isinstance(result, bool) == isinstance(wanted, bool))
@@ -111,7 +116,7 @@ class Term(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def of(cls, column: Column) -> Term:
-        """The copy of a column."""
+        """Returns the term that copies a column unchanged."""
         return cls(
             expression=column.expression,
             sources=(column,),
@@ -121,7 +126,10 @@ class Term(Struct, frozen=True, kw_only=True):
         )
 
     def then(self, template: str, change: Callable[[Any], Any], *arguments: str, cost: float = 0.2) -> Term:
-        """The term with one more function around it. The first `{}` is this term, the others are the arguments."""
+        """Returns this term wrapped in one more function, which `change` computes.
+
+        The first `{}` of the template is this term, and the others are the arguments.
+        """
         inner = self.compute
         return replace(
             self,
@@ -133,11 +141,11 @@ class Term(Struct, frozen=True, kw_only=True):
         )
 
     def as_type(self, template: str, change: Callable[[Any], Any], cost: float = 0.2) -> Term:
-        """Like `then`, for a function that only changes the type."""
+        """Wraps this term in a function that changes only the type of its value."""
         return replace(self.then(template, change, cost=cost), keeps_values=self.keeps_values)
 
     def then_text(self, template: str, change: Callable[[str], Any], *arguments: str, cost: float = 0.2) -> Term:
-        """Like `then`, for a function of a text."""
+        """Wraps this term in a function that takes its value as a text."""
         term = self.then(template, lambda value: change(text_of(value)), *arguments, cost=cost)
         return replace(term, keeps_missing=False)
 
@@ -164,7 +172,10 @@ class Term(Struct, frozen=True, kw_only=True):
 
 
 def fit(term: Term, wanted: Wanted) -> Term | None:
-    """The term if it gives the wanted value in each case, with a guard for the cases in which a source has no value."""
+    """Returns the term if it gives the wanted value in each case, and otherwise None.
+
+    If a source has no value in some cases, the returned term has a default for them.
+    """
     misses = 0
     for case in wanted.probes:
         result = term.result(case)
@@ -184,7 +195,7 @@ def fit(term: Term, wanted: Wanted) -> Term | None:
 
 
 def _guard(term: Term, wanted: Wanted, cases: Sequence[int]) -> Term | None:
-    """Adds what the field is in the cases in which the term has no value."""
+    """Adds the default that the field has in the cases where the term has no value. None if no one default fits."""
     if term.is_copy and all(_is_copied_blank(term.sources[0].values[case], wanted, case) for case in cases):
         return replace(term, is_guarded=True)
     defaults = {repr(wanted.values[case]): wanted.values[case] for case in cases}
@@ -198,7 +209,10 @@ def _guard(term: Term, wanted: Wanted, cases: Sequence[int]) -> Term | None:
 
 
 def list_fallbacks(terms: Iterable[Term], wanted: Wanted) -> Iterator[Term]:
-    """The first of two fields that has a value. Two different values of each prove that."""
+    """Yields `default(a, b)` terms, which take the first of two fields that has a value.
+
+    Such a rule is proven if each of the fields gives two different values.
+    """
     partly = first_of_each(terms, lambda term: term.sources[0])
     for first, second in permutations(partly[:_MAX_FALLBACKS], 2):
         own = [has_value(first.sources[0].values[case]) for case in wanted.probes]
@@ -225,7 +239,7 @@ def _is_copied_blank(value: Any, wanted: Wanted, case: int) -> bool:
 
 
 def with_default(term: Term, default: Any) -> Term:
-    """The term with a value for the case that a source has none. ABSENT leaves the field out."""
+    """Returns the term with a default for a source without a value. The default ABSENT leaves the field out."""
     expression = term.expression
     if not term.keeps_missing and not term.takes_blanks:
         tests = " && ".join(["has({})"] * len(term.sources))

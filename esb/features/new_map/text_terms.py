@@ -1,4 +1,4 @@
-"""Candidates for texts and truths: copies, capitals, padding, parts of a text, joined texts and joined lists."""
+"""Candidate rules for texts and booleans: copies, letter case, padding, parts of a text, and joined texts or lists."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _MAX_JOINED_CHARS: Final = 400
 
 
 def list_copies(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
-    """A column as it is, or in other capitals, trimmed or padded."""
+    """Yields terms that copy a column: unchanged, in another letter case, trimmed or padded."""
     copy = Term.of(column)
     values = scope.probe(column)
     is_text = all(isinstance(value, str) for value in values)
@@ -54,7 +54,7 @@ def _list_paddings(term: Term, texts: Sequence[str]) -> Iterator[Term]:
 
 
 def list_truths(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
-    """True and false from words such as Y and N, and such words from one another."""
+    """Yields a term that converts words such as Y and N to a boolean, or to another pair of such words."""
     seen = {text_of(column.values[case]) for case in scope.probes}
     words = find_truths(seen)
     results = find_truths(wanted.distinct)
@@ -84,7 +84,7 @@ def list_truths(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
 
 
 def find_truths(values: Iterable[Any]) -> tuple[str, str] | None:
-    """The words for true and false, in the capitals of the texts."""
+    """Returns the words for true and false that these values use, such as ("Y", "N"), or None if they are others."""
     texts = set(map(text_of, values))
     if not any(texts):
         return None
@@ -96,7 +96,7 @@ def find_truths(values: Iterable[Any]) -> tuple[str, str] | None:
 
 
 def list_parts(column: Column, wanted: Wanted) -> Iterator[Term]:
-    """The text before or behind a separator, the beginning of a text, or a text without one sign."""
+    """Yields a term that takes a part of a text: before or after a separator, or its first characters."""
     case = max(wanted.probes, key=lambda case: len(text_of(column.values[case])))
     whole = text_of(column.values[case])
     part = text_of(wanted.values[case])
@@ -138,7 +138,7 @@ def _cut_at(base: Term, sign: str, *, is_head: bool) -> tuple[Term, Term]:
 
 
 def list_joined_lists(scope: Scope, wanted: Wanted) -> Iterator[Term]:
-    """One field of all items of a list in one text."""
+    """Yields terms that join one field of all items of a list into one text."""
     for found in (found for found in scope.lists if not found.is_single):
         case = max(wanted.probes, key=lambda case: len(found.items[case]))
         items = found.items[case]
@@ -168,7 +168,7 @@ def _join_items(found: SourceList, field: Column, sign: str, scope: Scope) -> Co
 
 
 def list_joins(columns: Sequence[Column], wanted: Wanted) -> Iterator[Term]:
-    """A text of whole fields and constants. The second candidate leaves out the fields without a value."""
+    """Yields terms that concatenate whole fields and constants. The second term leaves out empty fields."""
     if not all(isinstance(value, str) and len(value) <= _MAX_JOINED_CHARS for value in wanted.distinct):
         return
     pieces = _find_pieces(columns, wanted)

@@ -41,7 +41,11 @@ _TIME_LIMIT_S: Final = 600.0
 
 
 class Outcome(Struct, frozen=True):
-    """The `results` for the samples, if all have one. `faults` says for each path why its rule cannot stand."""
+    """The result of running suggested maps on the samples.
+
+    `results` has the body for each sample, and is empty if one fails. `faults` says for each path why its rule is
+    wrong.
+    """
 
     results: Sequence[bytes]
     faults: dict[Keys, str]
@@ -66,7 +70,10 @@ class Trial(Struct, frozen=True):
     contracts: Mapping[str, bytes]
 
     def run(self, lines: Sequence[Line], steps: str) -> Outcome:
-        """Raises UnusableSample for a failure that is not that of one rule."""
+        """Runs the maps `lines` with the `steps` on all samples, and compares the results with the wanted ones.
+
+        Raises UnusableSample for a failure that is not caused by one rule.
+        """
         try:
             plans = self._plan_all(lines, steps)
         except ConfigError as error:
@@ -81,7 +88,10 @@ class Trial(Struct, frozen=True):
         return Outcome(results, dict(self._compare(results)))
 
     def _find_failed_field(self, lines: Sequence[Line], steps: str, failed: ReplanResult) -> Keys:
-        """The field that the error names. Else the first field with which the maps fail in that way."""
+        """Returns the path of the field whose rule made a sample fail.
+
+        If the error names no field, a binary search finds the first field with which the maps fail in that way.
+        """
         places = {error.place for error in failed.decision.errors}
         paths = list(dict.fromkeys(line.path for line in lines if line.path is not None and line.place))
         for line in lines:

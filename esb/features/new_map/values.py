@@ -46,7 +46,7 @@ def show(value: Any) -> str:
 
 
 def number_of(value: Any, mark: Mark = ".") -> Decimal | None:
-    """The number that a value stands for with this decimal mark; None if it is no number."""
+    """Parses a value as a number with this decimal mark. Returns None if it is no number."""
     if isinstance(value, str):
         return _read_number(value, mark)
     return Decimal(value) if is_number(value) else None
@@ -58,12 +58,12 @@ def _read_number(text: str, mark: Mark) -> Decimal | None:
 
 
 def places_of(number: Decimal) -> int:
-    """The digits behind the decimal mark."""
+    """Returns the number of decimal places."""
     return max(0, -int(number.as_tuple().exponent))
 
 
 def find_decimal_mark(values: Iterable[Any]) -> Mark:
-    """The mark that most of the texts have; "" if none shows it. `1.234` shows nothing."""
+    """Returns the decimal mark that most of the texts have, or "" if none shows it. `1.234` shows nothing."""
     texts = {value for value in values if isinstance(value, str)}
     commas, points = (sum(1 for text in texts if form.fullmatch(text)) for form in (_ONLY_COMMA, _ONLY_POINT))
     return "," if commas and commas >= points else "." if points else ""
@@ -81,7 +81,7 @@ def leaves_of(tree: Any, most_items: int = 20) -> Iterator[Any]:
 
 @sized_cache(_CACHED_VALUES, max_bytes=64_000_000)
 def loose_keys(text: str) -> frozenset[str]:
-    """Keys that other spellings and parts of a value share with it: the text, its words, and its digits."""
+    """Returns keys for matching a value loosely with its other spellings and parts: its text, words and digits."""
     folded = text.casefold().strip()[:200]
     keys = {folded, *(word.lstrip("0") for word in _WORD.findall(folded))}
     if digits := re.sub(r"\D", "", folded):

@@ -46,8 +46,6 @@ MAX_DRAFTS: Final = 20
 class _Edit(Struct, frozen=True, forbid_unknown_fields=True, tag_field="op", tag=str.lower):
     """One edit of a draft's rows in a request. The field `op` has the name of its class in lower case."""
 
-    pass
-
 
 class Set(_Edit, frozen=True):
     """An edit that sets cells of the row with this ID."""

@@ -96,8 +96,6 @@ class DecisionRequest(TableRequest, total=False):
 class HistoryRequest(TableRequest, Limited):
     """A request for the history of a table."""
 
-    pass
-
 
 class ChangeRequest(TableRequest):
     """A request that names one change in the history of a table."""
@@ -133,8 +131,6 @@ class ReplayAction(ChangeAction, total=False):
 class DeliveredRequest(ChangeRequest, ListingChanged):
     """A request for the deliveries that went out with a value which a change has replaced."""
 
-    pass
-
 
 class IncludingEarlier(TypedDict, total=False):
     """The option to include the messages from before the replaced rows.
@@ -148,19 +144,13 @@ class IncludingEarlier(TypedDict, total=False):
 class AfterChangeRequest(ChangeRequest, ListingAgain, IncludingEarlier):
     """A request to preview which deliveries a change makes different or adds."""
 
-    pass
-
 
 class ResendRequest(ChangeRequest, ResendChanged):
     """A request to send again the deliveries that went out with a replaced value."""
 
-    pass
-
 
 class ProcessAfterChangeRequest(ResendRequest, IncludingEarlier):
     """A request to send the deliveries that a change makes different or adds."""
-
-    pass
 
 
 class MissingRequest(OnBehalf, Withholding, total=False):

@@ -28,7 +28,7 @@ def workbench(route: str, port: int, file: Path | None) -> None:
 
 
 def _find_file(given: Path | None) -> Path:
-    """The main file, which need not exist yet."""
+    """Returns the path of the main configuration file, which need not exist yet."""
     try:
         found = find_config(given, os.environ)
     except ConfigError as error:

@@ -54,7 +54,10 @@ _WORK_FIELDS: Final = ("route", "file", "sections", "text", "tables", "samples",
 
 
 class FileText(Struct, frozen=True):
-    """One file as it is on disk, as the editor shows it, and as the process gets it: without hidden values."""
+    """The text of a configuration file in three forms: on disk, in the editor, and in the trial process.
+
+    In a bus, the last two have marks in place of hidden values.
+    """
 
     on_disk: str
     shown: str
@@ -63,7 +66,7 @@ class FileText(Struct, frozen=True):
 
 
 class FileEdit(Struct, frozen=True):
-    """`text` takes the place of `base` in the `file`. `files` are its tables and tests."""
+    """A prepared change of the configuration: `text` replaces `base` in `file`. `files` are its tables and tests."""
 
     route: str
     file: str
@@ -73,8 +76,11 @@ class FileEdit(Struct, frozen=True):
 
 
 class Desk:
-    """`read_texts` gives the files by their names, the main file first. In a bus the rules of drafts hold, and existing
-    tables are edited on their own pages."""
+    """Opens, tries and prepares the edits of the workbench for one configuration, with or without a bus.
+
+    `read_texts` returns the files by their names, the main file first. In a bus the rules of drafts hold, and existing
+    tables are edited on their own pages.
+    """
 
     def __init__(
         self,
@@ -90,7 +96,10 @@ class Desk:
         self._is_in_bus = is_in_bus
 
     async def open(self, request: OpenRequest) -> OpenedWork:
-        """The sections of a route, or nothing for a new one. Raises BadRequest and UnknownName."""
+        """Returns a route's sections, tables and test samples for the editor. A new route has none.
+
+        Raises BadRequest and UnknownName.
+        """
         texts = await self._read_texts()
         route = request.get("route", "")
         if route and not NAME_PATTERN.fullmatch(route):
@@ -140,7 +149,7 @@ class Desk:
         return describe_tables(paths, self._read_tables(select_within_limit(edited, MAX_TABLE_BYTES)))
 
     def _read_tables(self, names: Iterable[str], most_bytes: int = MAX_TEXT_CHARS) -> dict[str, str]:
-        """The texts of those files that are CSV in UTF-8."""
+        """Reads these CSV files of the folder `lookups`. Leaves out files that are too large or not UTF-8."""
         tables = {}
         for name in filter(_is_table_name, sorted(names)):
             with suppress(OSError, UnicodeError):
@@ -150,17 +159,20 @@ class Desk:
         return tables
 
     async def try_work(self, request: WorkRequest) -> Tried:
-        """Raises BadRequest and TrialStopped."""
+        """Tries the editor's text on its first sample in the trial process. Raises BadRequest and TrialStopped."""
         tried: Tried = await self._run("try", await self._read_texts(), request)
         return tried
 
     async def suggest(self, request: SuggestRequest) -> Suggested:
-        """Raises BadRequest and TrialStopped."""
+        """Has the trial process suggest maps for the samples or schemas. Raises BadRequest and TrialStopped."""
         suggested: Suggested = await self._run("suggest", await self._read_texts(), request)
         return suggested
 
     async def vary(self, request: WorkRequest) -> Varied:
-        """Raises BadRequest and TrialStopped."""
+        """Finds the variants of the samples that their schema allows and the text refuses.
+
+        Raises BadRequest and TrialStopped.
+        """
         varied: Varied = await self._run("vary", await self._read_texts(), request)
         return varied
 
@@ -173,7 +185,10 @@ class Desk:
         return run
 
     async def prepare_change(self, request: SaveRequest) -> FileEdit:
-        """Raises DraftOutdated when a file has changed since it was opened, ConfigError and BadRequest."""
+        """Merges the editor's text into its file, and collects its tables and new tests. Writes nothing.
+
+        Raises DraftOutdated if a file has changed since it was opened, and ConfigError and BadRequest.
+        """
         texts = await self._read_texts()
         file = request["file"]
         _check_work(request, texts)
@@ -192,7 +207,7 @@ class Desk:
         return FileEdit(route, file, texts[file].on_disk, text, files | tests)
 
     def _check_tables(self, request: SaveRequest, names: Iterable[str]) -> None:
-        """Only a table that was opened, and is unchanged since, may be replaced. Raises DraftOutdated."""
+        """Raises DraftOutdated if saving would replace a table that was not opened, or has changed since."""
         for name in (name for name in names if (self._file.parent / LOOKUPS_FOLDER / name).exists()):
             if name not in request["versions"]:
                 raise DraftOutdated(f"{LOOKUPS_FOLDER}/{name} already exists; give the new table another name")
@@ -216,7 +231,7 @@ class Desk:
 
 
 def _list_words(table: str) -> list[str]:
-    """A routing table names maps and targets."""
+    """Returns all words in a table's text. In a routing table they can be the names of maps and targets."""
     return re.findall(r"[\w-]+", table)
 
 
@@ -239,8 +254,10 @@ def _check_version(request: SaveRequest, name: str, text: str | None) -> None:
 
 
 def _name_tests(text: str, route: str, files: Iterable[str]) -> str:
-    """The text with a comment that names its new tests. Tests are no part of a plan, so a draft that has nothing else
-    could be neither approved nor applied."""
+    """Adds a comment that names the new test files above the route's section.
+
+    Tests are no part of a plan, so a draft that changes nothing else could be neither approved nor applied.
+    """
     comment = with_line_ends("".join(f"# Tested in {name}\n" for name in files if name.endswith(".toml")), text)
     sections = split_sections(text)
     at = next((at for at, item in enumerate(sections) if item.key == f"route.{route}"), len(sections) - 1)
@@ -248,8 +265,11 @@ def _name_tests(text: str, route: str, files: Iterable[str]) -> str:
 
 
 def _merge(request: SaveRequest, text: str) -> tuple[str, str]:
-    """The name of the route, and the whole text. Raises ConfigError when the excerpt is not TOML, and BadRequest when
-    it has a section that the file has outside of it, which the next save would replace."""
+    """Puts the edited sections back into the file's text. Returns the route's name and the whole text.
+
+    Raises ConfigError if the excerpt is not TOML. Raises BadRequest if it has a section that the file has outside the
+    excerpt, because the next save would replace that section.
+    """
     excerpt = request["text"]
     syntax.parse(excerpt, "the text")
     outside = {item.key for item in split_sections(text) if item.key}.difference(request["sections"])

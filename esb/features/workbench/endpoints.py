@@ -52,7 +52,10 @@ def _hide(bus: Bus, name: str, text: str) -> FileText:
 
 
 async def _read_hidden_texts(control: ControlBus) -> dict[str, FileText]:
-    """Finding the hidden values of a large file takes longer than a trial, so the result is kept."""
+    """Reads the configuration files, with their secrets hidden.
+
+    The result is cached, because finding the secrets of a large file takes longer than a trial.
+    """
 
     async def begin() -> dict[str, FileText]:
         return {}
@@ -88,7 +91,7 @@ async def vary_samples(control: ControlBus, request: WorkRequest) -> Varied:
 
 
 async def save_work(control: ControlBus, request: SaveRequest) -> Saved:
-    """Saves a draft. Raises ConfigError for a text with errors, and DraftOutdated."""
+    """Saves the editor's text, tables and tests as a draft. Raises ConfigError for errors, and DraftOutdated."""
     change = await _desk_of(control).prepare_change(request)
     draft = await _find_earlier(control, request) or await begin_draft(control, request, change.file)
     draft = replace(draft, base=change.base, text=change.text, files=change.files, author=actor_of(request))

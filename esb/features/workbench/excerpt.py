@@ -31,8 +31,11 @@ _HAS_INDIRECT_NAMES: Final = re.compile(r"\$\{|\btable\s*=|\ballow\s*=")
 
 
 class Section(Struct, frozen=True):
-    """The text from one header to the next. `key` is `map.order` also for `[map.order.shipTo]`, and "" for the text
-    before the first header. `names` are the names that it quotes."""
+    """One section of a TOML text, from its header to the next header.
+
+    `key` is `map.order` also for `[map.order.shipTo]`, and "" for the text before the first header. `names` are the
+    names that the section quotes.
+    """
 
     key: str
     text: str
@@ -70,7 +73,7 @@ def _make_section(key: str, text: str) -> Section:
 
 
 def follow_names(sections: Iterable[Section], names: Iterable[str]) -> list[Section]:
-    """The sections with these names, those that they name, and so on."""
+    """Returns the sections with these names, and all sections that they name directly or indirectly."""
     by_name = group_by(sections, lambda section: section.name)
     found = list[Section]()
     waiting = list(names)
@@ -88,7 +91,7 @@ def list_routes(texts: Mapping[str, str]) -> list[str]:
 
 
 def choose_route(route: str, excerpt: str) -> str:
-    """The route, or the one that the excerpt has renamed it to."""
+    """Returns the name of the route in an excerpt: `route`, or its new name if the excerpt has renamed it."""
     written = list_routes({"": excerpt})
     return route if route in written or not written else written[0]
 
@@ -111,7 +114,7 @@ def choose_sections(texts: Mapping[str, str], route: str, more_names: Iterable[s
 
 
 def _group(text: str) -> dict[str, str]:
-    """The text of each key, without blank lines at its end."""
+    """Returns the text of a file's sections by key, without blank lines at its end."""
     texts = group_pairs((section.key, section.text) for section in split_sections(text))
     return {key: "".join(found).rstrip() for key, found in texts.items()}
 
@@ -179,5 +182,5 @@ def select_needed(texts: Mapping[str, str], route: str, excerpt: str) -> frozens
 
 
 def keep_sections(text: str, keys: Collection[str]) -> str:
-    """The text with only these sections. The others become blank lines, so that all keep their lines."""
+    """Blanks all sections of a text except those with these keys. The line numbers stay the same."""
     return "".join(item.text if item.key in keys else "\n" * item.text.count("\n") for item in split_sections(text))

@@ -72,7 +72,7 @@ class FolderWork:
         }
 
     async def call(self, caller: Principal | None, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:
-        """Raises EsbError."""
+        """Handles a request to an endpoint of the workbench, and returns status and response. Raises EsbError."""
         return 200, await self._handlers[endpoint.path.rpartition("/")[2]](fields)
 
     def _read_texts(self) -> dict[str, FileText]:
@@ -84,7 +84,10 @@ class FolderWork:
         return {name: FileText(texts[name], text, text) for name, text in begun.items()}
 
     async def _save(self, request: SaveRequest) -> Saved:
-        """Raises ConfigError for a text with errors, and DraftOutdated."""
+        """Checks the editor's text, runs its tests, and writes the files.
+
+        Raises ConfigError for a text with errors, and DraftOutdated.
+        """
         async with self._saving:
             change = await self._desk.prepare_change(request)
             texts = {**{name: item.shown for name, item in self._read_texts().items()}, change.file: change.text}
@@ -127,7 +130,7 @@ def _begin() -> str:
 
 @web.middleware
 async def _guard_request(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Refuses another name of the host, by which a foreign site could reach the loopback."""
+    """Refuses a request for another host name, to prevent DNS rebinding. Turns an EsbError into a response."""
     if re.sub(r":\d*$", "", request.host).lower() not in _HOSTS:
         raise web.HTTPMisdirectedRequest
     try:

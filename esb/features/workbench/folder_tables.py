@@ -29,7 +29,7 @@ def list_lookup_files(sections: Iterable[Section]) -> dict[str, str]:
 
 
 def select_within_limit(paths: Iterable[Path], most_bytes: int) -> Iterator[str]:
-    """The names of the files up to this size, while they fit into `MAX_SPARE_BYTES`."""
+    """Yields the names of the files of at most `most_bytes`, as far as their sum fits `MAX_SPARE_BYTES`."""
     left = MAX_SPARE_BYTES
     for path in paths:
         with suppress(OSError):
@@ -39,7 +39,7 @@ def select_within_limit(paths: Iterable[Path], most_bytes: int) -> Iterator[str]
 
 
 def describe_tables(paths: Iterable[Path], texts: Mapping[str, str]) -> dict[str, FolderTable]:
-    """The header of each file, and the rows of those with `texts`."""
+    """Describes each CSV file by its header. A file that is in `texts` also gets its text and version."""
     tables: dict[str, FolderTable] = {}
     for path in paths:
         with suppress(OSError), path.open("rb") as file:

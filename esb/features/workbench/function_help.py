@@ -22,13 +22,18 @@ _OF_MISSING_VALUES: Final = {
 
 
 class FunctionHelp(TypedDict):
+    """The name of a function of expressions, with one line of help."""
+
     name: str
     help: str
 
 
 @cache
 def list_functions() -> Sequence[FunctionHelp]:
-    """A function is explained by the first row whose example begins with it, else by the first row that names it."""
+    """Returns a line of help for each function, from the manual's tables.
+
+    A function is explained by the first row whose example begins with it, or else by the first row that names it.
+    """
     rows = _ROW.findall((MANUAL / "reference" / "functions.md").read_text("utf-8"))
     helps = dict(_OF_MISSING_VALUES)
     for rank in range(3):

@@ -30,7 +30,10 @@ async def show_workbench(visit: Visit, frame: str = "layout.html") -> web.Respon
 
 
 async def take_message(visit: Visit) -> web.Response:
-    """A stored message as a sample. It is masked before an expression sees it, so that none can show a hidden value."""
+    """Returns a stored message as a sample for the workbench.
+
+    It is masked before an expression sees it, so that no expression can show a hidden value.
+    """
     try:
         message = await _read_message(visit, visit.request.match_info["id"])
         if message["made"] == "part" and message["parent"]:

@@ -19,14 +19,17 @@ IDLE_S: Final = 600.0
 
 
 class TrialStopped(EsbError):
-    """The process has given no result."""
+    """The trial process has timed out or ended without a result."""
 
     code = "C400"
     admin_status = 400
 
 
 class TrialProcess:
-    """Runs one job at a time. The process starts with the first job, and again after it was stopped."""
+    """The child process that tries the editor's texts, one job at a time.
+
+    It starts with the first job, and again after it was stopped.
+    """
 
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
@@ -39,7 +42,7 @@ class TrialProcess:
         return TrialProcess()
 
     async def run(self, job: bytes) -> bytes:
-        """The result of a job. Raises TrialStopped."""
+        """Sends an encoded job to the process, and returns its encoded result. Raises TrialStopped."""
         async with self._lock:
             if self._idle is not None:
                 self._idle.cancel()
@@ -61,7 +64,7 @@ class TrialProcess:
                 raise
 
     async def _extend(self, limit: asyncio.Timeout) -> None:
-        """Moves the limit by the time in which the process waits for a processor."""
+        """Keeps extending the timeout by the time that the process spends waiting for a processor."""
         await asyncio.sleep(_CHECK_S)
         clock = ProcessClock(self._process.pid if self._process else 0)
         while True:

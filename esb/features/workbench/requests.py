@@ -6,13 +6,18 @@ from esb.admin.request_types import OnBehalf, Withholding
 
 
 class OpenRequest(Withholding, total=False):
+    """A request to open a route in the workbench. `file` chooses among the files with its sections."""
+
     route: str
     file: str
 
 
 class WorkRequest(TypedDict, total=False):
-    """`text` takes the place of the `sections` of a `file`. `tables` are CSV texts by their file names. Each of the
-    `samples` is a `Sample` of `trial/job.py`; the first one is tried. `focus` is a `Focus` of that module."""
+    """The state of the editor, as the endpoints of the workbench receive it.
+
+    `text` takes the place of the `sections` of a `file`. `tables` are CSV texts by their file names. Each of the
+    `samples` is a `Sample` of `trial/job.py`; the first one is tried. `focus` is a `Focus` of that module.
+    """
 
     route: Required[str]
     file: Required[str]
@@ -24,8 +29,11 @@ class WorkRequest(TypedDict, total=False):
 
 
 class SuggestRequest(WorkRequest, total=False):
-    """`schemas` are files that may be the schema of the result, each a `Document`. `part` is `FILE#NAME`. With
-    `is_input` the schema is that of the input, and only the `shape` of the read step changes."""
+    """A request to suggest maps.
+
+    `schemas` are files that may be the schema of the result, each a `Document`. `part` is `FILE#NAME`. With `is_input`
+    the schema is that of the input, and only the `shape` of the read step changes.
+    """
 
     schemas: list[dict[str, object]]
     part: str
@@ -33,8 +41,11 @@ class SuggestRequest(WorkRequest, total=False):
 
 
 class SaveRequest(WorkRequest, OnBehalf, total=False):
-    """`versions` are those of the file and of the tables when they were opened. Each sample becomes a test. With
-    `draft` and `revision` an earlier draft is replaced."""
+    """A request to save the editor's text.
+
+    `versions` are those of the file and of the tables when they were opened. Each sample becomes a test. With `draft`
+    and `revision` an earlier draft is replaced.
+    """
 
     versions: Required[dict[str, str]]
     draft: str
@@ -42,11 +53,15 @@ class SaveRequest(WorkRequest, OnBehalf, total=False):
 
 
 class DocumentJson(TypedDict):
+    """A named document. `data` is base64."""
+
     name: str
     data: str
 
 
 class SampleJson(DocumentJson):
+    """A sample message, with its headers and its wanted results by target."""
+
     headers: dict[str, str]
     wanted: dict[str, DocumentJson]
     expects_refusal: NotRequired[bool]
@@ -61,8 +76,11 @@ class FolderTable(TypedDict):
 
 
 class OpenedWork(TypedDict):
-    """`files` have sections of the route. `tables` can be edited, and `other_tables` not. `samples` are those of the
-    route's tests. `other_lookups` are declared outside the text, each with its CSV file."""
+    """The response to opening a route: its text, tables and samples.
+
+    `files` have sections of the route. `tables` can be edited, and `other_tables` not. `samples` are those of the
+    route's tests. `other_lookups` are declared outside the text, each with its CSV file.
+    """
 
     route: str
     routes: list[str]
@@ -94,7 +112,7 @@ class FieldNode(TypedDict, total=False):
 
 
 class InputTree(TypedDict):
-    """The body that these maps get."""
+    """The field tree of the body that the named `maps` receive."""
 
     maps: list[str]
     root: FieldNode
@@ -109,6 +127,8 @@ class MissedRow(TypedDict):
 
 
 class FaultCase(TypedDict):
+    """One occurrence of an error, with the list item that has caused it and that item's first values."""
+
     problem: str
     item: str
     content: str
@@ -116,7 +136,7 @@ class FaultCase(TypedDict):
 
 
 class Edit(TypedDict):
-    """`new` takes the place of `old`, which begins at the code point `start` of the editor's text."""
+    """A replacement in the editor's text: `new` replaces `old`, which begins at the code point `start`."""
 
     start: int
     old: str
@@ -124,8 +144,11 @@ class Edit(TypedDict):
 
 
 class Remedy(TypedDict):
-    """Makes a field optional, reads the other branch of a choice, takes all items of a list, takes the other rule of a
-    guess, or keeps its rule."""
+    """A quick fix for an error or a guess, as edits of the editor's text.
+
+    By its `kind`, it makes a field optional, reads the other branch of a choice, takes all items of a list, takes the
+    other rule of a guess, or keeps the written rule.
+    """
 
     kind: Literal["optional", "branch", "all", "other", "keep"]
     edits: list[Edit]
@@ -153,7 +176,10 @@ ResultRow = tuple[int, str | int, str, Mark, str]
 
 
 class Output(TypedDict):
-    """The first of `count` bodies for a target; without a target the last body of the route. `map` has made it."""
+    """The result that a sample gives for one target, with its differences from the wanted result.
+
+    It is the first of `count` bodies. Without a target it is the last body of the route. `map` has made it.
+    """
 
     target: str
     map: str
@@ -183,8 +209,11 @@ class TargetField(TypedDict):
 
 
 class TargetTree(TypedDict):
-    """The contract that the result of `map` must keep. With `has_rows` the one field at the top stands for a table or a
-    list. `missing` has the paths of the required fields that the result lacks."""
+    """The fields of the contract that the result of `map` must meet.
+
+    With `has_rows` the one field at the top stands for a table or a list. `missing` has the paths of the required
+    fields that the result lacks.
+    """
 
     target: str
     contract: str
@@ -196,8 +225,11 @@ class TargetTree(TypedDict):
 
 
 class Tried(TypedDict, total=False):
-    """With `lacks_data` the request must be repeated with the data of its samples. `starter` is the first text of a new
-    route, which was tried in place of an empty one. `likely` has the steps to the sources for the chosen field."""
+    """The result of trying the editor's text on a sample.
+
+    With `lacks_data` the request must be repeated with the data of its samples. `starter` is the first text of a new
+    route, which was tried in place of an empty one. `likely` has the steps to the sources for the chosen field.
+    """
 
     lacks_data: bool
     starter: str
@@ -218,12 +250,16 @@ class Variant(DocumentJson):
 
 
 class Varied(TypedDict):
+    """The response of `/workbench/vary`: the variants of the samples that the route refuses."""
+
     summary: str
     variants: list[Variant]
     lacks_shape: NotRequired[bool]
 
 
 class OfferedKey(TypedDict):
+    """A source field that may be the key of an offered lookup, with the map's rule and the table's CSV for it."""
+
     source: str
     rule: str
     csv: str
@@ -238,7 +274,11 @@ class Offer(TypedDict):
 
 
 class Suggested(TypedDict):
-    """There is no `text` when the `schemas` are samples, or with a `question`. Its `choices` are files or parts."""
+    """The response to a request for a suggestion: the editor's new text, or a question.
+
+    There is no `text` when the `schemas` are samples, or with a `question`. The `choices` of a question are files or
+    parts.
+    """
 
     text: str
     offers: dict[str, Offer]
@@ -259,7 +299,7 @@ class TestRun(TypedDict):
 
 
 class Saved(TypedDict):
-    """The files that were written, with the new `sections` and `versions`; or the files of a draft."""
+    """The response to saving: the written files with their new `sections` and `versions`, or the files of a draft."""
 
     route: str
     files: list[str]

@@ -24,7 +24,10 @@ _NEVER_REAL: Final = frozenset({"var", "map", "set", "template", "with", "test",
 
 
 class StandIn(Struct, frozen=True):
-    """The literals for one mark of a file. `real` is empty where it must never be used."""
+    """The TOML literals that can replace the mark of one hidden value in a trial: a masked and the real one.
+
+    `real` is empty where the real value must never be used.
+    """
 
     file: str
     keys: tuple[str, ...]
@@ -34,9 +37,12 @@ class StandIn(Struct, frozen=True):
 
 
 def make_stand_in(file: str, mark: str, item: WrittenValue, masked: str) -> StandIn:
-    """`masked` is the value as other pages show it. An address keeps its form without its login, and an expression that
+    """Chooses the literals that replace a hidden value in a trial.
+
+    `masked` is the value as other pages show it. An address keeps its form without its login, and an expression that
     could give a secret constant becomes the constant `***`: neither needs its real value. A value that a result could
-    show keeps none of its text, because the mask may have missed a part of the secret."""
+    show keeps none of its text, because the mask may have missed a part of the secret.
+    """
     text = str(item.value)
     is_copied = not _NEVER_REAL.isdisjoint(item.keys)
     masked, address = HIDDEN if masked == text or is_copied else masked, _ADDRESS.match(text)
@@ -62,8 +68,10 @@ def fill_texts(texts: Mapping[str, str], stand_ins: Iterable[StandIn], *, is_rea
 def select_real(
     main: Path, registry: Registry, texts: Mapping[str, str], stand_ins: Sequence[StandIn]
 ) -> list[StandIn]:
-    """The fewest stand-ins whose real values the texts on disk need to load. The editor's text has no say in this, or
-    an error that it provokes could uncover a secret."""
+    """Returns the fewest stand-ins whose real values are needed to load the texts on disk.
+
+    The editor's text is not considered, or an error that it provokes could uncover a secret.
+    """
 
     def find_errors(real: Iterable[StandIn]) -> set[tuple[str, str]]:
         filled = fill_texts(fill_texts(texts, real, is_real=True), stand_ins, is_real=False)

@@ -41,7 +41,7 @@ _ACTIONS: Final = {
 
 
 class JobRunner:
-    """Keeps the plugins, the XML Schemas and the samples from one job to the next."""
+    """Runs the jobs of the trial process. It caches the plugins, the XML Schemas and the samples between jobs."""
 
     def __init__(self) -> None:
         self._documents = DocumentCache()
@@ -73,7 +73,7 @@ class JobRunner:
 
 
 def main() -> None:
-    """Ends when the input is closed. The output of plugins goes to standard error."""
+    """Runs jobs from standard input until that is closed. The output of plugins goes to standard error."""
     logging.disable(logging.CRITICAL)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the whole group, and the parent ends this process
     os.nice(NICENESS)

@@ -32,9 +32,12 @@ _Place = tuple[str | int, ...]
 
 
 class _Fork(Struct, frozen=True):
-    """One other branch beside the field `step`, which is a part of the path `whole`. `companions` are the further
-    fields of the field's own branch. `counterpart` is the name that can take the field's place, or "". `is_read`: a
-    rule reads that one already. `is_alike`: it has each field that `whole` has."""
+    """An alternative branch of a schema's choice, at a field that a rule reads.
+
+    `step` is that field, within the path `whole`. `companions` are the further fields of the field's own branch.
+    `counterpart` is the name that can take the field's place, or "". With `is_read`, a rule reads the counterpart
+    already. With `is_alike`, the counterpart has each field that `whole` has.
+    """
 
     step: Any
     whole: Any
@@ -45,7 +48,7 @@ class _Fork(Struct, frozen=True):
 
 
 class _StepPaths(StepReads):
-    """Also notes each step of a path in an expression, with the paths of the body that it can stand for."""
+    """Collects the reads of steps, and notes for each path step in an expression the body's paths that it can mean."""
 
     def __init__(self, config: Config, environment: Environment) -> None:
         super().__init__(config, environment)
@@ -59,7 +62,10 @@ class _StepPaths(StepReads):
 
 
 class Choices:
-    """The choices that the maps of one route read. The schemas are read at the first question."""
+    """Finds where the maps of a route read a field that the sender's schema has in a choice of branches.
+
+    The schemas are loaded on first use.
+    """
 
     def __init__(self, config: Config, route: str, environment: Environment) -> None:
         self._config = config
@@ -87,7 +93,10 @@ class Choices:
         return shapes
 
     def read_others(self, rule: Computed) -> str:
-        """The expression that also reads the counterparts which no rule reads yet; "" if there are none."""
+        """Rewrites a rule with `default()`, so that it also reads the other branches of its choices.
+
+        Branches that a rule reads already are skipped. Returns "" if there is nothing to add.
+        """
         text = rule.text
         others = defaultdict[tuple[int, int], dict[str, None]](dict)
         for fork in (fork for fork in self._list_forks(rule) if fork.counterpart and not fork.is_read):
@@ -115,7 +124,7 @@ class Choices:
         return False
 
     def _list_forks(self, rule: Computed) -> Iterator[_Fork]:
-        """Leaves out the paths for which the rule itself says that they may be missing."""
+        """Yields the other branches of each choice that a rule reads. Paths that the rule guards are left out."""
         steps = self._paths.steps[rule.place]
         reads = (read for read in self._paths.reads if read.place == rule.place and not read.is_guarded)
         needed = {path for read in reads if read.use == "name" for path in read.paths}
@@ -154,7 +163,7 @@ class Choices:
 
 
 def _list_rivals(owner: Shape, name: str) -> Iterator[tuple[set[str], set[str]]]:
-    """For each branch that lacks a field: the names that only the field's branch has, and those that only it has."""
+    """Yields a pair for each other branch of a field's choices: the names only in its own branch, and only there."""
     shapes = (owner.branches, list(owner.subtypes().values()))
     choices = [*(_list_choices(owner.content) if owner.content else owner.choices())]
     for branches in (*choices, *([list(one.fields()) for one in some] for some in shapes)):
@@ -163,7 +172,10 @@ def _list_rivals(owner: Shape, name: str) -> Iterator[tuple[set[str], set[str]]]
 
 
 def _list_choices(particle: Particle) -> Iterator[Sequence[Sequence[str]]]:
-    """A choice that can repeat or be left out at will only allows any order of its elements."""
+    """Yields the branches of each choice in an XML content model.
+
+    A choice that is optional and can repeat without limit is skipped, because it only allows any order of its elements.
+    """
     if particle.least or particle.most != inf:
         if particle.kind == "choice":
             yield list(_list_branches(particle))

@@ -30,7 +30,7 @@ _ONLY_LOOKUP: Final = re.compile(r"\s*lookup\([^()]*\)\s*")
 
 
 def describe_marks(text: str) -> Iterator[Fault]:
-    """The fields that a suggestion could not prove."""
+    """Yields a warning for each GUESS and GAP comment in the editor's text, with the remedies of a guess."""
     positions = Positions(text, broken=True)
     for mark in read_marks(text):
         yield {
@@ -69,7 +69,10 @@ def describe_error(loaded: LoadedWork, config: Config, error: BaseException, fal
 def describe_field_errors(
     loaded: LoadedWork, config: Config, errors: Sequence[FieldError], wanted: Any, fallback: Place, choices: Choices
 ) -> Iterator[Fault]:
-    """One fault for each field. The error of a named value stands at its line, not at those of its uses."""
+    """Groups the errors of a map's fields into one fault for each field, with its remedies.
+
+    The error of a named value is shown at the line that defines it, not at its uses.
+    """
     places = locate_entries(config)
     groups = group_by(errors, lambda item: item.error.place if item.error.place in places else item.field.place)
     finder = RemedyFinder(loaded.text, config, choices)

@@ -21,7 +21,10 @@ from esb.features.workbench.trial.job import Job
 
 
 def open_given_schema(job: Job) -> Schema | None:
-    """The schema that no other one refers to; None when the files are samples. Raises UnusableSample and BadRequest."""
+    """Makes a contract of the uploaded files. The main schema is the one that no other refers to.
+
+    Returns None if the files are samples. Raises UnusableSample and BadRequest.
+    """
     files = {f"/main/main/{item.name}": item.content for item in job.work.schemas}
     schemas = [path for path, content in files.items() if find_schema_kind(content)]
     if not schemas:
@@ -46,7 +49,10 @@ def open_given_schema(job: Job) -> Schema | None:
 
 
 def store_schema(job: Job, schema: Schema) -> None:
-    """Adds the files to the project, since each trial loads them from there. A bus gets them only from its owner."""
+    """Writes a schema's missing files into the project, from where each trial loads them.
+
+    In a bus it raises BadRequest instead, because a draft cannot add a contract.
+    """
     folder = Path(job.main_file).parent
     missing = select_missing(folder, schema.files)
     if missing and job.is_guarded:
@@ -77,7 +83,7 @@ def find_shape(job: Job, steps: Sequence[Mapping[str, Any]]) -> Schema | None:
 
 
 def with_accepts(text: str, target: str, schema: Schema) -> str:
-    """The section of a target, which accepts the schema."""
+    """Sets `accepts` in the section of a target to the schema's contract, and returns the new text."""
     positions = Positions(text)
     value = format_value(schema.contract)
     if (place := ("target", target, "accepts")) in positions:

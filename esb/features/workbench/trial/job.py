@@ -29,8 +29,11 @@ class Document(Struct, frozen=True, kw_only=True):
 
 
 class Sample(Document, frozen=True, kw_only=True):
-    """`wanted` has the wanted results by target; "" stands for the first target. The test of a sample that
-    `is_variant` may expect a refusal."""
+    """A sample message for a trial.
+
+    `wanted` has the wanted results by target; "" stands for the first target. The test of a sample that `is_variant`
+    may expect a refusal.
+    """
 
     is_variant: bool = False
     headers: dict[str, str] = {}
@@ -58,7 +61,7 @@ class Focus(Struct, frozen=True, kw_only=True):
 
 
 class Work(Struct, frozen=True, kw_only=True):
-    """A `WorkRequest`."""
+    """The state of the editor in a job: a decoded `WorkRequest` or `SuggestRequest`."""
 
     route: str
     file: str = ""
@@ -73,7 +76,10 @@ class Work(Struct, frozen=True, kw_only=True):
 
 
 class Job(Struct, frozen=True, kw_only=True):
-    """`texts` are those on disk, without their hidden values. With `is_guarded` the rules of drafts hold."""
+    """One task for the trial process.
+
+    `texts` are those on disk, without their hidden values. With `is_guarded` the rules of drafts hold.
+    """
 
     action: Action
     main_file: str
@@ -94,7 +100,10 @@ class DocumentCache:
         self._known: dict[str, bytes] = {}
 
     def complete(self, work: Work) -> Work:
-        """The work with the data of all documents. Raises DataLacking, and BadRequest for one that is too large."""
+        """Fills in the data of the documents that came with only their ID, and remembers new documents.
+
+        Raises DataLacking, and BadRequest for a document that is too large.
+        """
         samples = [
             replace(
                 item,

@@ -20,7 +20,10 @@ Chain = tuple[FieldNode, ...]
 
 
 def rank_fields(root: FieldNode, choice: Choice) -> list[list[str]]:
-    """The steps to the best fields, or for a loop to the best groups. Names count, a wanted value, and the item."""
+    """Returns the paths of the sample's fields that are the likeliest sources of a chosen field of the result.
+
+    For a loop it ranks groups. Similar names, an equal value, and being in the loop's item raise the rank.
+    """
     wanted = Name(choice.path, "xml")
     inner = Name(choice.path, "xml", choice.fields)
 
@@ -49,7 +52,7 @@ def _list_chains(chain: Chain) -> Iterator[Chain]:
 
 
 def _has_fields(node: FieldNode) -> bool:
-    """A list whose items are shown each has none."""
+    """Whether a node has named children. A list whose items are shown separately has none."""
     return any("key" in child for child in node.get("children", ()))
 
 

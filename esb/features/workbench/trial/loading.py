@@ -54,9 +54,12 @@ _HIDDEN_KEY: Final = re.compile(r"""([\w-]+)["']?\s*=[\s\[]*"\*\*\*\d""")
 
 
 class LoadedWork(Struct, frozen=True):
-    """`config` is None when nothing can be tried; `runs` says how much of the route it has. The excerpt `text` begins
-    behind line `offset` of `path`. With `lacks_values` the result may have `***` where the bus would have a
-    hidden value."""
+    """The configuration loaded with the editor's text, and the faults found while loading.
+
+    `config` is None when nothing can be tried, and `runs` says how much of the route it has. The excerpt `text` begins
+    after line `offset` of `path`. With `lacks_values` the result may have `***` where the bus would have a hidden
+    value.
+    """
 
     config: Config | None
     faults: list[Fault]
@@ -67,7 +70,7 @@ class LoadedWork(Struct, frozen=True):
     runs: Literal["all", "steps", "read"] = "all"
 
     def describe(self, problem: Problem) -> Fault:
-        """A problem with its line in the excerpt or in a table."""
+        """Converts a problem to a fault, with its line in the excerpt or in a table."""
         file = Path(problem.file or "")
         line = problem.line or 0
         is_own = file == self.path and line > self.offset
@@ -101,7 +104,10 @@ def load_work(job: Job, registry: Registry) -> LoadedWork:
 
 
 def load_steps(job: Job, registry: Registry, failed: LoadedWork) -> Iterator[LoadedWork]:
-    """Stand-ins for a route that cannot run: its steps between two folders, and then only those up to its `read`."""
+    """Yields simpler versions of a route that cannot run, so that a part of it can still be tried.
+
+    The first has its steps between two folders. The second has only the steps up to its `read`.
+    """
     needed = select_needed(job.texts, job.work.route, job.work.text)
     route = choose_route(job.work.route, job.work.text)
     sections = split_sections(job.work.text)
@@ -174,6 +180,8 @@ def _hide_columns(config: Config) -> Config:
 
 
 class _ExcerptLoader:
+    """Loads the sections `keys` together with the editor's text, and leaves out faulty lines of its maps."""
+
     def __init__(self, job: Job, registry: Registry, keys: Iterable[str]) -> None:
         self._job = job
         self._registry = registry
@@ -248,7 +256,7 @@ class _ExcerptLoader:
         return {name: _fill_marks(text) for name, text in fill_texts(texts, self._job.stand_ins, is_real=False).items()}
 
     def _remove_syntax_errors(self) -> list[Problem]:
-        """TOML is read up to its first error, so each one takes a round."""
+        """Blanks the lines with TOML syntax errors one by one, and returns these errors."""
         head = split_sections("\n".join(self._lines))[0].text.split("\n")
         for at in (at for at, line in enumerate(head) if _STATEMENT.match(line) and not _HEADER.match(line)):
             text = "this line is in no section"
@@ -267,7 +275,10 @@ class _ExcerptLoader:
         return problems
 
     def _find_syntax_error(self) -> Problem | None:
-        """The excerpt is read alone, since a hint may name another of its lines."""
+        """Returns the excerpt's first syntax error, or None.
+
+        The excerpt is parsed alone, since a hint may name another of its lines.
+        """
         try:
             syntax.parse("\n".join(self._lines), str(self._path))
         except ConfigError as error:

@@ -34,7 +34,7 @@ _TOLERANT: Final = ("==", "!=", "<", "<=", ">", ">=", "in", "has", "or", "orValu
 
 
 class RemedyFinder:
-    """`text` is that of the editor, and `config` was loaded with it."""
+    """Proposes edits of the editor's `text` that correct an error of a map. `config` was loaded with that text."""
 
     def __init__(self, text: str, config: Config, choices: Choices) -> None:
         self._text = text
@@ -59,7 +59,10 @@ class RemedyFinder:
         return [{"kind": "all", "edits": edits}] if edits and error.for_all_items else []
 
     def _mend_missing(self, error: ExpressionError, field: str) -> list[Remedy]:
-        """An optional rule would lose the value of each branch of a choice that it does not read."""
+        """Returns the remedy for a missing field: read another branch of its choice, or make it optional.
+
+        A rule is not made optional if it would then lose the value of a branch that it does not read.
+        """
         rules = list(self._with_named(expressions_of(self._find_value(field))))
         if edits := self._list_edits((one, new) for one in rules if (new := self._choices.read_others(one))):
             return [{"kind": "branch", "edits": edits}]
@@ -89,7 +92,11 @@ class RemedyFinder:
         return None
 
     def _make_optional(self, error: ExpressionError, field: str) -> Iterator[_Change]:
-        """The use of a named value changes. The value stays, because an optional would not fit its other uses."""
+        """Yields the changes that make a failing field or list optional.
+
+        A named value is wrapped where it is used. Its definition stays, because an optional would not fit its other
+        uses.
+        """
         value = self._find_value(field)
         if isinstance(value, Each) and not self._drops_others(value.items.text, error.place):
             items = value.items.text + ("[*]" if is_selection(parse(value.items.text)) else "")
@@ -104,14 +111,17 @@ class RemedyFinder:
                 yield from _tie_companions(*self._entries[field], text, error.place) if part is None else ()
 
     def _drops_others(self, text: str, missing: str, part: Any = None) -> bool:
-        """Whether only one of several items lacks the path. An optional whole would lose the others, or their total."""
+        """Whether making an expression optional would lose other items, or their total.
+
+        That is so if the missing path belongs to only one of several items in it.
+        """
         entries = (entry for _, entry in self._entries.values() if entry.role == "let")
         named = [(one.path[0], one.value.text) for one in entries if isinstance(one.value, Computed)]
         ways = _list_ways(text, part or parse(text), missing, named)
         return any(_is_one_of_several(*pair) for way in ways for pair in pairwise(way))
 
     def _list_edits(self, changes: Iterable[_Change]) -> list[Edit]:
-        """A value in another file has no edit."""
+        """Converts changes of values to edits of the editor's text. Values in other files are skipped."""
         edits = []
         for old, new in changes:
             place = old.place[:-1] if isinstance(old, Fixed) and isinstance(old.value, str) else old.place
@@ -125,7 +135,10 @@ def _list_names(node: Any) -> Iterator[str]:
 
 
 def _find_part(node: Any, offset: int) -> Any:
-    """The innermost item of a written list or object at this offset, or None. The other items must not go with it."""
+    """Returns the innermost item of a list or object literal at this offset, or None.
+
+    Only that item is made optional, so that the other items stay.
+    """
     is_loop = isinstance(node, Macro) and node.name == "map"
     parts = node.arguments[-1:] if is_loop else children(node) if isinstance(node, (ListLiteral, MapLiteral)) else ()
     for part in (part for part in parts if part.start <= offset < part.end):
@@ -134,7 +147,7 @@ def _find_part(node: Any, offset: int) -> Any:
 
 
 def _list_ways(text: str, node: Any, path: str, named: Sequence[tuple[str, str]] = ()) -> Iterator[tuple[Any, ...]]:
-    """The nodes from this one down to each use of the path, also in the `named` values that it reads."""
+    """Yields each chain of syntax nodes from `node` down to a use of `path`, also through the `named` values."""
     if text[node.start : node.end] == path:
         yield (node,)
     below = [(text, child, named) for child in children(node)]
@@ -161,8 +174,11 @@ def _needs_its_parts(node: Any) -> bool:
 
 
 def _tie_companions(spec: MapSpec, entry: MapEntry, expression: str, missing: str) -> Iterator[_Change]:
-    """The fields that must not remain alone: the attributes of an element whose text is missing, and the constants of
-    an object whose other fields all read below the `missing` path."""
+    """Yields the changes that leave out the fields which must not remain alone when a field is missing.
+
+    These are the attributes of an element whose text is missing, and the constants of an object whose other fields all
+    read below the `missing` path.
+    """
     fields = [one for one in spec.entries if one.role != "let"]
     roots = ("body", "item", "outer", *(one.path[0] for one in spec.entries if one.role == "let"))
     parents = (node for way in _list_ways(expression, parse(expression), missing) for node in way[-2:-1])

@@ -22,7 +22,7 @@ _MAX_VALUE_CHARS: Final = 300
 
 
 class RowWriter:
-    """Merges the fields of a result with those that it lacks."""
+    """Turns a result into display rows, marks its differences, and adds rows for the wanted fields that it lacks."""
 
     def __init__(self, differences: Sequence[ContentDifference]) -> None:
         self._at = {item.path: item for item in differences}
@@ -44,7 +44,7 @@ class RowWriter:
             yield depth, key, _format(value), "", ""
 
     def _pair_children(self, value: Any, wanted: Any, path: Keys) -> Iterator[tuple[str | int, Any]]:
-        """The children by the keys of the comparison, in which a missing item has an index too."""
+        """Yields the children of a value under the comparison's keys, with None for a missing child."""
         named = self._below.get(path, {})
         if isinstance(value, list) or any(type(key) is int for key in named):
             items = iter(value if isinstance(value, list) else [value])

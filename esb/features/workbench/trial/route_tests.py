@@ -23,7 +23,10 @@ from esb.testing.config_tests.run_one import given_body, given_headers
 
 
 async def run_route_tests(job: Job, registry: Registry) -> TestRun:
-    """The names of the failing tests. Their messages stay here, since they quote payloads."""
+    """Runs the route's tests with the editor's text, and returns the names of the failing ones.
+
+    Their failure messages are not returned, since they quote payloads.
+    """
     routes = (job.work.route, choose_route(job.work.route, job.work.text))
     if not any(test.get("route") in routes for test, _ in list_tests(job)):
         return {"failing": []}
@@ -39,7 +42,10 @@ async def run_route_tests(job: Job, registry: Registry) -> TestRun:
 
 
 async def _needs_secrets(job: Job, registry: Registry, config: Config, tests: Sequence[TestSpec]) -> bool:
-    """Whether the route itself uses a secret or a hidden value. The bus of a test reads all secrets."""
+    """Whether the route uses a secret or a hidden value for these tests, which could explain their failure.
+
+    The samples are planned again, because the bus of a test reads all secrets.
+    """
     loaded = load_work(job, registry)
     if loaded.lacks_values or loaded.config is None:
         return True

@@ -61,8 +61,11 @@ class Delivered(Struct, frozen=True):
 
 @dataclass(eq=False)
 class StepRecorder(PlanListener):
-    """Keeps the input of each map, the last tree, the last map before each target, and the errors of steps.
-    `results` has the last tree behind each map, and `rejected` the bodies that a check has refused, by its place."""
+    """Records the input of each map, the last tree, the last map before each target, and the errors of steps.
+
+    `results` has the last tree after each map, and `rejected` the bodies that a check has refused, by the check's
+    place.
+    """
 
     inputs: dict[int, tuple[CompiledStep, Message]] = field(default_factory=dict)
     first: Message | None = None
@@ -89,7 +92,7 @@ class StepRecorder(PlanListener):
 
 
 class Trial(Struct, eq=False):
-    """One route with its opened steps."""
+    """A route whose steps are opened, so that samples can be planned with it. Nothing is stored or sent."""
 
     route: str
     replanner: Replanner
@@ -121,7 +124,7 @@ class Trial(Struct, eq=False):
 
 @asynccontextmanager
 async def open_trial(config: Config, route: str, registry: Registry) -> AsyncIterator[Trial]:
-    """Raises ConfigError."""
+    """Compiles a route for trying samples, without real secrets. Raises ConfigError if the route cannot run."""
     if route not in config.routes or route in config.stopped_routes:
         reason = config.stopped_routes.get(route, f"the text has no [route.{route}]")
         raise ConfigError(Problem("E212", f"the route cannot run: {reason}"))
@@ -142,7 +145,10 @@ def find_wanted(sample: Sample, targets: Sequence[str]) -> dict[str, Document]:
 
 
 async def try_work(job: Job, registry: Registry) -> Tried:
-    """Tries the first sample; without one only the text is checked. A new route without a text gets its first one."""
+    """Tries the editor's text on the first sample, and returns the inputs, results and errors.
+
+    Without a sample only the text is checked. A new route without a text gets a starter text.
+    """
     tried: Tried = {"faults": [], "inputs": [], "outputs": [], "notes": []}
     if is_new(job):
         tried["starter"] = write_starter(job, registry)
@@ -181,6 +187,8 @@ def _describe_trial(trial: Trial, loaded: LoadedWork, samples: Sequence[Sample],
 
 
 class _TrialView:
+    """Plans one sample, and describes its inputs, results, errors and notes for the page."""
+
     def __init__(self, trial: Trial, loaded: LoadedWork, config: Config, sample: Sample) -> None:
         self._trial = trial
         self._loaded = loaded
@@ -228,7 +236,7 @@ class _TrialView:
             yield f"{f'Line {line}' if line else 'Guess'}: {with_hint(problem.message, problem.hint)}."
 
     def _add_rejected(self) -> None:
-        """A result that breaks its contract is shown too."""
+        """Adds the results that break their contract to the delivered ones, so that they are shown too."""
         route = self._config.routes[self._trial.route]
         codecs = self._trial.services.codec
         first = self._first_target()
@@ -270,13 +278,16 @@ class _TrialView:
         return {**output, "format": item.format.name, "count": item.count, "text": format_text(item.body, item.format)}
 
     def _name_as_map(self, tree: Any, target: str, format: DocumentFormat) -> Any:
-        """A click on a field of XML must give the key that writes it."""
+        """Gives an XML tree the prefixes that a map uses, so that a click on a field gives its key."""
         if not TreeRules.of(format.name).xml:
             return tree
         return add_prefixes(tree, find_prefixes(self._config, self._trial.route, target))
 
     def _describe_unwritten(self, map: str, tree: Any) -> Output:
-        """A body that reaches no target. Its values are not in the wanted format yet, so only missing fields show."""
+        """Describes a map's result that reaches no target.
+
+        Its values are not in the wanted format yet, so only missing fields are marked as differences.
+        """
         first = self._first_target()
         for target, given in self._given.items():
             codecs = self._trial.services.codec

@@ -37,7 +37,7 @@ _ENDING: Final = re.compile(r"\.(?!toml$|py)[a-z0-9]{1,8}")
 
 
 async def make_tests(job: Job, registry: Registry) -> dict[str, bytes]:
-    """The files of a test for each sample. Raises BadRequest."""
+    """Returns the files of a new test for each sample, by path. Raises BadRequest."""
     loaded = load_work(job, registry)
     folder = Path(job.main_file).parent
     if loaded.config is None or any(item["severity"] == "error" for item in loaded.faults):
@@ -58,7 +58,7 @@ async def make_tests(job: Job, registry: Registry) -> dict[str, bytes]:
 
 
 async def _expect_refusal(trial: Trial, sample: Sample, registry: Registry) -> dict[str, Any] | None:
-    """The `expect` of a sample that the route refuses."""
+    """Returns the `expect` for the test of a sample that the route refuses, or None if it accepts the sample."""
     given = Given(sample.content, sample.headers, sample.name)
     now = trial.services.clock.now()
     if find_refusal(trial.replanner, trial.route, given, now) is None and not trial.services.errors:
@@ -75,8 +75,10 @@ def _describe_source(sample: Sample) -> dict[str, Any]:
 def _read_expectation(
     trial: Trial, sample: Sample, lacks_values: bool
 ) -> tuple[dict[str, tuple[str, bytes]], dict[str, Any]]:
-    """For each target the ending and the content of its wanted file, and the number of its deliveries. Without a wanted
-    result the present one counts."""
+    """Returns what the test of a sample expects: extension and content of each target's file, and `expect`.
+
+    Without a wanted result, the present result is expected. Raises BadRequest if the sample cannot be a test.
+    """
     results = trial.list_delivered(trial.plan(sample))
     if not results or trial.services.errors:
         raise BadRequest(f"{sample.name} has errors or reaches no target, so it cannot be a test")
@@ -123,7 +125,10 @@ def list_samples(job: Job) -> Iterator[SampleJson]:
 
 
 def _expects_refusal(test: Mapping[str, Any]) -> bool:
-    """A test with scripted `answers` may fail for those, not for its message."""
+    """Whether a test expects its message to be refused or held.
+
+    A test with scripted `answers` does not count, because it may fail for those and not for its message.
+    """
     expect = _table(test.get("expect"))
     ends = (expect.get("state"), *_table(expect.get("ends")).values())
     is_refused = str(expect.get("reply")).startswith("4") or any(end in ("quarantined", "parked") for end in ends)
@@ -131,7 +136,7 @@ def _expects_refusal(test: Mapping[str, Any]) -> bool:
 
 
 def list_tests(job: Job) -> Iterator[tuple[Mapping[str, Any], Path]]:
-    """Each test with its folder. `esb check` reports the files that are left out here."""
+    """Yields each test of the project with its folder. Unreadable files are skipped, and `esb check` reports them."""
     folder = Path(job.main_file).parent
     texts = {
         folder / name: "".join(item.text for item in split_sections(text) if item.kind == "test")

@@ -31,7 +31,7 @@ _QUALIFIERS_OF_REPETITIONS: Final = ("5", "7", "4", "2", "3")
 
 
 def describe_tree(body: Any, format: str, use: BodyUse | None) -> InputTree:
-    """`use` has the reads of the body; without it no field is marked."""
+    """Describes a body as a tree of fields. With `use`, the fields that no step reads are marked as unused."""
     builder = _TreeBuilder(TreeRules.of(format))
     root = builder.describe({"key": "body", "step": "body"}, [body], ())
     if use is not None:
@@ -53,6 +53,8 @@ def format_step(name: str, *, is_numbered: bool = False) -> str:
 
 
 class _TreeBuilder:
+    """Builds the field tree of one sample, up to `MAX_NODES`. `leaves` collects the nodes with values, by path."""
+
     def __init__(self, rules: TreeRules) -> None:
         self._rules = rules
         self.count = 0

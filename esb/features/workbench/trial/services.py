@@ -40,7 +40,10 @@ class Item(Struct, frozen=True):
 
 
 class FieldError(Struct, frozen=True):
-    """The error of one field. `items` lead from the body to its item, and `path` is its place in the result."""
+    """The error of one field of a map.
+
+    `items` lead from the body to the failing item, and `path` is the field's place in the result.
+    """
 
     field: Field
     error: MessageError
@@ -57,7 +60,10 @@ def without_secrets(config: Config) -> Config:
 
 
 class TrialServices(BusServices):
-    """`errors` gets the errors of all fields of maps. Without `is_tolerant` a map ends at its first error."""
+    """The bus services for a trial: without real secrets, and with maps that continue after an error.
+
+    `errors` collects the errors of all fields of maps. Without `is_tolerant` a map ends at its first error.
+    """
 
     def __init__(self, config: Config, registry: Registry) -> None:
         super().__init__(without_secrets(config), registry, SystemClock())
@@ -71,7 +77,7 @@ class TrialServices(BusServices):
         return TolerantMapping(self._compiler.compile_list(Each.of_options(each, by, name, ())), self)
 
     def load_body(self, reference: str, /) -> None:
-        """A stored body may have hidden values."""
+        """Loads no stored body, because it may have hidden values."""
 
 
 class TolerantMapping(ScopedMapping):

@@ -65,7 +65,7 @@ def is_new(job: Job) -> bool:
 
 
 def write_starter(job: Job, registry: Registry, ending: str = "") -> str:
-    """A route from a folder to a folder, with an empty map and the formats of the first sample."""
+    """Returns the first text of a new route: from folder to folder, with an empty map and the sample's formats."""
     route = job.work.route
     sections = _list_sections(job)
     read: dict[str, Any] = {"read": "json"}
@@ -206,7 +206,7 @@ def _read_project_tables(job: Job, sections: Sequence[Section]) -> ProjectTables
 
 
 def _find_zone(job: Job) -> str:
-    """The file may not exist yet."""
+    """Returns the configuration's time zone, even if its main file is not written yet."""
     file = Path(job.main_file)
     if file.is_file() and file.stat().st_size:
         return read_format_and_zone(file)[1]
@@ -229,7 +229,10 @@ def _read_steps(sections: Sequence[Section], route: str, targets: Sequence[str])
 
 
 def _with_steps(text: str, route: str, old: Sequence[Mapping[str, Any]], suggestion: Suggestion) -> str:
-    """Steps that do more than read, map and write are a person's work: they stay, and get a comment."""
+    """Replaces the route's `do` by the suggested steps.
+
+    Steps that do more than read, map and write are a person's work. They stay, and a comment names the suggested steps.
+    """
     positions = Positions(text)
     place = ("route", route, "do")
     if place not in positions:

@@ -31,7 +31,10 @@ _ROWS: Final = "rows"
 
 
 def describe_target(services: TrialServices, route: str, focus: Focus, results: Mapping[str, Any]) -> TargetTree | None:
-    """The tree of the target in focus, or else of the first one with a contract. `results` are those of the maps."""
+    """Describes the contract of the target in focus, or else of the first target that has one.
+
+    `results` are the results of the maps, by name. Returns None if no target has a contract with fields.
+    """
     config = services.config
     ways = group_pairs((way.to.target, way.steps) for way in ways_of(config.routes[route], config.targets))
     for target in filter(None, (focus.target, *config.targets)):
@@ -86,7 +89,10 @@ def _list_items(values: Sequence[Any]) -> list[Any]:
 
 
 class _Walk:
-    """`prefixes` are those of XML by their namespaces; None for another format. `opened` paths need no prefixes."""
+    """Walks the shape of a contract together with a result, to describe its fields and find the missing ones.
+
+    `prefixes` are the XML prefixes by namespace, and None for another format. `opened` paths need no prefixes.
+    """
 
     def __init__(self, prefixes: Mapping[str, str] | None, opened: Collection[Keys]) -> None:
         self._prefixes = prefixes or {}
@@ -94,7 +100,7 @@ class _Walk:
         self._opened = {tuple(map(local_name, path)) for path in opened}
 
     def describe(self, shape: Shape, parents: Sequence[Any], above: Keys) -> list[TargetField]:
-        """One level in the order of the schema. A field that is alone at the top is always open."""
+        """Describes the fields of a shape in the schema's order. A field that is alone at the top is always open."""
         in_choice = {name for choice in shape.choices() for branch in choice for name in branch}
         fields = self._list_fields(shape, parents)
         described = list[TargetField]()
@@ -141,7 +147,7 @@ class _Walk:
                 yield from self.list_missing(own, [{}], path, (*absent, own))
 
     def _list_fields(self, shape: Shape, parents: Sequence[Any]) -> list[Field]:
-        """Of several root elements only one is written."""
+        """Returns the fields of a shape. Of several XML root elements, only the one in the result is returned."""
         fields = list(shape.fields().values())
         written = (one for one in fields if shape.is_xml_body and _list_values(parents, one.name, is_xml=True))
         return [replace(one, least=1) for one in written] or fields
@@ -152,12 +158,12 @@ class _Walk:
 
 
 def _list_rivals(shape: Shape, name: str) -> list[str]:
-    """The names that are no longer required once a choice has this one."""
+    """Returns the names in the other branches of a field's choices, which this field makes unnecessary."""
     branches = [branch for choice in shape.choices() if any(name in one for one in choice) for branch in choice]
     own = {other for branch in branches if name in branch for other in branch}
     return [other for branch in branches for other in branch if other not in own]
 
 
 def _is_group(shape: Shape) -> bool:
-    """An element with a text and attributes is no group."""
+    """Whether a shape has fields and no value of its own. An element with a text and attributes is no group."""
     return bool(shape.fields()) and not shape.type

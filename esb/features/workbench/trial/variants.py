@@ -21,7 +21,10 @@ from esb.testing.config_tests.refused_variants import Given, find_refused_varian
 
 
 async def vary_samples(job: Job, registry: Registry) -> Varied:
-    """Raises ConfigError for a route that cannot run."""
+    """Returns the variants of the samples that their schema allows and the route refuses.
+
+    Raises ConfigError for a route that cannot run.
+    """
     loaded = load_work(job, registry)
     samples = job.work.samples
     if loaded.config is None or any(item["severity"] == "error" for item in loaded.faults):
@@ -50,7 +53,10 @@ async def vary_samples(job: Job, registry: Registry) -> Varied:
 
 
 def _take_faults(loaded: LoadedWork, trial: Trial, error: MessageError, choices: Choices) -> list[Fault]:
-    """All fields that have failed in the last plan, so that one click can mend them; else the error of the step."""
+    """Returns and clears the field errors of the last plan, or else describes the step's error.
+
+    All failed fields are returned, so that one click can correct them.
+    """
     config = trial.services.config
     place = ("route", trial.route)
     errors = trial.services.errors
