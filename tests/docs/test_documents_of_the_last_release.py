@@ -1,5 +1,5 @@
-"""The last release and today's code convert the same documents. Output, errors and notices must be equal, byte for
-byte."""
+"""The last release and today's code convert the same documents. The output must be equal, byte for byte. Errors and
+notices must have the same codes and places."""
 
 from __future__ import annotations
 

@@ -11,6 +11,7 @@ import gc
 import logging
 import marshal
 import os
+import re
 import sqlite3
 import sys
 import time
@@ -160,9 +161,14 @@ def trace_bus(file: str, bodies: dict[str, list[bytes]]) -> dict[str, str]:
     try:
         return asyncio.run(_trace_bus(Path(file), bodies))
     except ConfigError as error:
-        return {"load": f"not loaded: {error}"}
+        return {"load": f"not loaded: {_facts_of(error)}"}
     finally:
         logging.disable(logging.NOTSET)
+
+
+def _facts_of(text: object) -> list[str]:
+    """The codes, lines and fields that a text names. Its other words may change between releases."""
+    return sorted(set(re.findall(r"\b[A-Z]\d{3}\b|\bline \d+|\bbody(?:\.\w+|\[\d+\])+", str(text))))
 
 
 async def _trace_bus(file: Path, bodies: dict[str, list[bytes]]) -> dict[str, str]:
@@ -180,7 +186,7 @@ async def _trace_states(harness: Harness, route: str, body: bytes, number: int) 
     try:
         accepted = await harness.send(route, body, once=str(number), about={"name": "input"})
     except MessageError as error:
-        return [f"refused {error}"]
+        return [f"refused {error.code} {_facts_of(error)}"]
     finally:
         await harness.settled()
     return await harness.bus.store.read(_read_states_since, accepted.id)
@@ -192,8 +198,8 @@ def _read_states_since(db: sqlite3.Connection, uid: str) -> list[str]:
     query = "SELECT id, state, reason FROM message WHERE id >= (SELECT id FROM message WHERE uid = ?) ORDER BY id"
     states = []
     for row, state, reason in db.execute(query, [uid]).fetchall():
-        states.append(f"{state} {reason}")
-        states += [f"{delivery.state} {delivery.reason}" for delivery in list_deliveries(db, message=row)]
+        states.append(f"{state} {_facts_of(reason)}")
+        states += [f"{item.state} {_facts_of(item.reason)}" for item in list_deliveries(db, message=row)]
     return states
 
 
@@ -209,7 +215,10 @@ def _take_sent(harness: Harness) -> list[str]:
 def _take_notices(harness: Harness) -> list[str]:
     """A bus gives each notice once, so it must forget them for the next message."""
     notices = harness.bus.notices
-    texts = [f"{problem} (information: {made.guess.is_information})" for made, problem in notices.list_open()]
+    texts = [
+        f"{problem.place} {problem.code} {made.guess.meaning} (information: {made.guess.is_information})"
+        for made, problem in notices.list_open()
+    ]
     notices.clear()
     return sorted(texts)
 

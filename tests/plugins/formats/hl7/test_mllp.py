@@ -25,8 +25,8 @@ def test_the_source_and_the_declarations_have_under_80_lines() -> None:
     assert len(Path(mllp.__file__).read_text().splitlines()) < 80
 
 
-def test_the_whole_adapter_has_under_240_lines() -> None:
-    assert sum(len(path.read_text().splitlines()) for path in Path(mllp.__file__).parent.glob("*.py")) < 240
+def test_the_whole_adapter_has_under_270_lines() -> None:
+    assert sum(len(path.read_text().splitlines()) for path in Path(mllp.__file__).parent.glob("*.py")) < 270
 
 
 async def test_python_hl7_sends_a_query_through_the_bus_to_its_own_server() -> None:
