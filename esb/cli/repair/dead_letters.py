@@ -1,4 +1,4 @@
-"""`held dead parked quarantine`: the same verbs for all items that need attention."""
+"""`esb held`, `esb dead`, `esb parked` and `esb quarantine`: the same subcommands for all items that need attention."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ _ACTIONS: Final = {
 
 
 class _HeldGroup(click.Group):
-    """Its help begins with the four actions."""
+    """The command group `esb held`, whose help lists the four actions first."""
 
     def format_options(self, context: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Actions"):
@@ -71,7 +71,7 @@ class _HeldGroup(click.Group):
 
 
 def dead_letter_group(kind: str, about: str) -> click.Group:
-    """The group of commands for one kind."""
+    """Builds the command group for one kind of held items: `esb dead`, `esb parked` or `esb quarantine`."""
 
     @click.group(kind, help=about, epilog=f"Example: esb {kind} list")
     @config_option
@@ -82,7 +82,7 @@ def dead_letter_group(kind: str, about: str) -> click.Group:
 
 
 def held_group() -> click.Group:
-    """`esb held`: the verbs for all kinds at once. Without a verb it lists."""
+    """Builds `esb held`, whose subcommands work on all kinds of held items. Without a subcommand it lists them."""
     listed = list_command("held")
     list_options: list[click.Parameter] = [item for item in listed.params if isinstance(item, click.Option)]
 
@@ -108,7 +108,7 @@ def _with_verbs(group: click.Group, kind: str) -> click.Group:
 
 
 def list_command(kind: str) -> click.Command:
-    """`esb held list`."""
+    """Builds the subcommand `list` for one kind of held items, as in `esb held list`."""
 
     @click.command("list", epilog=f"Example: esb {kind} list --fail-if-any")
     @selection_options
@@ -146,7 +146,7 @@ def list_command(kind: str) -> click.Command:
 
 
 def show_command(kind: str) -> click.Command:
-    """`esb held show`."""
+    """Builds the subcommand `show` for one kind of held items, as in `esb held show`."""
 
     @click.command("show", epilog=f"Example: esb {kind} show ID; esb {kind} show --since 2025-03-01 --json")
     @selection_options
@@ -170,7 +170,7 @@ def show_command(kind: str) -> click.Command:
 
 
 def release_command(kind: str) -> click.Command:
-    """`esb held release`."""
+    """Builds the subcommand `release` for one kind of held items, as in `esb held release`."""
 
     @click.command("release", epilog=f"Example: esb {kind} release ID")
     @selection_options
@@ -191,7 +191,7 @@ def release_command(kind: str) -> click.Command:
 
 
 def discard_command(kind: str) -> click.Command:
-    """`esb held discard`."""
+    """Builds the subcommand `discard` for one kind of held items, as in `esb held discard`."""
 
     @click.command("discard", epilog=f'Example: esb {kind} discard ID --reason "a test order"')
     @selection_options
@@ -206,7 +206,7 @@ def discard_command(kind: str) -> click.Command:
 
 
 def waive_command(kind: str) -> click.Command:
-    """`esb held waive`."""
+    """Builds the subcommand `waive` for one kind of held items, as in `esb held waive`."""
 
     @click.command("waive", epilog=f'Example: esb {kind} waive ID --rule body.total --why "agreed with the sender"')
     @selection_options
@@ -255,7 +255,7 @@ def _with_answer(item: GroupJson | HeldItemJson) -> Mapping[str, object]:
 
 
 def _note_outdated(item: GroupJson | HeldItemJson) -> str:
-    """The words before the reason of an outdated item, or of a group with some."""
+    """Returns the prefix "(outdated)" for the reason of an outdated item, or their number for a group with some."""
     count = item.get("outdated", 0)
     return "" if not count else "(outdated) " if count == item.get("count", 1) else f"({count} outdated) "
 

@@ -32,7 +32,7 @@ Form = Literal["original", "failing", "release"]
 
 
 def export_command(kind: str) -> click.Command:
-    """`esb held export`."""
+    """Builds the subcommand `export` for one kind of held items, as in `esb held export`."""
 
     @click.command("export", epilog=f"Example: esb {kind} export ID > order.xml; esb {kind} export --all -o {kind}")
     @selection_options
@@ -92,7 +92,10 @@ def _write_lines(found: Iterator[HeldDetails], output: str) -> tuple[int, int]:
 
 
 def _write_files(found: Iterator[HeldDetails], output: str, form: Form, *, folder: bool) -> tuple[int, int]:
-    """Returns how many files were written, and how many items have no such body."""
+    """Writes the body of each held item to a file.
+
+    Returns how many were written, and how many items have no such body.
+    """
     count = missing = 0
     path = Path(output)
     if folder:
@@ -133,7 +136,7 @@ class EditedFolder(TypedDict):
 
 
 def edit_command(kind: str) -> click.Command:
-    """`esb held edit`."""
+    """Builds the subcommand `edit` for one kind of held items, as in `esb held edit`."""
 
     @click.command("edit", epilog=f"Example: esb {kind} edit ID mended.xml")
     @selection_options

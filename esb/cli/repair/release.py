@@ -97,7 +97,9 @@ def _read_previews(file: Path | None, kind: str, ids: Sequence[str]) -> dict[str
 
 
 def _ask_from_start(previews: Mapping[str, ReleasePreview]) -> dict[str, Any]:
-    """Names the writes and asks. Returns the fields of the next request; none for a no."""
+    """Lists the writes that a release would repeat, and asks for confirmation. Returns the fields of the next request,
+    or none if the user declines.
+    """
     writes = [item for preview in previews.values() for item in preview["writes"]]
     print_lines(f"would repeat the write to {describe_write(item)}" for item in writes)
     is_wanted = click.confirm("Send these writes again? The old ones are not undone.", err=True)
@@ -129,8 +131,11 @@ def _release_outdated(file: Path | None, request: Mapping[str, Any], ids: Sequen
 
 
 def check_setbacks(kind: str, again: Sequence[HeldAgain], outdated: Sequence[str]) -> None:
-    """Ends with 1 if items were left alone because of a newer value. Items that are held again end only `esb held`
-    with 1: scripts rely on the 0 of the commands for one kind."""
+    """Reports the items that a release has held again, or has skipped because they would overwrite a newer value.
+
+    Skipped items end the command with 1. Items that are held again end only `esb held` with 1, because scripts rely on
+    the 0 of the commands for one kind.
+    """
     states = ["held"] if kind == "held" else sorted({STATE_OF_KIND[item.get("kind", kind)] for item in again})
     texts = [f"{len(again)} {' or '.join(states)} again"] if again else []
     if outdated:

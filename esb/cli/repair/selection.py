@@ -55,7 +55,9 @@ def selection_fields(
 
 
 def change_fields(**which: Any) -> dict[str, Any]:
-    """The selection for a command that changes something: a route or a target alone selects all its items."""
+    """Returns the selection as fields of a request that changes held items. A route or a target alone selects all its
+    items.
+    """
     request = selection_fields(**which)
     is_narrow = request["ids"] or request["group"] or request["since"] or request["until"]
     alone = not is_narrow and bool(request["route"] or request["target"])
