@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 import click
 
-from esb.errors import NoTemporaryFolder, StoreKeyMissing
+from esb.errors import NoTemporaryFolder, StoreKeyMissing, with_hint
 
 
 class CommandEntry(NamedTuple):
@@ -163,7 +163,7 @@ class LazyGroup(click.Group):
             right = with_command_first(typed, COMMANDS)
             if right is None:
                 raise
-            hint = f"{error.option_name} is in the wrong place; options come after the command: esb {right}"
+            hint = f"{error.option_name} is in the wrong place. Options come after the command: esb {right}"
             raise click.UsageError(hint, context) from error
 
     def resolve_command(
@@ -177,9 +177,9 @@ class LazyGroup(click.Group):
             from esb.cli.command_groups import COMMAND_HINTS
 
             similar = difflib.get_close_matches(words[0], COMMANDS, n=1, cutoff=0.75)
-            hint = f'; did you mean "{similar[0]}"?' if similar else "; esb help all lists the commands"
-            hint = f"; {COMMAND_HINTS[words[0]]}" if words[0] in COMMAND_HINTS else hint
-            raise click.UsageError(f'no command "{words[0]}"{hint}', context) from error
+            hint = f'did you mean "{similar[0]}"?' if similar else "esb help all lists the commands"
+            hint = COMMAND_HINTS.get(words[0], hint)
+            raise click.UsageError(with_hint(f'no command "{words[0]}"', hint), context) from error
 
 
 def _print_version(context: click.Context, option: click.Parameter, is_given: bool) -> None:

@@ -86,7 +86,7 @@ def backup(place: Path, keep: int | None, file: Path | None, as_json: bool) -> N
     response = _request_backup(config, request if keep is None else {**request, "dated": True})
     _look_for_backup(config, place.absolute())
     for early in response.get("deleted", ()):  # an older bus has no such field
-        print_line(f"! deleted {early} to leave room for the bus; another disk could keep more", err=True)
+        print_line(f"! deleted {early} to leave room for the bus. To keep more backups, use another disk", err=True)
     print_response(response, as_json, lambda result: print_line(f"{result['backup']}: {result['bytes']} bytes"))
     try:
         if keep is not None:

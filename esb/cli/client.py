@@ -79,7 +79,7 @@ def call_api(
         raise CommandError(str(error), 3) from error
     except (ConnectionError, FileNotFoundError) as error:
         raise CommandError(
-            f"the bus cannot be reached ({error}); if it is not running, start it with esb run", 3
+            f"the bus cannot be reached ({error}). If it is not running, start it with esb run", 3
         ) from error
     except StoreKeyMissing as error:
         raise CommandError(f"{error.code} {error}", 3) from error
@@ -122,8 +122,8 @@ def describe_absent(response: Mapping[str, object]) -> list[str]:
     """One sentence for each worker or node whose data is missing in the response."""
     broker_away = ["the broker is not available: data of other nodes is missing here"] if response.get("alone") else []
     others = ", ".join(gaps_of(response).get("others") or ())
-    text = f"this node is stopped; the data is from its own store. Other nodes of the group: {others}"
-    this_node = [f"{text}; run the same command there, or esb run here, to see the data of all nodes"] if others else []
+    text = f"this node is stopped, so the data is from its own store. Other nodes of the group: {others}"
+    this_node = [f"{text}. To see the data of all nodes, run the same command there, or esb run here"] if others else []
     absent = with_local_times(gaps_of(response).get("absent") or [])
     return this_node + broker_away + [_describe_member(item) for item in absent]
 
@@ -193,8 +193,8 @@ def _call_running(config: Config, method: str, path: str, request: Mapping[str, 
                 raise NotConnected(str(error) if isinstance(error, NotConnected) else "it is stopped") from error
             if time.monotonic() >= deadline:
                 raise NoResponse(
-                    f"the bus runs as process {', '.join(filter(None, holders))} but cannot be reached ({error}); "
-                    "its log shows whether it is starting or stopping"
+                    f"the bus runs as process {', '.join(filter(None, holders))} but cannot be reached ({error}). "
+                    "Its log shows whether it is starting or stopping"
                 ) from error
         time.sleep(0.1)
 
@@ -208,6 +208,6 @@ def _find_store_holders(config: Config, cause: Exception) -> list[str]:
         return [find_lock_holder(folder) for folder in find_stores(config.data_folder).values()]
     except PermissionError as error:
         raise NoResponse(
-            f"the bus cannot be reached ({cause}), and {current_user()} may not read {config.data_folder}; "
-            "run the command as the user of the bus"
+            f"the bus cannot be reached ({cause}), and {current_user()} may not read {config.data_folder}. "
+            "Run the command as the user of the bus"
         ) from error

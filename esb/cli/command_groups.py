@@ -33,8 +33,8 @@ COMMAND_HINTS: Final = {
     "version": "esb --version",
     "man": "esb docs",
     "start": "esb run",
-    "stop": "SIGTERM stops the bus: systemctl stop esb, or kill PID",
-    "restart": "SIGTERM stops the bus, esb run starts it: systemctl restart esb",
+    "stop": "systemctl stop esb, or kill PID. SIGTERM stops the bus",
+    "restart": "systemctl restart esb. Without systemd, SIGTERM stops the bus and esb run starts it",
     "reload": "esb apply",
     "validate": "esb check",
     "lint": "esb check",
@@ -47,8 +47,8 @@ COMMAND_HINTS: Final = {
     "release": "esb held release ID",
     "replay": "esb held replay for held deliveries, esb messages replay for delivered ones",
     "journal": "esb actions",
-    "log": "esb run prints the log: journalctl -u esb; esb tail shows new messages",
-    "logs": "esb run prints the log: journalctl -u esb; esb tail shows new messages",
+    "log": "journalctl -u esb for the log that esb run prints, or esb tail for new messages",
+    "logs": "journalctl -u esb for the log that esb run prints, or esb tail for new messages",
 }
 """Commands of other tools, and the commands of esb that do the same."""
 _OPTIONS_WITH_VALUE: Final = ("-f", "--file", "--env")

@@ -71,8 +71,8 @@ def consent(auth: str, redirect: str, no_browser: bool, ca: str | None, file: Pa
     except DeliveryError as error:
         evidence = f"\n{one_line(error.evidence.decode('utf-8', 'replace'), 600)}" if error.evidence else ""
         raise CommandError(f"{error.code} {error}{evidence}", 1) from error
-    print_line(f"the refresh token of [auth.{auth}] is saved; a running bus uses it for its next token")
-    print_line("a target that was paused meanwhile waits for its next probe; `esb resume target NAME` ends the wait")
+    print_line(f"the refresh token of [auth.{auth}] is saved. A running bus uses it for its next token")
+    print_line("a target that was paused meanwhile waits for its next probe. To end the wait: esb resume target NAME")
 
 
 def _check_redirect(redirect: str) -> None:

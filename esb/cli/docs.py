@@ -154,7 +154,7 @@ def format_hits(typed: str, name: str) -> str:
         return "\n\n".join(map(_format_hit, hits))
     similar = difflib.get_close_matches(name, {*list_topics(), *list_components(), *list_sections()}, cutoff=0.7)
     hint = f"did you mean {', '.join(similar)}? " if similar else ""
-    raise CommandError(f'no topic "{typed}", and no page has such a word; {hint}esb docs lists the topics', 2)
+    raise CommandError(f'no topic "{typed}", and no page has such a word. Hint: {hint}esb docs lists the topics', 2)
 
 
 def _format_hit(hit: Hit) -> str:

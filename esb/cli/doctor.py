@@ -103,7 +103,7 @@ def make_unchecked(subject: str, text: str) -> Finding:
 
 
 def _check_safety(config: Config, registry: Registry) -> list[Finding]:
-    unchecked = "not checked: no port is open to other machines; behind a proxy, check it yourself"
+    unchecked = "not checked: no port is open to other machines. If the bus is behind a proxy, check it yourself"
     return [
         make_unchecked(name, unchecked)
         if gaps is None
@@ -224,7 +224,11 @@ def _check_ports(config: Config) -> list[Finding]:
         bind = config.listeners[name].bind
         host, _, port = bind.rpartition(":")
         error = try_bind(host.strip("[]"), int(port))
-        text = f"{bind} is free" if error is None else f"{bind}: {error.strerror}; see ss -ltnp"
+        text = (
+            f"{bind} is free"
+            if error is None
+            else f"{bind}: {error.strerror}. To see which program has the port: ss -ltnp"
+        )
         findings.append(make_finding(f"listener {name}", error is None, text))
     return findings
 

@@ -16,7 +16,7 @@ def stop_at_hangup(stopping: asyncio.Event, stop: Callable[[], None] | None) -> 
 
     def handle() -> None:
         if stop is not None and not stopping.is_set():
-            log.warning("SIGHUP stops the bus; to load a changed configuration, use esb apply")
+            log.warning("SIGHUP stops the bus. To load a changed configuration, use esb apply")
             stop()
 
     if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:

@@ -58,7 +58,9 @@ def read_typed_time(text: str, config: BusConfig) -> str:
         with suppress(OverflowError):
             shown = moment.astimezone(zone)
             hint = (
-                "" if shown.utcoffset() == moment.utcoffset() else f'; [bus] typed_times = "local" reads it as {zone}'
+                ""
+                if shown.utcoffset() == moment.utcoffset()
+                else f'. With [bus] typed_times = "local" it is read as {zone}'
             )
             print_line(f"{text} has no offset and is read as {moment.tzinfo}: {shown.isoformat()}{hint}", err=True)
     return moment.isoformat()

@@ -80,7 +80,10 @@ def read_message(file: Path | None, path: str, request: Mapping[str, Any]) -> An
         if uid := single_hit(response):
             return call_api(file, "GET", path, {**request, "id": uid})
         if not response["found"]:
-            hint = 'another id is found only as a key of its route, such as keys = { id = "{source.correlation_id}" }'
+            hint = (
+                "to find messages by another id, make it a key of their route, such as keys = "
+                '{ id = "{source.correlation_id}" }'
+            )
             raise CommandError(f"{error.message}\n{hint}", error.exit_code) from error.__cause__
         lines = [f"  {item['id']}  {item['route']}  {format_name(item['keys'])}".rstrip() for item in response["found"]]
         lines += ["  and more: esb messages search lists them"] if response["before"] else []

@@ -98,7 +98,7 @@ def _warn_unrecorded(reason: str) -> None:
 async def _seek_source(config: Config, stores: Sequence[Config], request: Mapping[str, Any]) -> Any:
     """Sets the position of a source at its broker once, and deletes its saved positions in every store."""
     if others := read_other_nodes(config.data_folder):
-        raise SourceNotClosed(f"nothing is changed: a stopped node cannot ask {', '.join(others)}; start all nodes")
+        raise SourceNotClosed(f"nothing is changed: a stopped node cannot ask {', '.join(others)}. Start all nodes")
     response = await _call_store(stores[0], "POST", SEEK_PATH, request)
     release = {"name": response["reset"], "partitions": list(response["offsets"])}
     for store in stores[1:]:

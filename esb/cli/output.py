@@ -57,7 +57,7 @@ def as_command_errors() -> Iterator[None]:
 def require_known(kind: str, name: str, known: Collection[str]) -> None:
     """Ends the command with 2 when the configuration lacks this route or target."""
     if name not in known:
-        raise CommandError(f"there is no {kind} {name}; choose one of {', '.join(known)}", 2)
+        raise CommandError(f"there is no {kind} {name}. Choose one of {', '.join(known)}", 2)
 
 
 def print_response(response: T, as_json: bool, text: Callable[[T], None]) -> None:
@@ -149,13 +149,13 @@ def print_outdated(waiting: Sequence[TargetWaiting], when: str = "") -> None:
     for item in waiting:
         count = counted(item["waiting"], "waiting or parked delivery", "waiting or parked deliveries")
         text = f"{count} for {item['target']} {'keeps its' if item['waiting'] == 1 else 'keep their'} earlier plan"
-        print_line(f"{text}; to reprocess them{when}: esb waiting replay {item['target']} --through now")
+        print_line(f"{text}. To reprocess them{when}: esb waiting replay {item['target']} --through now")
 
 
 def print_other_nodes(others: Sequence[str], command: str) -> None:
     """Prints a note when the group has other nodes: each machine reads only its own stores."""
     if others:
-        print_line(f"! only the messages of this node were checked; for {', '.join(others)} run {command} there")
+        print_line(f"! only the messages of this node were checked. For {', '.join(others)} run {command} there")
 
 
 _COLOUR_OF_KIND: Mapping[str, str] = {"case": "green", "delivery": "green", "route": "green", "parts": "green"}

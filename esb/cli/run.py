@@ -194,7 +194,7 @@ def _close_or_exit(runner: asyncio.Runner, code: int) -> None:
     """Closes the event loop after the bus. Ends the process when a task or thread of a plugin holds that up."""
 
     def exit_now() -> None:
-        log.error("code of a plugin goes on after its cancellation; the process ends without it")
+        log.error("code of a plugin goes on after its cancellation. The process ends without waiting for it")
         logging.shutdown()
         os._exit(code)
 

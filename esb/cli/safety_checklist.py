@@ -35,13 +35,13 @@ RULES: Final[Mapping[str, str]] = {
     "secret files": "keep secrets and private keys out of the data folder, and from other users: chmod o-r",
     "store encryption": "set [bus] encrypt, and let the bus convert its store",
     "TLS for senders": "set tls on each port that other machines can reach",
-    "known senders": "let only known senders use such a port: auth, a signature, client_ca or allow",
-    "limits": "give each source on such a port a limit or a quota",
+    "known senders": "admit only known senders on each open port: auth, a signature, client_ca or allow",
+    "limits": "give each source that other machines can reach a limit or a quota",
     "TLS for people": "set [bus] admin_tls, or keep [bus] admin on 127.0.0.1",
     "personal logins": "give each person a [user] or a [group], and remove [bus] admin_key",
     "TLS to other systems": "call the broker, sources and targets on other machines with TLS",
     "egress": "list the hosts that the bus may call in [bus] egress",
-    "signed journal": "set [bus] audit_key, and save a head every day",
+    "signed journal": "set [bus] audit_key, and save a head every day with esb audit verify --save-head",
     "alert for refused logins": "add an [alert] with refused_logins and notify",
 }
 """The name of each item, with what it asks for."""

@@ -52,7 +52,7 @@ def new(auth: str, name: str, expires: str, file: Path | None, as_json: bool) ->
         keys.write(f"\n{line}\n" if lacks_line_end else f"{line}\n")
     path.chmod(0o600)
     print_response({"key": text, "name": name, "file": path}, as_json, lambda result: print_line(result["key"]))
-    print_line(f"added to {path}; the key itself is not stored: give it to {name} now", err=True)
+    print_line(f"added to {path}. The key itself is not stored, so give it to {name} now", err=True)
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb secrets check")

@@ -28,7 +28,9 @@ START_TIMEOUT_S = 15.0
 
 STATE_NAMES = {"unmatched": "parked"}
 """The displayed names of message states, where they differ from the stored ones."""
-NO_RESPONSES = "a dry run calls no other system, so the steps got no response; a [[test]] can give one in answers"
+NO_RESPONSES = (
+    "a dry run calls no other system, so the steps got no response. To try a response, write a [[test]] with answers"
+)
 
 
 class DryDelivery(TypedDict):

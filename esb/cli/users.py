@@ -37,7 +37,7 @@ def key(name: str, as_json: bool) -> None:
     result = {"name": name, "key": text, "key_hash": hash_key(text)}
     print_response(result, as_json, lambda _: _print_section(name, "key_hash", result["key_hash"]))
     if not as_json:
-        print_line(f"the key is not stored; give it to {name} now: {text}", err=True)
+        print_line(f"the key is not stored, so give it to {name} now: {text}", err=True)
 
 
 @user.command("password", epilog="Example: esb user password ann")

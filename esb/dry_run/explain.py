@@ -95,9 +95,9 @@ async def explain(
     Raises KeyError for an unknown route, and Closing for a route that this machine cannot run, and for a copy or an
     event, which were not routed themselves."""
     if row.made == "tap":
-        raise Closing("it is a copy made by a tap: explain the original message")
+        raise Closing("it is a copy made by a tap. Explain the original message")
     if row.made == "event":
-        raise Closing("it is an event of another message: explain that message (esb trace shows its ID)")
+        raise Closing("it is an event of another message. Explain that message (esb trace shows its ID)")
     if row.route in replanner.config.stopped_routes:
         raise Closing(f"route {row.route} is stopped: {replanner.config.stopped_routes[row.route]}")
     names = replanner.config.names if names is None else names

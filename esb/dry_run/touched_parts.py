@@ -35,7 +35,7 @@ from esb.plugin.remote_steps import ROUTE_PREFIX
 T = TypeVar("T")
 
 _UNREACHED: Final = "no compared message has reached it"
-_SETTING: Final = "a comparison receives, stores and sends nothing"
+_SETTING: Final = "a comparison receives, stores and sends nothing, so it cannot test this setting"
 _STATEFUL: Final = "its result depends on other messages"
 _UNNAMED: Final = "no step names it, so esb cannot tell which messages have used it"
 

@@ -55,7 +55,7 @@ _CONTRACT: Final = Rule("a result of context.contract()", lambda value: hasattr(
 @cache
 def _warn_once(opened_class: Any, name: str, fault: str) -> None:
     """Logs a wrong member of a class. The cache suppresses repeats."""
-    log.warning("E135 %s.%s %s; correct the member in the plugin, or rename it", opened_class.__name__, name, fault)
+    log.warning("E135 %s.%s %s. Correct the member in the plugin, or rename it", opened_class.__name__, name, fault)
 
 
 class _Members(Struct, frozen=True, kw_only=True):

@@ -170,7 +170,7 @@ def _with_original_body(returned: Any, message: Message, plain_message: Message)
     if type(returned) is not Message or returned.body is not plain_message.body or returned.changed:
         return returned
     if plain_message.body != message.body:
-        raise TypeError("it changed the body in place; give message.with_body(...)")
+        raise TypeError("it changed the body in place. Return message.with_body(...) instead")
     return replace(returned, body=message.body)
 
 

@@ -442,7 +442,7 @@ def _register(manager: pluggy.PluginManager, candidate: Candidate) -> PluginFile
         if is_shipped_file(candidate.file):
             raise
         text = f"plugin {candidate.name} cannot be loaded: {type(error).__name__}: {describe(error)}"
-        problems = (Problem("E138", text, "fix or remove it; esb plugin list shows the others"),)
+        problems = (Problem("E138", text, "fix or remove the plugin. The command esb plugin list shows the others"),)
         is_mistake = isinstance(error, (SyntaxError, ImportError, NameError, AttributeError, TypeError))
         return replace(_refused_file(candidate, problems), may_load_later=not is_mistake)
     else:

@@ -82,7 +82,7 @@ class CachedSecret:
             reason = str(error) if isinstance(error, EsbError) else f"its plugin raised {type(error).__name__}"
             failure = f"{self._reference}: {reason}"
             if self._value is not None and failure != self._failure:
-                log.warning("E180 %s; its last value stays in use", failure, extra={"event": "secret.stale"})
+                log.warning("E180 %s. Its last value stays in use", failure, extra={"event": "secret.stale"})
             self._failure = failure
             self._renew_at = self._now() + RETRY_AFTER_S
         else:

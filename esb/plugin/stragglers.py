@@ -104,7 +104,7 @@ class Stragglers:
     def _report_health(self, owner: str) -> None:
         calls = self._given_up[owner].values()
         activity = ", ".join(sorted(set(calls)))
-        reason = f"{activity} went on after its cancellation and was given up; calls that still run: {len(calls)}"
+        reason = f"{activity} went on after its cancellation and was given up. Calls that still run: {len(calls)}"
         self._health(f"plugin.{owner}", "degraded" if calls else "up", reason if calls else "")
 
 

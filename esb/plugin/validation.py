@@ -68,7 +68,7 @@ def check_hooks(manager: pluggy.PluginManager, plugin: object, name: str) -> Non
             raise ConfigError(Problem("E134", f"{name}: there is no hook named {attribute}", hint))
         if attribute in hook_names and manager.parse_hookimpl_opts(plugin, attribute) is None:
             text = f"{name}: {attribute} has no @hook above it, and would never be called"
-            raise ConfigError(Problem("E134", text, "from esb import hook"))
+            raise ConfigError(Problem("E134", text, "write @hook above it (from esb import hook)"))
     manager.check_pending()
 
 
@@ -129,7 +129,7 @@ def _check_component(component: Component[Any], kind: Kind, plugin: str) -> None
         raise ConfigError(
             Problem(
                 "E136",
-                f'{plugin}: "{component.name}" is written for plugin API {component.api}; this esb has '
+                f'{plugin}: "{component.name}" is written for plugin API {component.api}, but this esb has '
                 f"{PLUGIN_API_VERSION}",
             )
         )

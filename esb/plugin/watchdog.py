@@ -420,7 +420,7 @@ class Watchdog:
         """Logs where the thread is stuck, calls `on_kill`, and ends the process at once."""
         frame = sys._current_frames().get(thread)
         stack = "".join(traceback.format_stack(frame)[-3:]) if frame is not None else ""
-        text = "%s is blocked for %.0f s by code of %s that cannot be stopped; the process ends\n%s"
+        text = "%s is blocked for %.0f s by code of %s that cannot be stopped. The process ends\n%s"
         log.critical(text, thread_name, held_s, owner, stack, extra={"component": owner})
         self._on_kill(owner, held_s)
         os._exit(70)

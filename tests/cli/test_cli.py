@@ -81,7 +81,7 @@ def test_pause_needs_the_kind_before_the_name(name: str) -> None:
 
 
 def test_a_command_name_of_other_tools_leads_to_its_equivalent_and_not_to_a_similar_name() -> None:
-    assert 'no command "restart"; SIGTERM stops the bus, esb run starts it' in call("restart").output
+    assert 'no command "restart". Hint: systemctl restart esb. Without systemd, SIGTERM stops' in call("restart").output
     assert "esb waiting now TARGET" in call("retry").output
     assert all(name in COMMANDS for output in COMMAND_HINTS.values() for name in re.findall(r"\besb (\w+)", output))
 
@@ -387,7 +387,7 @@ def test_the_file_argument_follows_the_route_as_in_send(shop: str) -> None:
     alone = call("explain", "-f", shop, "orders")
     assert (alone.exit_code, alone.output) == (
         2,
-        "orders is a route; the message is missing: esb explain orders FILE\n",
+        "orders is a route, but the message is missing. Name its file: esb explain orders FILE\n",
     )
     assert call("check", shop).exit_code == 0
     assert call("eval", "body.Order.Total", "--input", sample).output == '"120.50"\n'

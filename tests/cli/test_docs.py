@@ -60,7 +60,7 @@ def test_every_shipped_component_and_every_command_is_a_topic() -> None:
 def test_a_word_that_no_page_has_ends_with_2_and_names_similar_topics(topic: str, suggested: str) -> None:
     code, output = run_command("docs", topic)
     assert code == 2
-    assert re.match(rf'no topic "{topic}", and no page has such a word; did you mean [^?]*{suggested}', output)
+    assert re.match(rf'no topic "{topic}", and no page has such a word\. Hint: did you mean [^?]*{suggested}', output)
 
 
 @pytest.mark.slow

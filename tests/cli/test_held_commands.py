@@ -314,7 +314,7 @@ def test_the_suggested_commands_for_bad_data_waive_or_release_it(shop: Shop, tmp
     assert "1 dead again\n" in shop.call("quarantine", "release", name).stderr, "it passes, and its target refuses it"
     again = shop.call("quarantine", "release", name)
     assert (again.exit_code, again.stderr) == (1, f"no selected item is quarantined: esb messages show {name}\n")
-    assert "to get the whole ID for a key: esb messages show A2" in shop.call("quarantine", "show", "A2").stderr
+    assert "To get the whole ID for a key: esb messages show A2" in shop.call("quarantine", "show", "A2").stderr
 
 
 def test_the_journey_of_a_message_says_what_is_known_and_nothing_empty(shop: Shop) -> None:

@@ -60,7 +60,10 @@ def test_the_name_of_an_existing_route_is_refused(file: Path) -> None:
     assert typed("esb new csv-to-http --target erp --name branch").exit_code == 0
     before = file.read_text()
     ended = typed("esb new csv-to-http --target erp --name branch")
-    assert (ended.exit_code, 'route "branch" already exists: choose another --name' in ended.output) == (
+    assert (
+        ended.exit_code,
+        'route "branch" already exists, so nothing was written. Choose another --name' in ended.output,
+    ) == (
         2,
         True,
     )
@@ -68,8 +71,8 @@ def test_the_name_of_an_existing_route_is_refused(file: Path) -> None:
 
 
 WRONG = {
-    "esb new csv-to-htp --target erp": 'unknown template "csv-to-htp"; did you mean "csv-to-http"?',
-    "esb new csv-to-http": "target is missing (the target that gets the rows): --target NAME",
+    "esb new csv-to-htp --target erp": 'unknown template "csv-to-htp". Hint: did you mean "csv-to-http"?',
+    "esb new csv-to-http": "target is missing (the target that gets the rows). Add --target NAME",
     "esb new csv-to-http --target epr": 'no target named "epr"',
     "esb new csv-to-http --target erp --with foldr=x": 'unknown key "foldr". Hint: did you mean "folder"?',
     "esb new csv-to-http --target erp --with folder": "--with folder: write NAME=VALUE",
@@ -135,7 +138,7 @@ def test_an_operation_that_makes_no_route_that_works_leaves_nothing_behind(file:
     ended = typed("esb new route --openapi shop.yaml --operation getOrdr")
     assert (ended.exit_code, 'did you mean "getOrder"?' in ended.output) == (2, True)
     ended = typed("esb new route --openapi shop.yaml --operation odd --target erp")
-    assert (ended.exit_code, "add an example to the schema" in ended.output) == (2, True)
+    assert (ended.exit_code, "Add an example to the schema" in ended.output) == (2, True)
     assert typed("esb new route --openapi shop.yaml").exit_code == 2
     assert file.read_text() == CONFIG
     assert list((file.parent / "contracts").iterdir()) == []

@@ -98,7 +98,8 @@ async def test_a_message_of_the_last_release_goes_on_without_a_second_write(tmp_
             in (await typed(folder, "quarantine", "show", uid))[1]
         )
         code, output = await typed(folder, "quarantine", "release", "--all")
-        assert (code, "1 not released: choose --keep-answers or --send-changed" in output) == (1, True), output
+        assert (code, "1 not released. A request" in output) == (1, True), output
+        assert "add --keep-answers. To send the new request, add --send-changed" in output
         assert (await typed(folder, "quarantine", "release", uid, "--keep-answers"))[0] == 0
         async with BusProcess(folder, [*ESB, "run"]).running():
             await until(lambda: len([*(folder / "out").glob("[!.]*")]) == 4)

@@ -103,7 +103,7 @@ def test_a_copy_that_was_changed_here_is_not_overwritten(shared: Path) -> None:
 
 WRONG = {
     'library = ["../nowhere"]': "there is no folder ../nowhere, which [bus] library names",
-    "": 'routes.toml names no shared folder; write [bus] library = ["/srv/esb-library"]',
+    "": 'routes.toml names no shared folder. Write [bus] library = ["/srv/esb-library"]',
 }
 
 
@@ -115,4 +115,7 @@ def test_a_missing_shared_folder_is_reported(line: str, expected: str, shared: P
 
 
 def test_a_name_that_is_not_shared_is_reported(shared: Path) -> None:
-    assert typed("esb library update maps/ordr.xsl").stderr == "there is no maps/ordr.xsl; esb library list\n"
+    assert (
+        typed("esb library update maps/ordr.xsl").stderr
+        == "there is no maps/ordr.xsl. To see the shared files, type: esb library list\n"
+    )

@@ -72,7 +72,7 @@ def test_the_last_value_outlives_a_failure_which_is_logged_once(caplog: pytest.L
     store.renew_after(RENEW_AFTER_S)
     store.renew_after(RETRY_AFTER_S)
     assert store.secret.read() == "first"
-    assert caplog.messages == ["E180 store:a: it is sealed; its last value stays in use"]
+    assert caplog.messages == ["E180 store:a: it is sealed. Its last value stays in use"]
 
 
 @pytest.mark.parametrize("answer", [ValueError("token hunter2"), b"hunter2", None, " "], ids=repr)

@@ -104,7 +104,7 @@ def esb_steps():
 """
 OTHER_API = FAX.replace('main="path",', 'main="path", api=2,')
 NO_PACKAGE = "import no_such_package\n" + STAMP
-WHY_FAX = 'the plugin fax was not loaded: E136 fax: "fax" is written for plugin API 2; this esb has 1'
+WHY_FAX = 'the plugin fax was not loaded: E136 fax: "fax" is written for plugin API 2, but this esb has 1'
 WHY_STAMP = "the plugin marks was not loaded: E138 plugin marks cannot be loaded: ModuleNotFoundError"
 
 
@@ -165,7 +165,7 @@ def test_the_check_names_the_refused_plugin_where_its_name_is_unknown(office: Of
     office.write("marks", NO_PACKAGE)
     output = office.call("check")
     assert output.exit_code == 2
-    assert 'E136 fax: "fax" is written for plugin API 2; this esb has 1' in output.output
+    assert 'E136 fax: "fax" is written for plugin API 2, but this esb has 1' in output.output
     assert "E138 plugin marks cannot be loaded: ModuleNotFoundError: No module named 'no_such_package'" in output.output
     assert f'routes.toml:12:1 E203 target "office": no target named "fax". Hint: {WHY_FAX}' in output.output
     assert f'E203 route "stamped": no step named "stamp". Hint: {WHY_STAMP}' in output.output

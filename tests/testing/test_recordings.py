@@ -128,7 +128,10 @@ def test_a_body_without_fields_is_recorded_only_on_request_and_served_in_its_fra
     target = 'tcp = "127.0.0.1:1"\nframe = "stx-etx"\nanswer = true'
     run(target, "", [b"PRICE 17 jq@home.example"], [Reply(body=b"17 12.50")])
     code, output = typed("record", "erp")
-    assert (code, "1 left out: no field can be found in a body; see --as-text" in output) == (1, True)
+    assert (code, "1 left out: no field can be found in a body. To record them anyway, add --as-text" in output) == (
+        1,
+        True,
+    )
     assert typed("record", "erp", "--as-text")[0] == 0
     assert "jq@home" not in all_text(tmp_path / "fixtures")
 
@@ -153,7 +156,7 @@ def test_a_file_keeps_its_format_and_fields_can_be_named(run, tmp_path):
     assert [word for word in PERSONAL if word in text] == []
     assert typed("record", "orders") == (
         2,
-        "fixtures/orders is not empty; remove it, or name another folder with -o\n",
+        "fixtures/orders is not empty. Remove it, or name another folder with -o\n",
     )
 
 

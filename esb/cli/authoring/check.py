@@ -133,5 +133,5 @@ def _print_explanation(code: str) -> None:
 
     text = format_error_page(code)
     if text is None:
-        raise CommandError(f"unknown code {code}", 2)
+        raise CommandError(f"unknown code {code}. To search the manual, type: esb docs WORDS", 2)
     print_text(text)

@@ -19,7 +19,7 @@ from esb.config.contracts.schema_files import split_wsdl_name
 from esb.config.contracts.versions import sort_versions
 from esb.config.file_paths import find_config, included_files
 from esb.config.toml.diagnostics import suggest_name
-from esb.errors import ConfigError
+from esb.errors import ConfigError, with_hint
 
 _NAMED_SCHEMA: Final = re.compile(r"""["'](?:contracts/)?([^"']+\.wsdl#[^"']+|[^"'@]+\.(?:xsd|wsdl))["']""")
 
@@ -95,7 +95,7 @@ def diff_contracts(old: str, new: str, hold: str | None, file: Path | None, as_j
     stored = _open_contracts(file)
     for name in (old, new):
         if (openapi.split_name(name) or split_wsdl_name(name)) is None and name not in stored.names():
-            raise CommandError(f'there is no contract "{name}"; {suggest_name(name, stored.names())}', 2)
+            raise CommandError(with_hint(f'there is no contract "{name}"', suggest_name(name, stored.names())), 2)
     try:
         changes = list(find_incompatibilities(stored.folder, old, new))
     except (ConfigError, ValueError) as error:

@@ -85,7 +85,7 @@ def _parse_options(given: tuple[str, ...], component: Component[Any] | None) -> 
         if isinstance(value, str) and typing.get_origin(kind) in (tuple, list):
             value = [part.strip() for part in value.split(",")]
         if isinstance(value, str) and typing.get_origin(kind) in (dict, Mapping):
-            raise click.UsageError(f"option {name} has names and values; write '{name}={{ NAME = \"VALUE\" }}'")
+            raise click.UsageError(f"option {name} has names and values. Write '{name}={{ NAME = \"VALUE\" }}'")
         options[name] = value
     return options
 
@@ -226,8 +226,8 @@ def convert_document(body: bytes, source: Codec, target: Codec) -> bytes:
     if source.media_type == target.media_type:
         return target.encode(tree_for(target, decoded.tree), decoded.memory)
     if name := getattr(decoded.memory, "interleaved", ""):
-        hint = "--from-opt mode=jsonml keeps it, and --from-opt lossy=order accepts that"
-        print_line(f'"{name:.80}" is between other elements, and that order is lost; {hint}', err=True)
+        hint = "To keep the order, add --from-opt mode=jsonml. To accept the loss, add --from-opt lossy=order"
+        print_line(f'"{name:.80}" is between other elements, and that order is lost. {hint}', err=True)
     shapes = list(_candidate_trees(tree_for(target, decoded.tree), source.media_type, target.media_type))
     for tree in shapes[:-1]:
         try:

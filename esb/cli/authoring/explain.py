@@ -115,7 +115,9 @@ def _explain_stored(file: Path | None, name: str, request: dict[str, str | None]
         return cast("MessageExplanation", call_api(file, "GET", "/explain/{id}", request))
     except CommandError as failed:
         if name in _list_routes(file):
-            raise CommandError(f"{name} is a route; the message is missing: esb explain {name} FILE", 2) from failed
+            raise CommandError(
+                f"{name} is a route, but the message is missing. Name its file: esb explain {name} FILE", 2
+            ) from failed
         raise
 
 

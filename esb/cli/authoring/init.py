@@ -23,7 +23,7 @@ def init(folder: Path, as_json: bool) -> None:
     """Create a small working project in FOLDER. It contains a configuration with a test, a routing table and a
     sample message. Start it with `esb run` in that folder."""
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-        raise CommandError(f"{folder} is not empty", 2)
+        raise CommandError(f"{folder} is not empty. Name a new or empty folder", 2)
     print_response({"files": list(starter.write_project(folder, _free_port(), machine_zone()))}, as_json, print_paths)
     print_line(f"next: cd {folder}; esb check; esb test; esb run &", err=True)
 

@@ -36,14 +36,14 @@ def _read_items(file: Path | None, names: Sequence[str]) -> tuple[SharedLibrary,
         path = find_config(file, os.environ)
         folders = library_folders(path)
         if not folders:
-            raise CommandError(f'{path} names no shared folder; write [bus] library = ["/srv/esb-library"]', 2)
+            raise CommandError(f'{path} names no shared folder. Write [bus] library = ["/srv/esb-library"]', 2)
         for folder in folders:
             if not folder.is_dir():
                 raise CommandError(f"there is no folder {folder}, which [bus] library names", 2)
         shared = SharedLibrary(path, folders, plugins_folder(path))
         items = shared.list_files(names)
     if names and not items:
-        raise CommandError(f"there is no {' and no '.join(names)}; esb library list", 2)
+        raise CommandError(f"there is no {' and no '.join(names)}. To see the shared files, type: esb library list", 2)
     return shared, items
 
 
@@ -88,7 +88,10 @@ def update(names: Sequence[str], file: Path | None) -> None:
     print_lines(f"{item.copy} {item.version}".rstrip() for item in outdated)
     changed_here = [item for item in items if item.state.startswith("changed here")]
     for item in changed_here:
-        print_line(f"{item.copy} has changes of its own and is not replaced; esb library diff {item.name}", err=True)
+        print_line(
+            f"{item.copy} has changes of its own and is not replaced. To see them, type: esb library diff {item.name}",
+            err=True,
+        )
     if outdated:
         print_line(format_next("esb check"), err=True)
     if names and changed_here:

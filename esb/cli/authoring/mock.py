@@ -66,11 +66,11 @@ def mock(
     require_known("target", target, config.targets)
     for answer in script:
         if not TARGET_ANSWER.fullmatch(answer):
-            raise CommandError(f'"{answer}" is not a response; write one of {TARGET_ANSWER_HINT}', 2)
+            raise CommandError(f'"{answer}" is not a response. Write one of {TARGET_ANSWER_HINT}', 2)
     spec = config.targets[target]
     if port is None and "http" not in spec.traits:
-        hint = "only HTTP targets can be simulated without a recording (esb record)"
-        raise CommandError(f"{spec.name} is a target of type {spec.component.name}; {hint}", 2)
+        hint = "Only HTTP targets can be simulated without a recording. Make one with esb record"
+        raise CommandError(f"{spec.name} is a target of type {spec.component.name}. {hint}", 2)
     asyncio.run(_serve_script(_local_port(spec) if port is None else port, script, reply, count))
 
 
@@ -78,7 +78,9 @@ def _read(config: Config, folder: Path) -> Recording:
     with as_command_errors():
         recording = read_recording(folder)
     if recording.name not in (config.routes if recording.kind == "route" else config.targets):
-        raise CommandError(f"{folder} is of {recording.kind} {recording.name}, which the configuration lacks", 2)
+        raise CommandError(
+            f"{folder} is a recording of {recording.kind} {recording.name}, which the configuration lacks", 2
+        )
     return recording
 
 
@@ -92,7 +94,7 @@ def _use_recordings(
     spec = config.targets[recordings[0].name]
     if len(recordings) > 1 or ("http" not in spec.traits and find_listener(spec, registry) is None):
         what = "several targets" if len(recordings) > 1 else f"a target of type {spec.component.name}"
-        raise CommandError(f"{what} can be simulated in memory only; add the folder of a recorded route", 2)
+        raise CommandError(f"{what} can be simulated in memory only. Add the folder of a recorded route", 2)
     asyncio.run(_serve_recording(config, registry, recordings[0], _local_port(spec) if port is None else port, count))
 
 
@@ -107,7 +109,7 @@ def _local_port(spec: TargetSpec) -> int:
     match = LOCAL_ADDRESS.search(str(spec.main_value))
     if match is None:
         raise CommandError(
-            f"{spec.name} is not on this machine; write --port N, and use this port in a test configuration", 2
+            f"{spec.name} is not on this machine. Write --port N, and use this port in a test configuration", 2
         )
     return int(match[1])
 

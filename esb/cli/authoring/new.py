@@ -24,7 +24,7 @@ from esb.config.sections.files.templates import format_template_route
 from esb.config.specs.routes import TemplateParameter, TemplateSpec
 from esb.config.toml import syntax
 from esb.config.toml.diagnostics import suggest_name
-from esb.errors import ConfigError
+from esb.errors import ConfigError, with_hint
 from esb.hooks import call_hook
 from esb.plugin.registry import Registry
 
@@ -103,7 +103,7 @@ def new(
         print_response(about, as_json, _print_templates)
         return
     if template not in templates:
-        raise CommandError(f'unknown template "{template}"; {suggest_name(template, templates)}', 2)
+        raise CommandError(with_hint(f'unknown template "{template}"', suggest_name(template, templates)), 2)
     spec = templates[template]
     values = _collect_values(spec, target, given)
     route = _choose_route_name(name, template, config)
@@ -132,7 +132,7 @@ def _append_operation(
     is_new = not file.is_file()
     if not is_new and file.read_bytes() != document.read_bytes():
         raise CommandError(
-            f"contracts/{file.name} exists with different content: rename this document; nothing was written", 2
+            f"contracts/{file.name} exists with different content, so nothing was written. Rename this document", 2
         )
     file.parent.mkdir(exist_ok=True)
     if is_new:
@@ -165,7 +165,7 @@ def _collect_values(spec: TemplateSpec, target: str | None, given: Sequence[str]
     if target is not None:
         target_names = [name for name, parameter in spec.params.items() if parameter.type == "target"]
         if not target_names:
-            raise CommandError("this template has no target; leave out the target, or choose another template", 2)
+            raise CommandError("this template has no target. Leave out --target, or choose another template", 2)
         values[target_names[0]] = target
     for item in given:
         name, equals, value = item.partition("=")
@@ -175,7 +175,7 @@ def _collect_values(spec: TemplateSpec, target: str | None, given: Sequence[str]
     for name, parameter in spec.params.items():
         if parameter.default is None and name not in values:
             option = "--target NAME" if parameter.type == "target" else f"--with {name}=VALUE"
-            raise CommandError(f"{name} is missing ({parameter.about}): {option}", 2)
+            raise CommandError(f"{name} is missing ({parameter.about}). Add {option}", 2)
     return values
 
 
@@ -190,7 +190,7 @@ def _parse_value(text: str, parameter: TemplateParameter) -> Any:
 def _choose_route_name(given: str | None, default: str, config: Config) -> str:
     """The name of `--name`, which must be free; else the default, with a number if it is taken."""
     if given in config.routes:
-        raise CommandError(f'route "{given}" already exists: choose another --name; nothing was written', 2)
+        raise CommandError(f'route "{given}" already exists, so nothing was written. Choose another --name', 2)
     names = (default, *(f"{default}-{number}" for number in range(2, len(config.routes) + 3)))
     return given or next(name for name in names if name not in config.routes)
 

@@ -17,7 +17,7 @@ from esb.config.contracts.folder import ContractFolder
 from esb.config.contracts.openapi import SUFFIXES, load_schema, read_document
 from esb.config.toml.diagnostics import suggest_name
 from esb.config.toml.writer import format_key, format_value
-from esb.errors import ConfigError
+from esb.errors import ConfigError, with_hint
 from esb.message.message import Headers, Message
 from esb.message.trees.json_pointer import resolve_pointer
 
@@ -58,7 +58,8 @@ def read_operation(file: Path, operation_id: str) -> Operation:
     except (OSError, ValueError, AttributeError, TypeError) as error:
         raise CommandError(f"{file} is not a readable OpenAPI document: {error}", 2) from error
     if operation_id not in operations:
-        raise CommandError(f'{file} has no operation "{operation_id}"; {suggest_name(operation_id, operations)}', 2)
+        hint = suggest_name(operation_id, operations)
+        raise CommandError(with_hint(f'{file} has no operation "{operation_id}"', hint), 2)
     return operations[operation_id]
 
 
@@ -139,7 +140,10 @@ def _example_body(operation: Operation, file: Path, contract: str) -> Any:
                 return json.loads(json.dumps(tree, default=_to_json_number))
     except ConfigError as error:
         raise CommandError(f"{error}\nnothing was written", 2) from error
-    raise CommandError(f"the test needs a message that is valid for {contract}: add an example to the schema", 2)
+    raise CommandError(
+        f"the test needs a message that is valid for {contract}, and esb cannot make one. Add an example to the schema",
+        2,
+    )
 
 
 def _body_schema(file: Path, contract: str) -> tuple[Mapping[str, Any], Mapping[str, Any]]:

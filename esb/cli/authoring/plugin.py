@@ -148,9 +148,11 @@ def check(path: Path, connect: bool, rule: str, server: TextIO | None, as_json: 
     except ConfigError as error:
         raise CommandError(str(error), 1) from error
     if rule and not findings:
-        raise CommandError(f'no rule for {path} has "{rule}" in its name; the check without --rule lists them', 2)
+        raise CommandError(
+            f'no rule for {path} has "{rule}" in its name. To list the rules, run the check without --rule', 2
+        )
     if server and not findings:
-        raise CommandError(f'{server.name} names no target of {path}; write NAME = "ADDRESS" and its options there', 2)
+        raise CommandError(f'{server.name} names no target of {path}. Write NAME = "ADDRESS" and its options there', 2)
     rows = [
         {"component": item.component, "law": item.rule, "kept": item.passed, "tried": item.tried, "said": item.detail}
         for item in findings

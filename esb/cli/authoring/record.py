@@ -59,7 +59,7 @@ def record(
     kind, name = _resolve(config, name)
     folder = output or Path("fixtures") / name
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-        raise CommandError(f"{folder} is not empty; remove it, or name another folder with -o", 2)
+        raise CommandError(f"{folder} is not empty. Remove it, or name another folder with -o", 2)
     try:
         stored = bind_offline(config).names.stored(kind, name)
         traffic = (
@@ -69,7 +69,13 @@ def record(
         anonymizer = Anonymizer(key, build_mask(config).hides, replaced, exempt)
         messages = asyncio.run(_anonymize(config, registry, _steps(config, kind, name), traffic, anonymizer, as_text))
         if not messages:
-            cause = "" if traffic else "; the store has none of it (see `retain`), and batches are not recorded"
+            cause = (
+                ""
+                if traffic
+                else ". The store has none of its traffic. "
+                "Old messages are deleted (see `retain`), and batches are not "
+                "recorded. To record the next messages, add --wait"
+            )
             raise CommandError(f"no message of {kind} {name} was recorded{cause}", 1)
         record_view(config, f"esb record {kind} {name}")
         write_recording(Recording(kind, name, messages), folder)
@@ -87,7 +93,7 @@ def _resolve(config: Config, name: str) -> tuple[Literal["route", "target"], str
     if (route := name.removeprefix("route:")) in config.routes:
         return "route", route
     known = ", ".join([*config.targets, *config.routes])
-    raise CommandError(f"there is no target or route {name}; choose one of {known}", 2)
+    raise CommandError(f"there is no target or route {name}. Choose one of {known}", 2)
 
 
 def _wait_for(config: Config, kind: str, name: str, count: int) -> list[Recorded]:
@@ -135,5 +141,7 @@ async def _anonymize(
             except MessageError as error:
                 left_out[str(error)] += 1
     for reason, number in left_out.items():
-        print_line(f"! {number} left out: {reason}{'' if as_text else '; see --as-text'}", err=True)
+        print_line(
+            f"! {number} left out: {reason}{'' if as_text else '. To record them anyway, add --as-text'}", err=True
+        )
     return messages

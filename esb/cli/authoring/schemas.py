@@ -71,7 +71,7 @@ def _save(file: Path, content: bytes) -> bool:
 def _read_schema(file: Path) -> Schema:
     kind = next((kind for kind, suffix in SUFFIX_OF_KIND.items() if suffix == file.suffix), None)
     if kind is None:
-        raise CommandError(f"{file} is no schema: its name must end with .avsc, .json or .proto", 2)
+        raise CommandError(f"{file} is no schema. Its name must end with .avsc, .json or .proto", 2)
     try:
         return SchemaFiles(Path).read(str(file), cast(SchemaKind, kind))
     except (ValueError, OSError) as error:
@@ -88,7 +88,7 @@ def _register(registry: SchemaRegistry, subject: str, schema: Schema, *, is_dry_
         registry.check(subject, schema)
     except NotRegistered as error:
         raise CommandError(
-            f"it cannot be checked before the files that it refers to are registered: {error}", 1
+            f"the schema cannot be checked before the files that it refers to are registered: {error}", 1
         ) from error
     return {"id": None, "subject": subject, "version": None, "state": "compatible"}
 
@@ -131,7 +131,7 @@ def schemas(
     With the files, records are read without the registry. Exits with 1 when a schema is not compatible with its
     subject, and with 3 when the registry fails."""
     if not url.startswith(("http://", "https://")):
-        raise CommandError(f'"{url}" is not the address of a registry; write for example http://127.0.0.1:8081', 2)
+        raise CommandError(f'"{url}" is not the address of a registry. Write for example http://127.0.0.1:8081', 2)
     if len(subjects) != 1 if schema_file else dry_run:
         raise CommandError("write --register FILE with one --subject NAME", 2)
     tls = Tls(**certificates)

@@ -136,7 +136,7 @@ def _write_fault_tests(config: Config, registry: Registry, route: str, file: Bin
     require_known("route", route, config.routes)
     path = config.folder / "tests" / f"{route}-faults.toml"
     if path.exists():
-        raise CommandError(f"{path} already exists; move it away first", 2)
+        raise CommandError(f"{path} already exists. Move it away first", 2)
     body, name = (None, "") if file is None else (file.read(), Path(getattr(file, "name", "")).name.strip("<>"))
     text, count, variants = run_in_memory(generate_fault_tests(config, registry, route, body, name))
     path.parent.mkdir(exist_ok=True)
@@ -148,7 +148,7 @@ def _write_fault_tests(config: Config, registry: Registry, route: str, file: Bin
         place = f"{item.error.place}: " if isinstance(item.error, EncodeError) and item.error.place else ""
         print_line(f"       {item.error.code} {place}{item.error}")
     if variants.refused:
-        print_line("Can a sender do this? Then mend the map and delete the test. Otherwise keep the test.")
+        print_line("If a sender can send such a message, correct the map and delete the test. Otherwise keep the test.")
 
 
 def _print_results(results: Sequence[Result], coverage: Coverage | None) -> None:
@@ -172,7 +172,9 @@ def _print_result(name: str, failures: Sequence[str], warnings: Sequence[str], s
         print_lines(failure.splitlines(), prefix="       ")
     print_lines(warnings, prefix="       warning: ")
     if warnings:
-        print_line("       correct the map or the wanted result; with { file = NAME, order = true } the test fails")
+        print_line(
+            "       correct the map or the wanted result. To make such a test fail, write { file = NAME, order = true }"
+        )
 
 
 def _print_coverage(coverage: Coverage) -> None:

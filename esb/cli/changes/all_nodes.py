@@ -73,7 +73,7 @@ class GroupChange:
             self._fail("S570 the configuration on disk is already running")
         if len(name) < 8 or not self.hash.startswith(name):
             text = "S570 this plan does not match the files, the running configurations or the options"
-            self._fail(f"{text}; make a new one: esb plan {shlex.join(self._options)}")
+            self._fail(f"{text}. Make a new one: esb plan {shlex.join(self._options)}")
 
     def plan_rollback(self, name: str, restore: Sequence[str]) -> None:
         self._options += [f"--restore={setting}" for setting in restore]
@@ -85,7 +85,7 @@ class GroupChange:
         for name in self._without:
             require_known("node", name, [node["name"] for node in self._nodes])
         if gaps_of(response).get("alone"):
-            self._fail("nothing was changed: the broker is not available; run the command on each node")
+            self._fail("nothing was changed: the broker is not available. Run the command on each node")
         self._require_no_obstacle()
 
     def carry_out(self, request: Mapping[str, object]) -> RolledBack | None:
@@ -100,7 +100,7 @@ class GroupChange:
             again = shlex.join(["esb", "rollback" if hashes else "plan", *hashes[:1], *self._options])
             if len(set(hashes)) > 1:  # no hash is known to all nodes
                 again = f"esb history, then esb rollback HASH, on {failed}"
-            self._fail(f"the change is not confirmed on {failed}; correct the cause, and complete it", again)
+            self._fail(f"the change is not confirmed on {failed}. Correct the cause, then complete the change", again)
         self.print_nodes()
         results = [node["result"] for node in self._nodes if "result" in node]
         return merge_values(results, RolledBack) if results else None
@@ -114,7 +114,7 @@ class GroupChange:
     def _require_no_obstacle(self) -> None:
         if obstacle := find_obstacle(self._nodes, is_rollback=self._command == "rollback"):
             is_unsigned = any(node.get("code") == NotApproved.code for node in self._nodes)
-            advice = "; type that command on each of them, without --all-nodes" if is_unsigned else ""
+            advice = ". Type that command on each of them, without --all-nodes" if is_unsigned else ""
             self._fail(f"nothing was changed: {obstacle}{advice}")
 
     def _fail(self, problem: str, advice: str = "") -> NoReturn:
@@ -141,4 +141,4 @@ class GroupChange:
             ]
             print_table(rows, ["node", "state", "files", "remark"])
         if left_out := names_in(self._nodes, "left out"):
-            print_line(f"! left out: {left_out}; give a node that is down the same files before it starts", err=True)
+            print_line(f"! left out: {left_out}. Give a node that is down the same files before it starts", err=True)

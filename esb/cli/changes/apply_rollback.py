@@ -143,7 +143,7 @@ def _confirm(next_command: str, yes: bool) -> None:
     if yes:
         return
     if not can_ask():
-        text = "nothing was applied: there is no terminal to ask on; --yes applies without a question"
+        text = "nothing was applied: there is no terminal to ask on. To apply without a question, add --yes"
         raise CommandError(f"{text}\n{format_next(next_command)}", 2)
     if not click.confirm("Apply this change?", err=True):
         raise CommandError("nothing was applied", 1)
@@ -166,7 +166,7 @@ def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | Non
     needs before it is applied."""
     key = os.environ.get("ESB_KEY") or (click.prompt("key", hide_input=True) if os.isatty(0) else "")
     if not key:
-        raise CommandError("the key is missing: set ESB_KEY", 2)
+        raise CommandError("the key is missing. To sign the plan, set ESB_KEY to your key", 2)
     request = {"plan": plan, "moved": _parse_moves(moves), "key": key, "reason": why, "actor": None}
     response: Approved = call_api(file, "POST", "/approve", request, local=False)
     print_with_next(response, as_json, lambda result: print_line(f"signed by {', '.join(result['signed'])}"))
@@ -212,7 +212,10 @@ def rollback(
 def _warn_of_rollback(response: RolledBack, options: str = "") -> None:
     if kept := response.get("kept"):  # a bus of 0.4 may still run
         print_line(f"! access is not rolled back, and what was removed stays removed: {', '.join(kept)}", err=True)
-        print_line(f"! to take one back: esb rollback {response['earlier'][:12]} --restore NAME{options}", err=True)
+        print_line(
+            f"! to restore one of these settings: esb rollback {response['earlier'][:12]} --restore NAME{options}",
+            err=True,
+        )
     print_lines(response.get("warnings", ()), prefix="! ", err=True)
 
 
@@ -220,7 +223,7 @@ def _finish_change(file: Path | None, response: Applied, update: bool | None, wh
     """Prints the consequences of a change, and offers to update the deliveries that wait."""
     if response["disk"]:
         print_line(f"! {response['disk']}", err=True)
-        print_line('! until then esb status says "degraded"; messages are processed as usual', err=True)
+        print_line('! until then esb status says "degraded". Messages are processed as usual', err=True)
     print_lines(response.get("leftovers", ()), prefix="! ", err=True)  # an older bus has none
     for item in response["back"]:
         homeless = counted(item["homeless"], "delivery is", "deliveries are")

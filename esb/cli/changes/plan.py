@@ -104,7 +104,7 @@ def plan(
     if upgrade:
         if moves or all_nodes:
             option = "--move" if moves else "--all-nodes"
-            raise click.UsageError(f"{option} belongs to a change of the configuration; leave it out with --upgrade")
+            raise click.UsageError(f"{option} belongs to a change of the configuration. Leave it out with --upgrade")
         print_response(make_upgrade_plan(file, last), as_json, print_upgrade_plan)
     elif all_nodes:
         from esb.cli.changes.all_nodes import GroupChange

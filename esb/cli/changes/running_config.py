@@ -73,7 +73,7 @@ def open_planned_config(
         if loaded is None:
             raise CommandError(
                 f"C432 there is no plan {plan}, neither for the configuration on disk nor for one that "
-                "has run; esb plan",
+                "has run. Make a new one: esb plan",
                 2,
             )
         yield loaded

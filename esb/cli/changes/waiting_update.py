@@ -68,9 +68,9 @@ def can_ask() -> bool:
 
 def _describe_consequence(report: UpdateReport, resumes: bool) -> str:
     if resumes:
-        return "they are sent with their old content; --update would have updated them first"
+        return "they are sent with their old content. The option --update would have updated them first"
     when = f" when the pause ends, from {with_local_times(report)['until']} on" if report["until"] else ""
-    return f"they are sent with their old content{when}; to update them: {update_command(report['target'])}"
+    return f"they are sent with their old content{when}. To update them: {update_command(report['target'])}"
 
 
 def request_report(

@@ -36,7 +36,7 @@ MAX_HEAD_BYTES: Final = 1_000_000
 
 PAGE_RECORDS = 200
 MAX_NAMED_RECORDS = 20
-_INCOMPLETE = "C872 the audit log of a worker or node is missing here; run the command again when all of them respond"
+_INCOMPLETE = "C872 the audit log of a worker or node is missing here. Run the command again when all of them respond"
 _filter_options = combine_options(
     click.option("--who", help="Only records of this person."),
     click.option("--what", help='Only records of this kind, such as "view payloads".'),
@@ -94,7 +94,10 @@ def signing_keys(config: Config) -> Keys:
     """The keys of `[bus] audit_key`. Ends with 2 without them."""
     name = config.bus.audit_key
     if name is None:
-        raise CommandError('C871 a head is signed with a key: write audit_key = "secret:NAME" under [bus]', 2)
+        raise CommandError(
+            'C871 there is no key to sign the head of the audit log with. Write audit_key = "secret:NAME" under [bus]',
+            2,
+        )
     with as_command_errors():
         return parse_keys(Secrets(config.secrets, config.folder).read(name), name)
 
@@ -232,7 +235,7 @@ def verify(head: Path | None, save_head: Path | None, file: Path | None, as_json
         raise SystemExit(1)
     if save_head is not None and keys is not None:
         save_heads(save_head, {store["id"]: f"{store['number']}:{store['hash']}" for store in stores}, keys)
-        print_line(f"{save_head} has the signed head; keep it where nobody on this machine can change it", err=True)
+        print_line(f"{save_head} has the signed head. Keep it where nobody on this machine can change it", err=True)
 
 
 def _print_result(stores: Sequence[VerifiedStore], missing: Sequence[str]) -> None:

@@ -143,7 +143,7 @@ def search_messages(context: click.Context, /, file: Path | None, as_json: bool,
         advice = "go on with --before" if response["before"] else "add --since or --route"
         raise CommandError(f"the search ran out of time, and messages may be missing: {advice}", 1)
     if not response["found"] and not as_json:
-        hint = "; values in a body are found with --bodies" if criteria["q"] and not criteria["bodies"] else ""
+        hint = ". To search the values in bodies, add --bodies" if criteria["q"] and not criteria["bodies"] else ""
         print_line(f"! no message found{hint}", err=True)
     if len(response["found"]) > 1 and not as_json:
         print_line("esb trace ID shows the history of each, and the account of a file's rows", err=True)

@@ -70,7 +70,7 @@ def status(file: Path | None, as_json: bool, is_unfolded: bool, html: bool, runn
     else:
         print_response(with_all_problems(response), as_json, partial(_print_status, is_unfolded=is_unfolded))
         if not response["running"]:
-            print_line("the bus is stopped; these figures are from its store", err=True)
+            print_line("the bus is stopped. These figures are from its store", err=True)
         elif other := describe_wrong_environment(response):
             print_line(f"! {other}", err=True)
     if fail_if_any and needs_attention(response):
@@ -356,7 +356,7 @@ def _print_accounting(response: Accounting) -> None:
         if inbox["waiting"]:
             print_line(f"waiting {where}, and not counted above: {counted(inbox['waiting'], 'message')}")
         if inbox["lost"]:
-            print_line(f"! lost {where}: {counted(inbox['lost'], 'message')}; see esb status")
+            print_line(f"! lost {where}: {counted(inbox['lost'], 'message')}. See esb status")
     has_losses = bool(lost) or any(inbox["lost"] for inbox in inboxes)
     verdict = "balanced" if response["balanced"] else "NOT balanced"
     print_line(f"{verdict}, without what was lost" if has_losses else verdict, err=True)

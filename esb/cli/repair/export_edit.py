@@ -108,7 +108,7 @@ def _write_files(found: Iterator[HeldDetails], output: str, form: Form, *, folde
         if body.get("withheld"):
             raise CommandError(f"C403 {item['id']} is not exported: {_NEEDS_PAYLOADS}", 1)
         if body.get("masked"):
-            raise CommandError(f'{item["id"]} has hidden values; to export them too: --unmask --why "..."', 1)
+            raise CommandError(f'{item["id"]} has hidden values. To export them too, add --unmask --why "..."', 1)
         count += 1
         if output == "-" and os.isatty(1):
             print_text(body_text(body))

@@ -79,8 +79,11 @@ def run_release(file: Path | None, as_json: bool, request: Mapping[str, Any], ov
         print_next(response)
         return
     if not can_ask or request.get("choice") not in (None, "from-start"):
-        flags = "choose --keep-answers or --send-changed, each for every write that differs"
-        raise CommandError(f"{len(undecided)} not released: {flags} (esb docs M356)", 1)
+        flags = (
+            "A request that has already changed another system would now be different. "
+            "To reuse its old response, add --keep-answers. To send the new request, add --send-changed"
+        )
+        raise CommandError(f"{len(undecided)} not released. {flags} (esb docs M356)", 1)
     previews = _read_previews(file, request["kind"], undecided)
     chosen = _ask_from_start(previews) if request.get("choice") else _ask_changed(previews)
     if not chosen:
@@ -121,7 +124,9 @@ def _ask_changed(previews: Mapping[str, ReleasePreview]) -> dict[str, Any]:
 def _release_outdated(file: Path | None, request: Mapping[str, Any], ids: Sequence[str]) -> Iterator[Released]:
     """Asks whether newer values are overwritten, and releases these items with the choice of the request."""
     if not click.confirm(f"{len(ids)} not released. Send them, and overwrite the newer values?", err=True):
-        raise CommandError(f"{len(ids)} not released: check the target before esb held discard ID --why REASON", 1)
+        raise CommandError(
+            f"{len(ids)} not released. Check the target, then discard them: esb held discard ID --why REASON", 1
+        )
     same = {name: request.get(name) for name in ("kind", "reason", "choice", "writes")}
     for start in range(0, len(ids), IDS_AT_ONCE):
         again = {**same, "ids": ids[start : start + IDS_AT_ONCE], "keep_newer": False}
@@ -139,8 +144,8 @@ def check_setbacks(kind: str, again: Sequence[HeldAgain], outdated: Sequence[str
     states = ["held"] if kind == "held" else sorted({STATE_OF_KIND[item.get("kind", kind)] for item in again})
     texts = [f"{len(again)} {' or '.join(states)} again"] if again else []
     if outdated:
-        advice = "check the target, then discard them or insist with --overwrite"
-        texts.append(f"{len(outdated)} left alone because of a newer value: {advice}")
+        advice = "Check the target. Then discard them, or send them anyway with --overwrite"
+        texts.append(f"{len(outdated)} left alone because of a newer value, which they would overwrite. {advice}")
     if outdated or (again and kind == "held"):
         raise CommandError("; ".join(texts), 1)
     if again:

@@ -114,5 +114,5 @@ def _describe_none(kind: str, names: Sequence[str] | None) -> str:
     if not names or len(names) > 1:
         return result
     if not _WHOLE_ID.match(names[0]):
-        result = f"no item with the ID {names[0]} is {STATE_OF_KIND[kind]}; to get the whole ID for a key"
+        result = f"no item with the ID {names[0]} is {STATE_OF_KIND[kind]}. To get the whole ID for a key"
     return f"{result}: esb messages show {names[0]}"

@@ -93,7 +93,7 @@ async def _run_alone(config: Config, registry: Registry, spec: TestSpec, coverag
         literal = await _run_test(config, registry, harness, spec, coverage=coverage, is_literal=True)
     if not literal.passed:
         return result
-    warning = f"it fails when the targets read its answers; correct answers or expect: {result.failures[0]}"
+    warning = f"it fails when the targets read its answers: {result.failures[0]}. Correct answers or expect"
     return replace(literal, warnings=(*literal.warnings, warning), notes=result.notes)
 
 

@@ -45,7 +45,7 @@ ACCEPTED_ONLY_KEYS: Final = frozenset({"case", "state", "dropped", "parts", "end
 """Keys of `expect` that only an accepted message can fulfil."""
 _BODY_FIELD: Final = re.compile(r"""\bbody(?:\.\??|\[["'])(\w+)""")
 _EXACT_TEXT_HINT: Final = (
-    'format 1 compares a string exactly; to compare by content, save the text and write { file = "NAME" }, '
+    'format 1 compares a string exactly. To compare by content, save the text and write { file = "NAME" }, '
     "or move to esb = 2"
 )
 

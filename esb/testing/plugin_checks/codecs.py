@@ -91,7 +91,7 @@ def _open(trial: Trial) -> Codec:
     try:
         return services.codec(trial.component.name, options)
     except (EsbError, OSError) as error:
-        raise NotTried(f"{describe(error)}; files of the example belong into Sample.files") from error
+        raise NotTried(f"{describe(error)}. Put the files of the example into Sample.files") from error
     except Exception as error:
         raise Stuck(trial.fault(error)) from error
 

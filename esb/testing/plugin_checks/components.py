@@ -109,7 +109,7 @@ def _run_fold(step: Fold, message: Message, now: float) -> Sequence[Message]:
     if not isinstance(key, str) or not isinstance(step.explain(message), str):
         raise TypeError("key and explain must return strings")
     if state is not None and not isinstance(step.on_timeout(state, now), Folded):
-        raise TypeError("over must return Folded")
+        raise TypeError("on_timeout must return Folded")
     step.body([message.body])
     return (message,)
 
@@ -152,7 +152,10 @@ def check_function(name: str, registry: Registry, report: Report) -> None:
                 reason = f"it takes none of the check's arguments: {describe(error)}"
                 continue
             if first != second:
-                raise Violation(f"{first!r:.60}, then {second!r:.60}; a message is processed again after a crash")
+                raise Violation(
+                    f"it returned {first!r:.60}, then {second!r:.60}. "
+                    "A message that is processed again after a crash would get another result"
+                )
             return
         raise NotTried(reason)
 
@@ -206,7 +209,7 @@ def _check_example(trial: Trial) -> None:
         except ConfigError as error:
             seen += [problem.code for problem in error.problems if "no_such_option" in str(problem)]
         if not seen:
-            raise Violation("it was accepted; give the options forbid_unknown_fields=True")
+            raise Violation("it was accepted. Give the options forbid_unknown_fields=True")
 
 
 async def _check_leaks(trial: Trial) -> None:
@@ -226,7 +229,10 @@ def _check_loop(trial: Trial) -> None:
     with trial.report.rule(LOOP):
         holds = [seconds for seconds in trial.observer.holds if seconds > MAX_HOLD_S]
         if len(holds) >= MIN_HOLDS:
-            raise Violation(f"{len(holds)} times, for up to {max(holds):.1f} s; use context.thread, or blocking=True")
+            raise Violation(
+                f"it blocked the loop {len(holds)} times, for up to {max(holds):.1f} s. "
+                "Use context.thread, or blocking=True"
+            )
         if trial.resources is None:
             raise NotTried("it was not opened")
 

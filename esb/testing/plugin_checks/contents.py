@@ -36,7 +36,10 @@ def with_letter(body: bytes, letter: bytes) -> bytes:
 
 def _require_letter(body: bytes, arrived: bytes) -> None:
     if "\ufffd".encode() in arrived or arrived in (body, with_letter(body, b"?")):
-        raise Violation(f"altered: {with_letter(body, _LATIN_1)!r:.60} became {arrived!r:.60}; pass bytes, or refuse")
+        raise Violation(
+            f"altered: {with_letter(body, _LATIN_1)!r:.60} became {arrived!r:.60}. "
+            "Pass the bytes on, or refuse the message"
+        )
 
 
 async def check_source_contents(trial: Trial) -> None:
@@ -94,7 +97,7 @@ async def _try_passed_header(trial: Trial) -> None:
         recorded = delivery.exchange.headers
         has_arrived = any(MARK.encode() in message for message, _ in session.script.seen)
         if not (has_arrived or MARK in recorded.values() or HEADER in recorded.get(LEFT_OUT, "")):
-            raise Violation("the header is neither sent nor named; use HeaderFilter, and record the request")
+            raise Violation("the header is neither sent nor named. Use HeaderFilter, and record the request")
 
 
 def try_bytes_behind_the_end(trial: Trial, codec: Codec) -> None:
@@ -112,4 +115,4 @@ def try_bytes_behind_the_end(trial: Trial, codec: Codec) -> None:
     for rest in (b"more", *filter(None, [trial.sample.other])):
         with suppress(DecodeError):
             if codec.decode(body + rest).tree == alone:
-                raise Violation(f"lost: {rest!r:.60} behind the sample is dropped without a word")
+                raise Violation(f"lost: {rest!r:.60} behind the sample is dropped without an error")

@@ -64,7 +64,10 @@ def _try_missing_files(trial: Trial) -> list[str]:
             <= _count_problems(trial, {key: None} if key in given else {})
             < math.inf
         ):
-            raise Violation(f"the check is silent about {key}; write reach=lambda options: Reach(reads=[...])")
+            raise Violation(
+                f"the check is silent about {key} when its file is missing. "
+                "Write reach=lambda options: Reach(reads=[...])"
+            )
     return list(tried)
 
 
@@ -86,4 +89,4 @@ def _try_locations(trial: Trial) -> str:
 def _try_secret_names(trial: Trial) -> None:
     for key in _options_of_type(trial, str):
         if _SECRET_OPTION.fullmatch(key):
-            raise Violation(f"the option {key} is a plain string; give it the type Secret, and call context.secret")
+            raise Violation(f"the option {key} is a plain string. Give it the type Secret, and call context.secret")

@@ -16,7 +16,7 @@ from msgspec.structs import asdict
 from esb.message.message import Delivery
 from esb.testing.plugin_checks.findings import Violation
 
-_HINT: Final = 'send delivery.id with each attempt, or declare idempotent as "yes" or "no"'
+_HINT: Final = 'Send delivery.id with each attempt, or declare idempotent as "yes" or "no"'
 _FIELDS_WITH_ID: Final = ("id", "message_id", "values")
 
 
@@ -45,11 +45,11 @@ def compare_attempts(delivery_id: str, first: Sequence[bytes], repeat: Sequence[
     if first_ids & repeat_ids:
         return "the peer gets the same id"
     if first_ids and repeat_ids:
-        raise Violation(f"the id {min(first_ids)!r} became {min(repeat_ids)!r}; {_HINT}")
+        raise Violation(f"the id {min(first_ids)!r} became {min(repeat_ids)!r}. {_HINT}")
     if is_read or first_ids or repeat_ids:
         return '"by id" is not confirmed: the id is not in both records of the peer'
     if not any(message in first for message in repeat):
-        raise Violation(f"it never reads the id, and {first[0]!r:.60} became {repeat[0]!r:.60}; {_HINT}")
+        raise Violation(f"it never reads the id, and {first[0]!r:.60} became {repeat[0]!r:.60}. {_HINT}")
     return '"by id" is not confirmed: it never reads the id, so the body must have one'
 
 

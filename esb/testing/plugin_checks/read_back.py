@@ -118,7 +118,7 @@ async def _relay(sender: targets.Session, reader: Trial, *, is_queue: bool) -> t
                 bodies.update(await _send(sender, reader.sample.body))
         troubles = [health.reason for health in session.healths.values() if health.state != "up"]
     if trouble := describe(session.failure) if session.failure else "; ".join(troubles):
-        raise Violation(f"the source cannot read: {trouble}; give its options in [{READ_BACK}], or {READ_BACK} = false")
+        raise Violation(f"the source cannot read: {trouble}. Give its options in [{READ_BACK}], or {READ_BACK} = false")
     raise Violation("lost: the server has confirmed the message, and the source does not get it")
 
 

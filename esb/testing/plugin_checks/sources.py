@@ -133,8 +133,8 @@ async def _try_outage(session: Session, *, is_silent: bool = False) -> None:
         server.freeze()
         try:
             await skip_until(has_noticed, MAX_SILENCE_S)
-            hint = "give its calls a time limit, or its Consumer a lag"
-            await session.expect(has_noticed, f'the peer answers nothing, and the source stays "up"; {hint}')
+            hint = "Give its calls a time limit, or its Consumer a lag"
+            await session.expect(has_noticed, f'the peer answers nothing, and the source stays "up". {hint}')
         finally:
             await server.stop()
     else:
@@ -225,7 +225,10 @@ async def _try_several(trial: Trial, fetches_from: list[SourcePeer]) -> bool:
     bodies: dict[str, bytes] = {}
     for offer in stored:
         if offer.claim is not None and bodies.setdefault(offer.claim, offer.body) != offer.body:
-            raise Violation(f"lost: two different messages have the claim {offer.claim!r}; the second is dropped")
+            raise Violation(
+                f"lost: two different messages have the claim {offer.claim!r} as their source_id or position. "
+                "The second is dropped"
+            )
     messages = {offer.claim or number: offer.body for number, offer in enumerate(stored)}
     sent = [trial.body(number) for number in range(len(session.sendings))]
     for body in set(messages.values()):
@@ -269,7 +272,7 @@ def _compare_ids(session: Session, before: list[Offer], after: list[Offer]) -> s
     if is_reused and not session.accept.may_differ:
         if session.rereads and len(after) > 1:
             raise Violation("it reads messages again, and gives the source_id of one message to another")
-        advice = "" if session.rereads is False else "; for a cluster, let rereads return False"
+        advice = "" if session.rereads is False else ". For a cluster, let rereads return False"
         return f"a new message gets an earlier source_id{advice}"
     repeats = after[:-1]
     if not repeats:
@@ -277,7 +280,7 @@ def _compare_ids(session: Session, before: list[Offer], after: list[Offer]) -> s
     keys = {offer.once for offer in before if offer.once}
     if all(offer.claim in bodies or offer.once in keys for offer in repeats):
         return "a repeat keeps its id"
-    return "a repeat gets a new id; for a cluster, give it the same source_id"
+    return "a repeat gets a new id. For a cluster, give it the same source_id"
 
 
 async def _try_refusal(trial: Trial, error: EsbError) -> str:

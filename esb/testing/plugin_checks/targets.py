@@ -211,7 +211,7 @@ async def check_target(trial: Trial) -> None:
     if trial.request.server:
         await _check_real_server(trial)
     elif trial.sample.target_peer is None:
-        hint = "" if trial.request.connect else "; with a test system in the example, add --connect"
+        hint = "" if trial.request.connect else ". With a test system in the example, add --connect"
         report.skip("nothing is lost or sent twice", NO_PEER + hint)
     else:
         await _check_moves(trial)
@@ -238,7 +238,10 @@ async def _check_real_server(trial: Trial) -> None:
         ):
             raise NotTried(f"the options of the server have no secret:{trial.sample.login}")
         await _try_login(trial)
-    trial.report.skip("nothing is lost or sent twice", "a real server makes no moves; check without --server too")
+    trial.report.skip(
+        "nothing is lost or sent twice",
+        "a real server makes no moves, such as refusing or staying silent. Check without --server too",
+    )
 
 
 async def _check_moves(trial: Trial) -> None:
@@ -391,7 +394,7 @@ async def _try_restart(trial: Trial) -> None:
                 break
             if MAX_DEAD_ATTEMPTS <= attempt <= connections:
                 problem = f"it had {connections} connections, and {attempt} attempts fail"
-                raise Violation(f"{problem}; close the idle ones when one has failed, as ClientPool does")
+                raise Violation(f"{problem}. Close the idle ones when one has failed, as ClientPool does")
         if error is not None:
             raise Violation(f"the peer runs again, but attempt {attempt} ends as {_spell(error)}")
         if not await wait_until(lambda: len(session.script.seen) > before, END_S):

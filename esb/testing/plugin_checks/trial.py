@@ -174,7 +174,7 @@ class Trial:
         if self.component.blocking and self.component.kind == "target" and not await wait_until(task.done, QUIET_S):
             task.cancel()  # nothing can end a blocking wait for the peer, so the bus gives such a delivery up
         if not await wait_until(task.done, END_S):
-            hint = "; give its calls a timeout, and test context.stopping" if self.component.blocking else ""
+            hint = ". Give its calls a timeout, and test context.stopping" if self.component.blocking else ""
             raise Stuck(f"it still runs {END_S:g} s after it was cancelled{hint}", ENDS)
 
     async def _close(self, services: BusServices, task: asyncio.Task[None], stop: Callable[[], object] | None) -> None:

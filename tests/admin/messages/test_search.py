@@ -171,7 +171,7 @@ async def test_a_search_that_runs_out_of_time_says_so(tmp_path: Path, monkeypatc
 async def test_a_search_without_a_hit_says_so(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         await send(bus, "1", "eil.csv")
-    assert "no message found; values in a body" in await command(tmp_path, "messages", "search", "Huber")
+    assert "no message found. To search the values in bodies" in await command(tmp_path, "messages", "search", "Huber")
     assert "no message found\n" in await command(tmp_path, "messages", "search", "--state", "dead")
     assert "no message found" not in await command(tmp_path, "messages", "search", "eil")
 

@@ -134,7 +134,7 @@ def test_a_restore_is_explained_once(tmp_path: Path) -> None:
 def test_an_option_before_the_command_gets_the_right_order(typed: str, right: str) -> None:
     result = CliRunner().invoke(esb, typed.split(), prog_name="esb")
     assert result.exit_code == 2
-    assert result.stderr.endswith(f"options come after the command: {right}\n")
+    assert result.stderr.endswith(f"Options come after the command: {right}\n")
 
 
 def test_a_misspelt_option_of_esb_itself_keeps_its_hint() -> None:

@@ -165,4 +165,4 @@ async def test_all_nodes_forget_their_positions_and_a_missing_one_prevents_the_c
         result = await first.type(*RESET, "--offset", "0")
         assert (result.exit_code, "no reply from node" in result.output) == (1, True), result.output
     result = await first.type(*RESET, "--offset", "0")
-    assert (result.exit_code, "start all nodes" in result.output, read_log(log)["round"]) == (1, True, 1), result.output
+    assert (result.exit_code, "Start all nodes" in result.output, read_log(log)["round"]) == (1, True, 1), result.output

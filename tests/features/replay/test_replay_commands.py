@@ -240,9 +240,9 @@ def test_a_waiting_delivery_goes_out_as_planned_unless_it_is_replanned_r11(shop:
     names = [f"{shop.accepted('orders', json.dumps({'id': order}))}.erp" for order in (31, 32, 33)]
     plan = shop.mend().removeprefix("plan:")
     command = "esb waiting replay erp --through now"
-    output = "3 waiting or parked deliveries for erp keep their earlier plan; to reprocess them"
+    output = "3 waiting or parked deliveries for erp keep their earlier plan. To reprocess them"
     assert f"{output} after esb apply: {command}\n" in shop.call("plan").output
-    assert f"sent with their old content; to update them: {command}\n" in shop.call("apply", plan).output
+    assert f"sent with their old content. To update them: {command}\n" in shop.call("apply", plan).output
     before = shop.json("account")
     shown = shop.json("waiting", "replay", "erp", "--through", "now", "--diff")
     assert [(item["id"], item["details"]) for item in shown["deliveries"]] == [

@@ -89,7 +89,7 @@ async def test_a_plan_and_a_replay_say_whose_messages_they_did_not_look_at(broke
         )
         output = (await one.type("plan")).stdout
         assert "the last message would change" in output
-        assert "! only the messages of this node were checked; for b run esb plan there" in output
+        assert "! only the messages of this node were checked. For b run esb plan there" in output
         await until(lambda: _is_dead(one, sent.id))
         plan = json.loads((await one.type("plan", "--json")).stdout)
         assert plan["others"] == ["b"]

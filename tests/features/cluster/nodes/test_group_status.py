@@ -206,5 +206,8 @@ async def test_a_stopped_node_says_that_it_is_one_of_a_group(broker: Rabbit, tmp
     for command in (("status",), ("waiting",), ("dead", "list")):
         output = await one.type(*command)
         assert output.exit_code == 0, output.output
-        assert "Other nodes of the group: b; run the same command there, or esb run here" in output.stderr
+        assert (
+            "Other nodes of the group: b. To see the data of all nodes, run the same command there, or esb run here"
+            in output.stderr
+        )
     assert json.loads((await one.type("account", "--json")).stdout)["others"] == ["b"]
