@@ -79,9 +79,10 @@ def diff_items(names: Sequence[str], file: Path | None) -> None:
 @_NAMES
 @config_option
 def update(names: Sequence[str], file: Path | None) -> None:
-    """Copy changes from the shared folders; with a NAME copy this one too.
+    """Update the copies of shared files that have changed. With a NAME, also copy that file for the first time.
 
-    A copy with changes of its own is not replaced: delete it first."""
+    A copy that you have changed is not replaced. To replace it, delete it first.
+    """
     shared, items = _read_items(file, names)
     outdated = [item for item in items if item.state == "changed there" or (names and item.state == "not taken")]
     shared.copy_files(outdated)

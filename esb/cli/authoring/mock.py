@@ -53,10 +53,11 @@ def mock(
     count: int | None,
     file: Path | None,
 ) -> None:
-    """Simulate a target on this machine and show every request. Ctrl-C ends it. An HTTP target sends the given
-    responses; a folder of `esb record` has the responses of its target.
+    """Simulate a target on this machine and show every request. Ctrl-C ends it. For an HTTP target, --script sets the
+    responses. With a folder that `esb record` has written for a target, the recorded responses are used.
 
-    With the folder of a route, its messages run through the configuration in memory, and nothing is sent."""
+    With the folder of a route, its messages run through the configuration in memory, and nothing is sent.
+    """
     config, registry = load_config(file)
     if more or (target not in config.targets and Path(target).is_dir()):
         if script or reply:

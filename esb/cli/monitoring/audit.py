@@ -201,7 +201,11 @@ def _is_complete(response: Mapping[str, object]) -> bool:
 
 
 @audit.command(epilog="Example: esb audit verify --save-head head.json; esb audit verify --head head.json")
-@click.option("--head", type=click.Path(path_type=Path), help="Also check against this signed head.")
+@click.option(
+    "--head",
+    type=click.Path(path_type=Path),
+    help="Also check against the signed head that --save-head has written to this file.",
+)
 @click.option(
     "--save-head",
     type=click.Path(path_type=Path),

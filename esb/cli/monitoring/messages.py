@@ -109,7 +109,9 @@ def _shorten_list(text: str) -> str:
 @click.option("--bodies", is_flag=True, help="Look for the words of TEXT in bodies. Needs --route and --since.")
 @click.option("--route", help="Only this route.")
 @click.option("--target", help="Only messages with a delivery to this target.")
-@click.option("--state", help="Only this state, held or parked. With --target it is the state of that delivery.")
+@click.option(
+    "--state", help="Only this state, such as held or parked. With --target it is the state of that delivery."
+)
 @click.option("--since", help="Only messages accepted from this time on, such as 3d.")
 @click.option("--until", help="Only messages accepted before this time.")
 @click.option("--limit", type=int, default=50, help="List at most this many items.")

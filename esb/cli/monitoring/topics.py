@@ -45,8 +45,9 @@ def _print_topics(response: TopicList) -> None:
 @config_option
 @json_option
 def replay_subscription(name: str, since: str, reason: str | None, file: Path | None, as_json: bool) -> None:
-    """Give one subscription the events since a time again. They are new messages of its route, so its targets get them
-    again; a route with `once` recognizes duplicates."""
+    """Send the events since a given time to one subscription again. They become new messages of its route, so its
+    targets get them again. A route with `once` recognizes them as duplicates.
+    """
     request = {"name": name, "since": since, "reason": reason}
     response: EventsReplayed = call_api(file, "POST", "/topics/replay", request)
     events = counted(response["events"], "event")
