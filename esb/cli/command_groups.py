@@ -47,8 +47,8 @@ COMMAND_HINTS: Final = {
     "release": "esb held release ID",
     "replay": "esb held replay for held deliveries, esb messages replay for delivered ones",
     "journal": "esb actions",
-    "log": "journalctl -u esb for the log that esb run prints, or esb tail for new messages",
-    "logs": "journalctl -u esb for the log that esb run prints, or esb tail for new messages",
+    "log": "esb run prints the log: journalctl -u esb. To see new messages, type: esb tail",
+    "logs": "esb run prints the log: journalctl -u esb. To see new messages, type: esb tail",
 }
 """Commands of other tools, and the commands of esb that do the same."""
 _OPTIONS_WITH_VALUE: Final = ("-f", "--file", "--env")
