@@ -1,4 +1,8 @@
-"""Replays: plans stored messages again, and sends the result at a rate. Begin with `job.py`."""
+"""Replays: plans stored messages again, and sends the result at a limited rate.
+
+Begin with `job.py`, then `records.py` and `handlers.py`. `send_again.py` repeats one message, `changed.py` finds
+deliveries with outdated content, and the package `again` implements `--process-again`.
+"""
 
 from __future__ import annotations
 

@@ -64,7 +64,7 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
     async def _read(
         self, visit: Visit, times: Mapping[str, str], limit: int, seconds: float, only: str = ""
     ) -> AgainPreview:
-        """Joins the shares of a preview. `after` stays set when the time runs out."""
+        """Fetches and joins the pages of a preview. `after` stays set if `seconds` run out first."""
         deadline = monotonic() + seconds
         given = {**self.fields, **_read_times(visit, times), "limit": limit, "only": only}
         found = await visit.get(AgainPreview, self.endpoint, **given)
@@ -74,8 +74,10 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
         return found
 
     async def render(self, visit: Visit, *, may_send: bool = True, wrong_since: str = "") -> Section:
-        """The numbers, the form, and the list. Without a typed time the selection begins at `wrong_since`, and earlier
-        messages are only counted."""
+        """Renders the preview: its counts, the form that confirms it, and the list of findings.
+
+        Without a typed time the selection begins at `wrong_since`, and earlier messages are only counted.
+        """
         typed = visit.request.query
         times = {"since": typed.get("since", wrong_since), "until": typed.get("until", "")}
         limit = MAX_LISTED if _sees_all(visit) else MAX_EXAMPLES
@@ -126,8 +128,10 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
         )
 
     async def download(self, visit: Visit) -> web.Response:
-        """A workbook or a CSV file in which every cell stays a text. It never leaves rows out: it asks for a shorter
-        time, or raises BadRequest or Forbidden."""
+        """Returns the findings as a workbook or CSV file in which every cell stays a text.
+
+        It never leaves rows out. Instead it asks for a shorter time, or raises BadRequest or Forbidden.
+        """
         query = visit.request.query
         only = "wrong" if query.get("only") else ""
         found = await self._read(visit, query, MAX_DOWNLOADED, LONG_PREVIEW_S, only)
@@ -178,7 +182,9 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
 
 
 def _lacks_findings(found: AgainPreview) -> bool:
-    """Whether the list is cut. Of the messages that are left out it always has only examples."""
+    """Whether the preview counts more findings than it lists. Left-out messages are ignored, as they are never all
+    listed.
+    """
     counts = (found["different"], found["missing"], found["wrong"], found["withdrawn"], found["outdated"])
     listed = sum(item["kind"] != "left_out" for item in found["findings"])
     return listed < sum(sum(by_target.values()) for by_target in counts)
@@ -212,7 +218,7 @@ def with_refresh(page: web.Response, *, is_running: bool) -> web.Response:
 
 
 def _sees_all(visit: Visit) -> bool:
-    """An editor of a table gets only the first messages of a list."""
+    """Whether the person may see a whole list of findings. An editor of a table gets only its first messages."""
     return visit.principal.sees_routes or visit.principal.sees_payloads
 
 
@@ -225,7 +231,7 @@ def _local_times(visit: Visit, given: Mapping[str, str]) -> dict[str, str]:
 
 
 def _write_sheet(columns: Sequence[str], rows: Sequence[Sequence[str]], wanted: str) -> tuple[bytes, str, str]:
-    """The content, its ending and its media type. It is CSV where no workbook can be written."""
+    """Writes rows as a workbook or as CSV, and returns content, extension and media type. CSV is the fallback."""
     if wanted == "xlsx":
         with suppress(ImportError, EncodeError):
             return bytes(table_writer(".xlsx").write_table("deliveries", columns, rows)), "xlsx", _WORKBOOK
@@ -233,7 +239,7 @@ def _write_sheet(columns: Sequence[str], rows: Sequence[Sequence[str]], wanted: 
 
 
 def _read_selection(visit: Visit) -> AgainSelection:
-    """The message, route, target or notice in the address."""
+    """Reads from the URL which messages to process again: by ID, route, target or notice."""
     given = visit.request.query
     query = {name: given[name] for name in ("route", "target", "group") if given.get(name)}
     fields: dict[str, object] = dict(query)
@@ -247,7 +253,7 @@ def _read_selection(visit: Visit) -> AgainSelection:
 
 
 async def show_preview(visit: Visit) -> web.Response:
-    """After a confirmation, `run` names the replay. The page shows its progress, and then what is left."""
+    """Shows the page "Process again". While the replay `run` is running, it shows its progress instead."""
     selection = _read_selection(visit)
     name = visit.request.query.get("run")
     run = await visit.get(ReplayJson, "/replays/{name}", name=name) if name else None

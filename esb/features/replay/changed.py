@@ -43,7 +43,10 @@ _AS_REPLAY: Final = {"kind": "delivered", "changed": True}
 
 
 class ChangedDelivery(TypedDict):
-    """`fields` names what differs, `details` has the values."""
+    """A delivery that went out with other content than it would have now.
+
+    `fields` names what differs, `details` has the values.
+    """
 
     id: str
     route: str
@@ -55,11 +58,14 @@ class ChangedDelivery(TypedDict):
 
 
 class ChangedList(TypedDict):
-    """`changed` counts the deliveries with other content by target. `elsewhere` would not go to their target now, and
+    """The deliveries that went out with other content than they would have now, and their counts.
+
+    `changed` counts the deliveries with other content by target. `elsewhere` would not go to their target now, and
     `not_compared` cannot be planned again from the beginning. `cut` is the number of stores with older deliveries that
     were left out. `last` is the time of the last changed delivery. `replaced` counts the values that are left out
-    because their target has a newer one, and `unsure` the deliveries that may overwrite one. `warnings` names
-    these, those that would follow a later message of their key, and those whose message lacks a delivery."""
+    because their target has a newer one, and `unsure` the deliveries that may overwrite one. `warnings` names these,
+    those that would follow a later message of their key, and those whose message lacks a delivery.
+    """
 
     changed: dict[TargetName, int]
     elsewhere: int
@@ -99,7 +105,7 @@ async def _select(control: ControlBus, request: Mapping[str, Any], change: Chang
 async def _try_rows(
     control: ControlBus, request: Mapping[str, Any], change: ChangeScope | None, rows: Sequence[int]
 ) -> AsyncIterator[tuple[StoredItem, DeliveryTrial]]:
-    """The trials of `--changed`, the oldest first."""
+    """Plans these deliveries again for `--changed`, and yields each with its result, the oldest first."""
     bus = control.require_bus()
     config = bus.config
     replanner = running_replanner(bus)
@@ -145,7 +151,7 @@ async def _describe(
 
 
 async def find_changed(control: ControlBus, request: ListingChanged, change: ChangeScope | None) -> ChangedList:
-    """Nothing is changed."""
+    """Lists the deliveries that the running configuration would make with other content. Nothing is changed."""
     config = control.config
     limit = parse_limit(request, 100)
     names = FieldNames(running_replanner(control.require_bus()))
@@ -198,6 +204,9 @@ async def list_changed(control: ControlBus, request: ChangedRequest) -> ChangedL
 
 
 async def resend_changed(control: ControlBus, request: ResendChangedRequest) -> ReplayStarted:
-    """Sends them again, as a replay. `last` and `configuration` of the list make sure that no others are sent."""
+    """Starts a replay of the deliveries to a target that would now have other content.
+
+    `last` and `configuration` come from the list of these deliveries, and make sure that no others are sent.
+    """
     await control.check_known("target", request["target"])
     return await resend_found(control, request, None)

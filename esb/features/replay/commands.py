@@ -68,7 +68,10 @@ def stop_replay(name: str, file: Path | None, as_json: bool) -> None:
 
 
 def close_interrupted(file: Path | None, path: str, fields: Mapping[str, object]) -> None:
-    """Starts a replay without items, in place of an interrupted one. Without a bus that stays in the status."""
+    """Clears an interrupted replay from the status, by starting a replay without items in its place.
+
+    Nothing happens if the bus is not running.
+    """
     with suppress(CommandError):
         listed: ReplayList = call_api(file, "GET", "/replays", local=False)
         if any(run.get("unfinished") for run in listed["replays"]):

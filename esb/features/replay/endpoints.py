@@ -24,7 +24,10 @@ def covers_replay(limit: Limit, selection: Fields) -> bool:
 
 
 async def of_replay(limit: Limit, request: Fields) -> Collection[str] | None:
-    """The selection of a new replay; the name of a known one must be that of a replay within the routes."""
+    """Returns the routes that a request for a replay selects, for the check of the caller's rights.
+
+    If the replay exists already, it is refused unless all its routes are the caller's.
+    """
     run = await limit.control.query(records.read_run, request["name"])
     if run is not None and not covers_replay(limit, run.selection):
         raise limit.refuse("every route of this replay")
@@ -32,6 +35,7 @@ async def of_replay(limit: Limit, request: Fields) -> Collection[str] | None:
 
 
 async def in_replays(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Filters a list of replays to those that were limited to the caller's routes."""
     own = {run.name for run in await limit.control.query(records.read_runs) if covers_replay(limit, run.selection)}
     return {"replays": [item for item in response["replays"] if item["name"] in own]}
 

@@ -73,14 +73,19 @@ _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9-]{0,63}")
 
 
 class TrialDetails(TrialJson):
+    """The dry run of one item, with the outputs that it would send."""
+
     sent: bool
     lacks_reply: bool
     outputs: list[OutputJson]
 
 
 class ReplayPreview(WithNext):
-    """`unpaired` counts the items that equal no corrected row or document, and stay held for that. `unsure` counts the
-    items on which `pair_by` decides."""
+    """The dry run of a replay of held items.
+
+    `unpaired` counts the items that equal no corrected row or document, and stay held for that. `unsure` counts the
+    items on which `pair_by` decides.
+    """
 
     selected: int
     not_kept: int
@@ -101,31 +106,40 @@ class ReplayPreview(WithNext):
 
 
 class _Risks(TypedDict, total=False):
-    """`repeats` warns of held items whose rows have arrived already, and `unguarded` of targets where nothing is
-    held back for a newer value."""
+    """The warnings about a replay that only a running bus can give.
+
+    `repeats` warns of held items whose rows have arrived already, and `unguarded` of targets where nothing is held back
+    for a newer value.
+    """
 
     repeats: list[str]
     unguarded: list[str]
 
 
 class ReplayStarted(WithNext, _Risks):
+    """The response to starting a replay: its name, and the number of selected items."""
+
     name: str
     selected: int
     warnings: list[str]
 
 
 class FailedItem(TypedDict):
+    """An item that has failed again in a replay."""
+
     id: str
     reason: str
 
 
 class OpenItem(TypedDict):
+    """An item that a replay has sent, and that had no outcome in time."""
+
     id: str
     target: str
 
 
 class ReplayJson(TypedDict):
-    """A `ReplayRun` in a response."""
+    """The selection and progress of a replay in a response. `ReplayRun` explains the fields."""
 
     name: Identity[str]
     kind: str
@@ -155,10 +169,14 @@ class ReplayJson(TypedDict):
 
 
 class ReplayList(TypedDict):
+    """The response of `GET /replays`."""
+
     replays: list[ReplayJson]
 
 
 class ReplayStopped(WithNext):
+    """The response to stopping a replay. `stopped` is 0 if it had ended before."""
+
     stopped: int
 
 
@@ -312,7 +330,7 @@ def _started_json(run: ReplayRun) -> ReplayStarted:
 
 
 def parse_option(kind: type[U], option: str, text: str) -> U:
-    """A rate or a duration. Raises BadRequest."""
+    """Parses the text of an option as a rate or a duration. Raises BadRequest."""
     try:
         return kind.parse(text)
     except ValueError as error:

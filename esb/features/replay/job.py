@@ -60,8 +60,11 @@ _Stored = Mapping[str, Sequence[Output]]
 
 @asynccontextmanager
 async def open_planning(control: ControlBus, request: Mapping[str, Any]) -> AsyncIterator[Planning]:
-    """The configuration that `through` names: the running one, the one on disk, or one that a plan has applied. Raises
-    BadRequest, PlanOutdated and ConfigUnavailable."""
+    """Opens the configuration with which a replay plans its items, as the request's `through` names it.
+
+    That is the running one, the one on disk, or one that a plan has applied. Raises BadRequest, PlanOutdated and
+    ConfigUnavailable.
+    """
     bus = control.require_bus()
     through = parse_through(request)
     plan = through.removeprefix("plan:")
@@ -104,7 +107,7 @@ class ReplayJob(ABC):
 
     @abstractmethod
     def _open(self) -> AbstractAsyncContextManager[Groups]:
-        """Gives the items, which can be sent for the duration of the block."""
+        """Yields the replay's items in groups, and keeps open what is needed to send them."""
 
     @abstractmethod
     async def _send_batch(self, items: Sequence[Selected]) -> list[str]:
@@ -115,8 +118,10 @@ class ReplayJob(ABC):
         """A note on the items that were left alone; "" without any."""
 
     async def run(self, per_second: float, wait_s: float) -> None:
-        """Returns when the replay has ended and its record says why. No error of a replay ends the bus.
-        `per_second` is the highest rate of this store, and `wait_s` how long a step waits for its outcomes."""
+        """Sends all items, and then records how the replay has ended. No error of a replay ends the bus.
+
+        `per_second` is the highest rate of this store, and `wait_s` how long a step waits for its outcomes.
+        """
         self._wait_s = wait_s
         end = Ended("done")
         try:
@@ -263,7 +268,11 @@ class Resending(ReplayJob):
             yield groups
 
     async def _prepare_filter(self) -> None:
-        """A later message makes way for an earlier one only if it is repeated too. `strict` must know that first."""
+        """Builds the filter that leaves out the deliveries which a later message of their key has overtaken.
+
+        A later message makes way for an earlier one only if it is repeated too. Under `strict` the items are therefore
+        planned ahead, until the set of repeated items is stable.
+        """
         config = self._bus.config
         items = self._items
         looks_ahead = self._planning.command is REPLAY and self._guard and any(map(config.is_strict, config.routes))
@@ -336,7 +345,10 @@ class Resending(ReplayJob):
 
 
 def _group_by_batch(db: sqlite3.Connection, items: Sequence[Selected]) -> Groups:
-    """Each item alone, except for a batch that its target may have: a part would be sent under a new id."""
+    """Groups the items for sending. Each is alone, except for the deliveries of a batch that may have arrived.
+
+    Such a batch stays together, because a part of it would be sent under a new ID.
+    """
     batch_of = read_maybe_sent(db, [item.row for item in items if not item.is_message])
     groups = group_by(items, lambda item: item if item.is_message else batch_of.get(item.row, item))
     return deque(groups.values())
@@ -352,6 +364,8 @@ def _take(groups: Groups, items: int) -> Groups:
 
 
 class TargetHalt(HaltJson):
+    """A target that accepts nothing now, with its name and the reason."""
+
     name: Identity[str]
 
 

@@ -57,7 +57,10 @@ async def show_dry_run(visit: Visit) -> web.Response:
 async def _render_dry_run(
     visit: Visit, selection: HeldSelection, given: Mapping[str, str], refusal: Refused | None = None
 ) -> web.Response:
-    """Each view gives its form a new name, under which the replay starts only once."""
+    """Renders the page "Try again", with the dry run of the selected held items.
+
+    Each view gives its form a new name, under which the replay starts only once.
+    """
     through = given.get("through") or KEEPING_EDITS
     pair_by = given.get("pair_by") or "nothing"
     found = await visit.get(

@@ -156,7 +156,10 @@ def run_replay(
 
 
 def _ask_for_risks(file: Path | None, request: Mapping[str, Any]) -> list[str]:
-    """The warnings about held items that only a running bus has. The start of the replay gives them too."""
+    """Asks the running bus for the warnings about held items that a command cannot compute itself.
+
+    The start of the replay gives them too.
+    """
     if request["kind"] in ("waiting", "delivered"):
         return []
     fields = {name: "1" if value is True else value for name, value in request.items() if value and name != "all"}
@@ -226,7 +229,7 @@ def _check_halts(file: Path | None, selection: set[str]) -> None:
 
 
 def _resume_command(target: TargetStatus) -> str:
-    """The command to run after the cause is fixed. Waiting deliveries need it too, before the target is resumed."""
+    """Returns the command that resumes a halted target. It has `--update` if deliveries are waiting."""
     name = target["name"]
     halt = target["halt"]
     resume = f"esb resume target {name}"
@@ -238,8 +241,11 @@ def _resume_command(target: TargetStatus) -> str:
 def _try_deliveries(
     file: Path | None, request: Mapping[str, Any], through: str
 ) -> tuple[list[DeliveryTrial], int, list[str], list[str], Names]:
-    """The selected deliveries of all stores on this machine, reprocessed, the oldest first; how many are missing
-    because they were not kept; the other nodes of the group; the warnings; and the written names."""
+    """Plans the selected deliveries of all stores on this machine again, without sending them.
+
+    Returns the results, the oldest first, the number of deliveries that were not kept, the other nodes of the group,
+    the warnings, and the written names.
+    """
     from esb.cli.changes.plan import silence_logging
     from esb.cli.changes.running_config import open_planned_config, open_running_config
     from esb.cli.offline_store import read_other_nodes

@@ -46,9 +46,11 @@ class Setback(Struct, frozen=True):
 
 
 class ReplayRun(Struct, frozen=True, kw_only=True):
-    """One replay in one store. Of the `selected` items, `replayed` were sent and `succeeded` of them have arrived;
-    `had` were changed by another action, and `skipped` would not have been sent. `bus_started` identifies the process
-    that runs it."""
+    """The record of one replay in one store, with its selection and progress.
+
+    Of the `selected` items, `replayed` were sent, and `succeeded` of these have arrived. `had` were changed by another
+    action, and `skipped` would not have been sent. `bus_started` identifies the process that runs it.
+    """
 
     name: str
     kind: str
@@ -90,7 +92,7 @@ class ReplayRun(Struct, frozen=True, kw_only=True):
         return "changed" in self.selection or "process_again" in self.selection
 
     def is_interrupted(self, bus_started: float | None) -> bool:
-        """Whether it has ended before it has counted or sent its items, and still owes them."""
+        """Whether the replay has ended early with items left, and no later replay has taken them over."""
         if not self.is_owed or (self.selected and not self.left):
             return False
         if self.phase == "running":
@@ -98,7 +100,7 @@ class ReplayRun(Struct, frozen=True, kw_only=True):
         return self.phase in ("halted", "interrupted") or (self.continues and self.phase != "done")
 
     def covers(self, earlier: ReplayRun) -> bool:
-        """Whether it repeats the earlier replay, or selects more."""
+        """Whether this replay's selection includes that of an earlier replay."""
         if self.kind != earlier.kind and (self.kind != "held" or earlier.kind == "delivered"):
             return False
         if "process_again" in earlier.selection and "process_again" not in self.selection:
@@ -128,7 +130,10 @@ class ReplayRun(Struct, frozen=True, kw_only=True):
 
 
 class Turn(Struct, frozen=True, array_like=True):
-    """The time of an item, and the digests of its keys. Without any it may have all keys."""
+    """The position of a replayed item in the order of its keys: its time, and the digests of its keys.
+
+    Empty `keys` mean that the item may have any key.
+    """
 
     at: float
     keys: frozenset[int]
@@ -248,7 +253,7 @@ def end_run(transaction: Transaction, name: str, phase: Phase, note: str = "") -
 
 
 def stop_run(transaction: Transaction, name: str, act: OperatorAction) -> bool:
-    """Ends a replay for a person, also an interrupted one. False when it has ended before."""
+    """Stops a running or interrupted replay at a person's request. Returns False if it had ended before."""
     run = read_run(transaction.db, name)
     if run is None or not (run.phase == "running" or run.is_interrupted(bus_started=None)):
         return False

@@ -21,11 +21,15 @@ from esb.admin.store.message_queries import HeldKind
 
 
 class PreviewRequest(Held, Limited, Selecting, Withholding, total=False):
+    """A request for the dry run of a replay of held items."""
+
     through: str
     pair_by: PairBy
 
 
 class StartReplayRequest(Named, SelectingAll, Action, KeepingNewer, total=False):
+    """A request to start a replay of held or delivered items."""
+
     kind: Required[Literal[HeldKind, "delivered"]]
     table: str
     through: str
@@ -38,11 +42,15 @@ class StartReplayRequest(Named, SelectingAll, Action, KeepingNewer, total=False)
 
 
 class ListingChanged(Limited, Withholding, KeepingNewer, total=False):
+    """The common fields of requests that list the deliveries with outdated content."""
+
     since: str
     until: str
 
 
 class ResendChanged(Named, Action, KeepingNewer, total=False):
+    """The common fields of requests that start a replay of what a preview has listed."""
+
     since: str
     until: str
     last: str
@@ -52,17 +60,23 @@ class ResendChanged(Named, Action, KeepingNewer, total=False):
 
 
 class ChangedRequest(ListingChanged, total=False):
+    """A request to list the deliveries to a target that would now have other content."""
+
     target: Required[str]
     route: str
     recent: int
 
 
 class ResendChangedRequest(ResendChanged, total=False):
+    """A request to send again the deliveries to a target that would now have other content."""
+
     target: Required[str]
     route: str
 
 
 class ListingAgain(Limited, Continued, Withholding, total=False):
+    """The common fields of requests for a preview of "Process again"."""
+
     since: str
     until: str
     last: str
@@ -70,9 +84,12 @@ class ListingAgain(Limited, Continued, Withholding, total=False):
 
 
 class SelectingMessages(TypedDict, total=False):
-    """`table` is the hash of the configuration that has processed them. Of a part with many rows, `row_key` selects
-    those with this business key. `causes` limits the findings to those of these changes. `declined` names the other
-    causes; without `causes` it leaves out the repeats of `strict` routes at targets that do not overwrite."""
+    """The fields that select the messages to process again.
+
+    `table` is the hash of the configuration that has processed them. Of a part with many rows, `row_key` selects those
+    with this business key. `causes` limits the findings to those of these changes. `declined` names the other causes;
+    without `causes` it leaves out the repeats of `strict` routes at targets that do not overwrite.
+    """
 
     ids: list[str]
     row_key: str
@@ -85,18 +102,24 @@ class SelectingMessages(TypedDict, total=False):
 
 
 class AgainPreviewRequest(ListingAgain, SelectingMessages, total=False):
+    """A request for the preview of "Process again"."""
+
     overwrite: Flag
 
 
 class ProcessAgainRequest(ResendChanged, SelectingMessages, total=False):
+    """A request to start "Process again"."""
+
     wait: str
 
 
 class SendAgainRequest(Action, KeepingNewer, Withholding, total=False):
+    """A request to send one delivery or dropped message again. With `dry` nothing is sent."""
+
     id: Required[str]
     through: str
     dry: bool
 
 
 class StopReplayRequest(Named, Action):
-    pass
+    """A request to stop a replay."""

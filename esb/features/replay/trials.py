@@ -45,6 +45,8 @@ _DOUBT_REMARKS: Final = {
 
 
 class TrialJson(TypedDict):
+    """The result of planning one stored item again. `verdict` is a key of `VERDICT_WORDS`."""
+
     id: str
     route: str
     target: str
@@ -75,7 +77,7 @@ def _select_rows(db: sqlite3.Connection, request: Mapping[str, Any]) -> list[int
 
 
 def count_unstored(db: sqlite3.Connection, request: Mapping[str, Any]) -> int:
-    """The deliveries that a request would select if they had been kept, by whole hours. Raises BadRequest."""
+    """Counts the deliveries that a request would select if they had been kept, by whole hours. Raises BadRequest."""
     selection = parse_selection(request)
     if request["kind"] != "delivered" or selection.ids:
         return 0
@@ -84,7 +86,7 @@ def count_unstored(db: sqlite3.Connection, request: Mapping[str, Any]) -> int:
 
 
 def parse_through(request: Mapping[str, Any]) -> str:
-    """Raises BadRequest."""
+    """Returns a request's `through`, which says with what a replay plans. Raises BadRequest if it is invalid."""
     through: str = request.get("through") or "now"
     if through not in ("now", "sent", KEEPING_EDITS) and not through.startswith("plan:"):
         raise BadRequest(f"--through {through:.60}: write plan:HASH, now or sent")
@@ -120,7 +122,10 @@ def trial_json(item: DeliveryTrial) -> TrialJson:
 
 
 class RepeatFilter:
-    """Serves one request in one store. Its methods return all trials, without the outputs that are left out."""
+    """Marks or leaves out the replayed outputs that would overwrite a newer value, or arrive out of order.
+
+    It serves one request in one store. Its methods return all trials, without the outputs that are left out.
+    """
 
     def __init__(
         self, db: sqlite3.Connection, config: Config, request: Mapping[str, Any], items: Sequence[Selected] = ()
@@ -137,7 +142,10 @@ class RepeatFilter:
         return [trial if self._is_newest_part(db, trial) else trial.marked(mark) for trial in trials]
 
     def _is_newest_part(self, db: sqlite3.Connection, trial: DeliveryTrial) -> bool:
-        """Asks once for all rows of a part, because a question for each would block a commit for seconds."""
+        """Whether no row of a part with several rows has a newer value at its target.
+
+        One query checks all rows, because a query for each would block a commit for seconds.
+        """
         guard = self._later.guard
         if guard is None or len(trial.rows) < 2:
             return False
@@ -148,7 +156,10 @@ class RepeatFilter:
 
 
 def count_marks(trials: Iterable[DeliveryTrial]) -> Counter[str]:
-    """`replaced` counts values, and the others count deliveries. The names are those of `ReplayRun`."""
+    """Counts what is outdated or out of order in these trials, under the field names of `ReplayRun`.
+
+    `replaced` counts values, and the others count deliveries.
+    """
     counts = Counter[str]()
     for trial in trials:
         causes = {row.cause for row in trial.rows if row.kind == "outdated"}
@@ -160,7 +171,7 @@ def count_marks(trials: Iterable[DeliveryTrial]) -> Counter[str]:
 
 
 class Remarks:
-    """Names the first deliveries for each remark, and counts the others."""
+    """Collects the warnings about replayed deliveries. It names the first deliveries for each, and counts the rest."""
 
     def __init__(self, names: Names = NO_NAMES) -> None:
         self._renamed = names

@@ -35,7 +35,10 @@ STALE_S: Final = 30.0
 
 
 class Turns:
-    """The turns of one store's items. An item that was not added never waits."""
+    """Makes the replayed items of one store wait for older items with the same key in other stores.
+
+    An item that was not added never waits.
+    """
 
     def __init__(self, control: ControlBus, name: str) -> None:
         self._control = control
@@ -64,7 +67,7 @@ class Turns:
         await self._save()
 
     async def finish(self, items: Iterable[Selected]) -> None:
-        """Makes way for the items that wait for these ones."""
+        """Marks items as sent, so that the items of other stores that wait for them can go on."""
         finished = [item for item in items if item in self._turns]
         for item in finished:
             del self._turns[item]

@@ -25,7 +25,10 @@ from esb.message.part_names import Names
 
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
-    """The texts have no counts, so that all workers report one problem."""
+    """Returns a problem for the status for each interrupted replay that still has items to send.
+
+    The texts have no counts, so that all workers report the same problem.
+    """
     problems: list[ProblemJson] = []
     for run in await control.query(read_runs):
         if await is_unfinished(control, run):
@@ -68,7 +71,10 @@ def _describe_finishing(db: sqlite3.Connection, run: ReplayRun, redactor: Redact
 
 
 def locate_key(db: sqlite3.Connection, ids: Sequence[str], key: str) -> tuple[str, int] | None:
-    """The first of these messages that has the key, and the position among its keys."""
+    """Returns the ID of the first of these messages that has a business key, and the key's position in it.
+
+    If none has it, the result is None when `key` is one of the IDs, and otherwise ("", 0).
+    """
     spellings = key_spellings(key)
     for uid in ids:
         for position, (_, name, value) in enumerate(_read_keys(db, uid)):
@@ -78,7 +84,7 @@ def locate_key(db: sqlite3.Connection, ids: Sequence[str], key: str) -> tuple[st
 
 
 def read_command(db: sqlite3.Connection, run: ReplayRun, redactor: Redactor, names: Names) -> str:
-    """A key that is not in this store is shown as `KEY`."""
+    """Builds the command line that repeats a replay. A key that is not in this store is shown as `KEY`."""
     selection = {"kind": run.kind, **show_selection(run.selection, names)}
     if "lookup" in selection and "process_again" not in selection:
         times = [word for name in ("since", "until") if name in selection for word in (f"--{name}", selection[name])]

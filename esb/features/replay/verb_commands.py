@@ -46,7 +46,10 @@ def send_again(file: Path | None, name: str, which: Mapping[str, Any], options: 
 
 
 def _choose(config: BusConfig, name: str, route: str | None, target: str | None) -> str:
-    """Ends with 1 when nothing can be sent again, and with 2 when there is a choice."""
+    """Returns the ID of the one delivery or dropped message that an ID or a key names.
+
+    Ends with exit code 1 if nothing can be sent again, and with 2 if there are several candidates.
+    """
     trace: Trace = call_api(config, "GET", "/trace/{id}", {"id": name}, local=False)
     journeys = with_local_times(trace)["journeys"]
     if any(item["id"] == name and target in (None, item["target"]) for one in journeys for item in one["deliveries"]):

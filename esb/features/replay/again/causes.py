@@ -1,6 +1,7 @@
-"""Finds the changes that cause a finding, by planning its message with each configuration that has run since.
+"""Finds the configuration changes that cause a finding, which is a delivery that would now be different.
 
-A preview or a run is then limited to the causes that an operator has chosen.
+The message is planned with each configuration that has run since it came. A preview or a run is then limited to the
+causes that an operator has chosen.
 """
 
 from __future__ import annotations
@@ -49,7 +50,10 @@ Span = tuple[int, int]
 
 
 class CausingChange(Struct, frozen=True):
-    """All workers and nodes give a change the same `name`. The `details` may be about any route."""
+    """A change of the configuration, or a group of changes, that makes a delivery different.
+
+    All workers and nodes give a change the same `name`. The `details` may be about any route.
+    """
 
     name: str
     at: float
@@ -70,10 +74,11 @@ class _Version(Struct, frozen=True):
 
 
 class _Case(Struct, frozen=True):
-    """The findings of one message or row, which came after the change at `start`.
+    """The findings of one message or row, while their causes are traced. It came after the change at `start`.
 
     For the `id` of each `traced` finding and for each configuration, `traces` gets the values that differ from the
-    stored ones."""
+    stored ones.
+    """
 
     family: Family
     head: Member
@@ -92,6 +97,7 @@ class _KnownCauses(Struct, frozen=True):
 
 @asynccontextmanager
 async def open_choice(control: ControlBus, request: Mapping[str, Any]) -> AsyncIterator[Choice]:
+    """Yields the `Choice` for a request, with the store's history of changes. Closes its configurations at the end."""
     changes = await control.query(read_history, MAX_CHANGES)
     changes = [item for item in reversed(changes) if item.plan.before != item.plan.after]
     async with AsyncExitStack() as stack:
@@ -99,7 +105,10 @@ async def open_choice(control: ControlBus, request: Mapping[str, Any]) -> AsyncI
 
 
 class History:
-    """The `changes` of one store, the oldest first. A configuration is opened when a finding needs it."""
+    """Traces findings back through the `changes` of one store's configuration, which are ordered oldest first.
+
+    A configuration is opened only when a finding needs it.
+    """
 
     def __init__(self, control: ControlBus, changes: Sequence[RecordedChange], stack: AsyncExitStack) -> None:
         self._control = control
@@ -123,7 +132,10 @@ class History:
         return _Case(family=family, head=head, found=found, start=start, traced=traced)
 
     async def trace(self, cases: Sequence[_Case]) -> None:
-        """Fills the `traces`. All cases pass one configuration before the next is loaded."""
+        """Plans the cases with each earlier configuration, and records the differences in their `traces`.
+
+        All cases pass one configuration before the next is loaded.
+        """
         for at in self._tried:
             concerned = [case for case in cases if case.traced and at >= case.start]
             if concerned:
@@ -157,7 +169,7 @@ class History:
                 await version.stack.aclose()
 
     async def _load(self, at: int) -> _Version | None:
-        """The configuration after a change. It stays open if there is room."""
+        """Loads the configuration after a change, or returns None if that fails. It is cached if there is room."""
         if at < 0 or at in self._versions:
             return self._versions.get(at)
         version = await self._read_version(self._changes[at].plan.after)
@@ -224,7 +236,10 @@ def _list_parts(old: _Version, new: _Version) -> str:
 
 
 def _choose_versions(changes: Sequence[RecordedChange]) -> list[int]:
-    """A lookup may be read every minute, so the positions beside other changes come first."""
+    """Chooses the positions in the history whose configurations are tried, at most `MAX_VERSIONS`.
+
+    A lookup may be read every minute, so the positions beside other changes are preferred.
+    """
     beside_edits = []
     between_lookups = []
     for at, (change, following) in enumerate(pairwise(changes)):
@@ -274,7 +289,10 @@ def _compare(sides: Pairing, sent: Sent, wanted: Wanted) -> dict[str, Any]:
 
 
 def _find_spans(trace: Mapping[int, Mapping[str, Any]], start: int) -> list[Span]:
-    """Follows each value back until it equals the stored one. So a mistake and its undoing are no causes."""
+    """Returns the spans of the history in which the values that differ now were changed.
+
+    Each value is followed back until it equals the stored one. So a mistake and its undoing are no causes.
+    """
     steps: list[tuple[int, Mapping[str, Any]]] = [(start, {}), *trace.items()]
     paths = set(steps[-1][1])
     spans = []
@@ -286,7 +304,7 @@ def _find_spans(trace: Mapping[int, Mapping[str, Any]], start: int) -> list[Span
 
 
 class Choice:
-    """The `causes` and `declined` of one request."""
+    """Finds the causes of findings, and limits the findings by the `causes` and `declined` of one request."""
 
     def __init__(self, history: History, config: Config, request: Mapping[str, Any]) -> None:
         self._history = history
@@ -299,7 +317,7 @@ class Choice:
         """Whether `explain` takes much time for a batch, however small that is."""
 
     async def explain(self, batch: Sequence[Compared]) -> list[list[Explained]]:
-        """For each family, each finding with its causes."""
+        """Returns a list for each message family of a batch, with each finding and its causes."""
         cases_by_family = list(map(self._list_cases, batch))
         await self._history.trace([case for cases in cases_by_family for case in cases])
         return [await self._explain_cases(cases) for cases in cases_by_family]
@@ -328,7 +346,10 @@ class Choice:
         return self.is_repeat(item) and any(map(self._config.is_strict, item.routes))
 
     async def narrow(self, batch: Sequence[Compared]) -> list[Compared]:
-        """The findings that are chosen. A run asks twice for a message: to count it, and just before it is sent."""
+        """Reduces a batch to the findings whose causes the request has chosen.
+
+        The causes are cached, because a run asks twice for a message: to count it, and just before it is sent.
+        """
         explained = await self._explain_once(batch) if self._chosen else without_causes(batch)
         return [
             Compared(one.family, [item for item, causes in found if self.includes(item, causes)])
@@ -354,7 +375,7 @@ class Choice:
 
 
 def _fingerprint_of(compared: Compared) -> bytes:
-    """Changes with the stored messages and deliveries of a family, and with its findings."""
+    """Returns a hash of a family's stored messages, deliveries and findings, which validates cached causes."""
     findings = [(item.member.message.uid, item.kind, item.target, item.cause) for item in compared.differences]
     digest = hashlib.sha256(ascii((compared.family.version, findings)).encode())
     for item in compared.differences:
@@ -367,7 +388,10 @@ def without_causes(batch: Sequence[Compared]) -> list[list[Explained]]:
 
 
 def _join_moves(found: list[Explained]) -> list[Explained]:
-    """Only a message that gets another delivery may lose one, and the bus plans a message for all its targets."""
+    """Gives the missing and withdrawn deliveries of one message the same causes, so that they are chosen together.
+
+    Only a message that gets another delivery may lose one, and the bus plans a message for all its targets.
+    """
     starts = [item.wanted.start for item, _ in found if item.wanted and item.wanted.start]
     if not any(start.is_planned_later for start in starts) and all(item.kind != "withdrawn" for item, _ in found):
         return found

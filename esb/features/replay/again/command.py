@@ -48,7 +48,10 @@ MAX_KEYED: Final = 150
 def run_again(
     file: Path | None, which: Mapping[str, Any], options: ReplayOptions, as_json: bool, command: str, wrong: Path | None
 ) -> None:
-    """`which` may have an ID or a key as `name`. Ends with 1 unless the run has sent all that it should."""
+    """Runs `--process-again`: prints the preview, asks for confirmation, sends, and follows the replay.
+
+    `which` may have an ID or a key as `name`. Ends with exit code 1 unless the run has sent all that it should.
+    """
     config, _ = find_bus(file)
     selection = _read_selection(config, which)
     fields = {**selection, "overwrite": "1" if options.overwrite else None, "causes": list(options.causes)}
@@ -104,7 +107,7 @@ def _ask_for_causes(choices: Sequence[CauseJson]) -> list[str]:
 
 
 def _read_selection(config: BusConfig, which: Mapping[str, Any]) -> dict[str, Any]:
-    """A `name` selects the messages with this business key, or else with this id."""
+    """Turns the options into request fields. A `name` selects the messages with this business key, or this ID."""
     selection = dict(read_typed_times({key: value for key, value in which.items() if value}, config))
     name = selection.pop("name", None)
     if name is None:
@@ -132,7 +135,10 @@ def _read_preview(config: BusConfig, fields: Mapping[str, Any], limit: int | Non
 def _send(
     config: BusConfig, selection: Mapping[str, Any], preview: AgainPreview, options: ReplayOptions
 ) -> ReplayJson | None:
-    """None if there is nothing to send. A run then still starts if it can take the place of an interrupted one."""
+    """Starts the replay of a preview after confirmation, and returns its final state, or None if nothing is to send.
+
+    With nothing to send, a run still starts if it can take the place of an interrupted one.
+    """
     for halt in preview["halts"]:
         raise CommandError(f"{halt['name']} accepts nothing now, {printable(halt['why'])}: nothing was sent", 1)
     if not preview["ready"]:

@@ -1,4 +1,4 @@
-"""The preview and the start. Each worker and node processes the messages of its own store."""
+"""The endpoints that preview and start "Process again". Each worker and node processes its own store's messages."""
 
 from __future__ import annotations
 
@@ -52,9 +52,12 @@ async def preview_again(control: ControlBus, request: AgainPreviewRequest) -> Ag
 
 
 async def process_again(control: ControlBus, request: ProcessAgainRequest) -> ReplayStarted:
-    """Sends what is different or missing, as a replay. `last` and `configuration` of the preview make sure that
-    nothing else is sent. `selected` counts the messages to compare, and the replay's own those to send.
-    With several causes, `strict` repeats a message only with `causes`, or with the preview's `ready` as `total`."""
+    """Starts a replay that sends the deliveries which would now be different or are missing.
+
+    `last` and `configuration` of the preview make sure that nothing else is sent. `selected` in the response counts the
+    messages to compare, and `selected` of the replay counts those to send. With several causes, `strict` repeats a
+    message only with `causes`, or with the preview's `ready` as `total`.
+    """
     await _check_selection(control, request)
     if not any(request.get(name) for name in ("ids", *SELECTION_OPTIONS)):
         raise BadRequest("select messages: by an ID, a route, a target or a time")
@@ -66,7 +69,10 @@ async def process_again(control: ControlBus, request: ProcessAgainRequest) -> Re
 
 
 async def _find_open_choices(control: ControlBus, request: Mapping[str, Any]) -> list[CauseJson]:
-    """The causes among which the caller has not chosen. A store may see only one of them, so all are asked."""
+    """Returns the causes among which the caller would have to choose under `strict`, but has not.
+
+    One store may see only one of the causes, so all stores are asked.
+    """
     has_chosen = any(request.get(name) for name in ("ids", "causes", "declined", "total"))
     if has_chosen or not any(map(control.config.is_strict, control.config.routes)):
         return []
@@ -86,7 +92,10 @@ async def _check_selection(control: ControlBus, request: Mapping[str, Any]) -> N
 
 
 async def start_again(control: ControlBus, request: ResendChanged, open_change: OpenChange) -> ReplayStarted:
-    """Starts the run, which keeps the change open. Raises BadRequest and PlanOutdated."""
+    """Starts the job that processes messages again. Raises BadRequest and PlanOutdated.
+
+    `open_change` opens the table change that limits the run, if there is one. The job keeps it open while it runs.
+    """
     last = request.get("last") or format_time(control.require_bus().clock.now())
     fields: Any = {**request, "kind": "delivered", "process_again": True, "last": last, "total": None}
     async with open_change() as change:
@@ -101,7 +110,7 @@ async def start_again(control: ControlBus, request: ResendChanged, open_change: 
 
 
 async def find_differences(control: ControlBus, request: ListingAgain, change: ChangeScope | None) -> AgainPreview:
-    """One share of the preview."""
+    """Compares the next stored messages with the running configuration, and returns one page of the preview."""
     search = Search(control, request, change)
     tally = _Tally(control, search, request)
     cursor = parse_cursor(request, control.access.node)
@@ -124,7 +133,7 @@ async def find_differences(control: ControlBus, request: ListingAgain, change: C
 
 
 async def _read_declined(control: ControlBus, request: Mapping[str, Any]) -> set[str]:
-    """The causes that earlier runs have left out. A narrower selection is a new choice."""
+    """Returns the causes that earlier runs have left out. Runs with a wider selection are ignored."""
     options = {name for name in SELECTION_OPTIONS if request.get(name)}
     selections = [run.selection for run in await control.query(read_runs)]
     return {name for earlier in selections if options <= earlier.keys() for name in earlier.get("declined", ())}

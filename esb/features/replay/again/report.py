@@ -24,7 +24,10 @@ KIND_WORDS: Final[Mapping[Kind, str]] = {
 
 
 class Finding(TypedDict):
-    """`id` names a delivery, or else the message. `row` is a position in a file. Only `details` has values."""
+    """One delivery that would now be different, is missing, went to a wrong target, or is left out.
+
+    `id` names the delivery, or else its message. `row` is a position in a file. Only `details` has values.
+    """
 
     id: str
     message: str
@@ -40,8 +43,11 @@ class Finding(TypedDict):
 
 
 class CauseJson(TypedDict):
-    """A change with its findings by kind and target. `repeats` counts those that a target which does not overwrite
-    would get a second time, and `shared` those that have another cause too. An earlier run may have `declined` it."""
+    """A change of the configuration, with the number of findings that it causes by kind and target.
+
+    `repeats` counts the findings that a target which does not overwrite would get a second time, and `shared` those
+    that have another cause too. An earlier run may have `declined` the change.
+    """
 
     name: Identity[str]
     at: Latest[str]
@@ -54,15 +60,19 @@ class CauseJson(TypedDict):
 
 
 class Halt(TypedDict):
+    """A target that accepts nothing now, with the reason."""
+
     name: Identity[str]
     why: str
 
 
 class AgainPreview(TypedDict):
-    """`compared` counts messages, and `ready` those that a confirmation changes. The findings are counted by target,
-    and `left_out` by reason. `overtaken` counts the different and missing ones that follow a later message of their
-    key. While `after` is set, more messages follow. `causes` and their `examples` include those that are not
-    chosen."""
+    """The preview of "Process again": what would be sent, withdrawn or left out.
+
+    `compared` counts messages, and `ready` those that a confirmation changes. The findings are counted by target, and
+    `left_out` by reason. `overtaken` counts the different and missing ones that follow a later message of their key.
+    While `after` is set, more messages follow. `causes` and their `examples` include those that are not chosen.
+    """
 
     compared: int
     ready: int
@@ -92,7 +102,7 @@ def list_choices(preview: AgainPreview) -> list[CauseJson]:
 
 
 def _explains_all(preview: AgainPreview, cause: CauseJson) -> bool:
-    """Whether choosing it would send everything, as each attempt at one correction does."""
+    """Whether a cause accounts for all different and missing deliveries, so that choosing it sends everything."""
     counts = cause["counts"]
     return counts.get("different", {}) == preview["different"] and counts.get("missing", {}) == preview["missing"]
 

@@ -32,7 +32,7 @@ LARGE_BATCH_ITEMS: Final = 500
 
 
 class Search:
-    """One selection and the running configuration."""
+    """Compares the stored messages that a request selects with what the running configuration makes of them."""
 
     def __init__(self, control: ControlBus, request: Mapping[str, Any], change: ChangeScope | None) -> None:
         bus = control.require_bus()
@@ -68,7 +68,10 @@ class Search:
     async def scan(
         self, after: int = 0, *, in_large_batches: bool = False
     ) -> AsyncIterator[tuple[list[Compared], int]]:
-        """Yields the selected messages behind a row in batches, each with its last row."""
+        """Compares the selected messages after the row `after`.
+
+        Yields the results in batches, each with its last row.
+        """
         while True:
             rows = await self._control.query(select_heads, self._heads, self._table, after, SELECTED_ROWS)
             if not rows:
@@ -80,7 +83,7 @@ class Search:
     async def compare(
         self, rows: Sequence[int], *, in_large_batches: bool = False
     ) -> AsyncIterator[tuple[list[Compared], int]]:
-        """As `scan`, for these heads."""
+        """Compares the messages with these row IDs. Yields the results in batches, each with its last row."""
         most = LARGE_BATCH_ITEMS if in_large_batches else BATCH_ITEMS
         while rows:
             families, count = await self._control.query(read_families, rows[:most], self.config)
@@ -90,7 +93,7 @@ class Search:
             rows = rows[count:]
 
     async def _leave_out_resent(self, compared: list[Compared]) -> list[Compared]:
-        """A held file whose correction has arrived is not missing."""
+        """Marks the findings of held files whose corrected version has arrived, since those are not missing."""
         held = {item.member.message.row for one in compared for item in one.differences if item.member.is_held}
         if not held:
             return compared
@@ -121,7 +124,7 @@ class Search:
         return Compared(family, [item for item in keep_parts_held(found) if is_selected(item, self.rules.selection)])
 
     def _select_rows(self, family: Family) -> list[Member]:
-        """A key that no row has belongs to the whole file."""
+        """Returns the rows of a message that have the requested key, or all rows if none has it."""
         rows = divide_head(family)
         return [row for row in rows if self._row_keys and self._has_key(row)] or rows
 

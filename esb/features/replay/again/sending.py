@@ -44,6 +44,8 @@ OpenChange = Callable[[], AbstractAsyncContextManager[ChangeScope | None]]
 
 
 class _Prepared(Struct, frozen=True):
+    """A compared message with its repairs, whose bodies are stored and ready to commit."""
+
     compared: Compared
     repairs: Sequence[Repair]
 
@@ -57,13 +59,16 @@ class _Prepared(Struct, frozen=True):
 
 
 def list_targets(batch: Sequence[Compared]) -> set[str]:
-    """The targets whose outcomes a run waits for. A delivery that waits already only gets other content."""
+    """Returns the targets that get a new delivery, whose outcomes the run waits for.
+
+    A delivery that waits already only gets other content, and does not count.
+    """
     sent = [item for one in batch for item in one.differences if item.is_sent]
     return {item.target for item in sent if item.sent is None or item.sent.state != "due"}
 
 
 class ProcessingAgain(ReplayJob):
-    """Its items are messages."""
+    """The replay job of "Process again": compares each selected message, and commits its repairs."""
 
     def __init__(self, control: ControlBus, request: Mapping[str, Any], open_change: OpenChange) -> None:
         super().__init__(control, request)
@@ -74,7 +79,10 @@ class ProcessingAgain(ReplayJob):
 
     @asynccontextmanager
     async def _open(self) -> AsyncIterator[Groups]:
-        """Finds the messages first, so that the progress has a total. Only their rows stay in memory."""
+        """Yields the messages that need a repair.
+
+        All are found first, so that the progress has a total. Only their row IDs stay in memory.
+        """
         async with self._open_change() as change, open_choice(self._control, self._request) as self._choice:
             self._search = Search(self._control, self._request, change)
             groups: Groups = deque()
@@ -144,7 +152,10 @@ class ProcessingAgain(ReplayJob):
     def _repair(
         self, group: Sequence[_Prepared], busy: set[int], transaction: Transaction, act: OperatorAction
     ) -> list[str]:
-        """Returns the ids to wait for by message, and notes the messages whose repairs came too late."""
+        """Applies the repairs of messages in a transaction, and returns the IDs to wait for, by message.
+
+        A message that has changed since its comparison is skipped, and noted as missed.
+        """
         sent = []
         for one in group:
             if not self._is_current(transaction.db, one.compared):
@@ -161,7 +172,7 @@ class ProcessingAgain(ReplayJob):
         return sent
 
     def _park(self, transaction: Transaction, prepared: _Prepared, busy: set[int], act: OperatorAction) -> None:
-        """Parks the waiting deliveries whose rows have no partner."""
+        """Parks the waiting deliveries whose rows cannot be paired with a row of the newly planned message."""
         for item in prepared.parked:
             if item.sent and item.sent.delivery.row not in busy:
                 spec = self._search.config.targets.get(item.target)
