@@ -9,6 +9,7 @@ from typing import Annotated, Any, NotRequired, Protocol, TypedDict
 
 from esb.admin.api.merge_rules import Earliest, Identity, Latest, Listed
 from esb.admin.api.name_fields import GroupName, PartName, TargetName
+from esb.admin.held.titles import make_title
 from esb.admin.plain_values import BodyJson as BodyJson
 from esb.admin.plain_values import body_bytes as body_bytes
 from esb.admin.plain_values import format_time as format_time
@@ -143,6 +144,10 @@ class ProblemJson(TypedDict):
     command: NotRequired[str]
     commands: NotRequired[list[str]]
     """The commands that the reason of a notice advises."""
+    summary: NotRequired[str]
+    """The reason without the advice that has commands."""
+    position_key: NotRequired[str]
+    """The key of the source's position, if only a reset of it ends the problem."""
     paused: NotRequired[bool]
     """A source is down only because its route is paused."""
     cause: NotRequired[str]
@@ -164,6 +169,7 @@ class InformationJson(TypedDict):
     reason: Identity[str]
     command: str
     commands: NotRequired[list[str]]
+    summary: NotRequired[str]
 
 
 class Contacts(TypedDict):
@@ -200,6 +206,7 @@ class GroupJson(Contacts, HoldJson):
     last: Latest[str]
     example: str
     rule: str
+    title: NotRequired[str]  # an older node gives none
     answer: NotRequired[str]
     kind: NotRequired[Identity[str]]
     outdated: NotRequired[int]  # an older node gives none
@@ -220,6 +227,7 @@ class HeldItemJson(Contacts, HoldJson):
     size: int
     group: GroupName
     answer: NotRequired[str]
+    title: NotRequired[str]
     rows: NotRequired[str]  # an older node gives none
     outdated: NotRequired[bool]
 
@@ -287,6 +295,7 @@ def group_json(item: dead_letter_queries.DeadLetterGroup, redactor: TextRedactor
         "last": format_time(item.last),
         "example": item.example,
         "rule": item.rule,
+        "title": make_title(item.fault, item.reason, redactor.redact_text),
         "outdated": item.outdated,
     }
 

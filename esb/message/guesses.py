@@ -111,6 +111,36 @@ LISTENER: Final[ContextVar[Listener | None]] = ContextVar("guess_listener", defa
 """Takes all guesses in place of the running bus."""
 
 
+class GuessExample(Struct, frozen=True):
+    """A guess in words for an operator. Unlike its `meaning`, the `text` has a `value` of the message. It is never
+    stored or logged."""
+
+    meaning: str
+    value: str
+    text: str
+
+
+_EXAMPLES: Final[ContextVar[list[GuessExample] | None]] = ContextVar("guess_examples", default=None)
+
+
+@contextmanager
+def collecting_examples() -> Iterator[list[GuessExample]]:
+    """Gives a list that receives the examples of all guesses that are made within the block."""
+    examples: list[GuessExample] = []
+    token = _EXAMPLES.set(examples)
+    try:
+        yield examples
+    finally:
+        _EXAMPLES.reset(token)
+
+
+def note_example(example: GuessExample) -> None:
+    """Passes on the example of a guess, if a held item is being shown."""
+    examples = _EXAMPLES.get()
+    if examples is not None:
+        examples.append(example)
+
+
 def note_guess(
     meaning: str,
     remedy: str,

@@ -126,7 +126,8 @@ def test_a_dead_delivery_is_shown_with_all_that_is_known_of_it(shop: Shop) -> No
     text = shop.call("dead", "show", name)
     for words in (
         '{"total": 2}', '{"total":4}', "step: deliver, class: permanent, D471 at target.strict", shown["table"][:12],
-        "  1. ", f"next: correct it: esb held edit {name} FILE; or fix the configuration, then esb held replay",
+        "  1. ",
+        f"next: correct it: esb held edit {name} FILE; or fix the configuration, then try again: esb held replay",
     ):  # fmt: skip
         assert words in text.output
     preview = shlex.split(shown["next"].split(";")[1].partition("esb ")[2])

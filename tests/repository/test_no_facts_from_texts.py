@@ -35,9 +35,10 @@ EXCEPTIONS = {
         _check_time_limits check_match _describe _findings _name_error resolve Acknowledgement.quoted_reason shorten""",
     "the same words are not shown twice": """_is_repeated _halt_line list_other_titles _is_cause_of format_rejected
         Scanner._decode message.html supersede_failures read_failed_calls _with_line with_place
-        _ListWriter._read_bodies""",
+        _ListWriter._read_bodies _print_dead_letter""",
     "adapters report their health as text, and one outage is shown once": "_is_unreachable _root_cause",
-    "a code or a stored notice decides on a button, and the text only completes it": "_of_code with_source_notices",
+    "a stored notice decides on a button, and the text only completes it": "with_source_notices",
+    "a title quotes only what its redacted reason shows": "make_title find_example _describe_doubt",
     "the words of a target are found for lists and notifications": "has_words cause_mark",
     "the value is `KIND NAME` or `KIND: TEXT`, and the bus writes the kind": """_MENDED erase_from_journal
         audit.html merge_findings format_syslog failed_reply_for count_repairs""",

@@ -66,7 +66,7 @@ CAUSES = {
     "`==` or `in`": ["two different strings are equal"],
     "a lookup has no row": ["a string finds the row"],
     "a decision table": ["a string matches the cell"],
-    "the string `1067`": ["a range of codes of another length"],
+    "the string `1067`": ["a different number of digits"],
     "a number meets a column": ["a number has no leading zeros"],
     "CSV with `decimal`": ["such as +1.25"],
     "a date of the source": ["a date without a declared type"],

@@ -177,6 +177,7 @@ async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
             item["answer"] = answers[row.id]
         if row.id in answers:
             item = {**item, **await details_reader(control).read_hold(row.id, outdated.get(row.id))}
+            item["title"] = await details_reader(control).read_title(row.id, redactor)
         if row.id in outdated:
             item["warning"] = outdated[row.id].warning
         response["deliveries" if row.kind == "delivery" else "messages"].append(item)

@@ -15,6 +15,7 @@ from esb.admin.held.actions import Circumstances, advise, list_actions, name_hol
 from esb.admin.held.release_preview import ReleasePreview
 from esb.admin.held.row_editing import CsvForm
 from esb.admin.held.shown_responses import ResponseJson, read_responses
+from esb.admin.held.titles import HeldFault, find_example, make_title
 from esb.admin.messages.next_steps import HeldFacts, error_class_of, held_next_step
 from esb.admin.serializers import (
     AttemptJson,
@@ -39,9 +40,11 @@ from esb.config.specs.routes import RouteSpec
 from esb.engine.routing.plan_context import decode_decisions
 from esb.engine.staged.bad_parts import TooManyBadParts
 from esb.engine.store.outbox.newer_values import Outdated
+from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.records import file_name
 from esb.errors import BodyDamaged
 from esb.message.delivery_marks import planned_values
+from esb.message.guesses import collecting_examples
 
 PREVIEW_BYTES = 4000
 """Bytes of a body that are shown unless the whole body is requested."""
@@ -133,18 +136,22 @@ class DeadLetterDetails(Struct, frozen=True):
         record = await self.access.query(dead_letter_queries.read_details, item.id)
         assert record is not None, item.id
         edit = None if record.edited is None else await self._read_last_edit(item)
-        content = await self._read_versions(record, edit)
+        with collecting_examples() as examples:
+            content = await self._read_versions(record, edit)
         redactor = (await redactor.with_stored(self.access, record.journey, content.original)).with_body(content.edited)
         responses = await self.access.query(read_responses, record, self.config.routes.get(item.route))
         if responses.answers:  # a step may give a value of a response the name of a hidden field
             redactor = responses.teach(redactor).with_body(content.failing)
         if responses.repeat_login:
             content = replace(content, failing=None)
+        versions = await _redact_versions(content, record, cut, redactor)
+        example = find_example(examples, record.letter.reason, _pair_bodies(content, versions))
         return {
             **dead_letter_json(record.letter, redactor),
             **self._describe_failure(record, redactor),
-            **await _redact_versions(content, record, cut, redactor),
+            **versions,
             **_describe_edit(edit),
+            "title": example or _make_title(record, redactor),
             "is_edit_untried": edit is not None and edit.at > _last_failure_time(record),
             "encoding": self.named_encoding(item.route, item.target),
             "csv": None if item.target else self.csv_form(item.route),
@@ -168,6 +175,11 @@ class DeadLetterDetails(Struct, frozen=True):
             "advised": advise(hold["hold"], facts) or "",
             "is_reconfigured": record.journey.config_hash != self.config.stable_hash,
         }
+
+    async def read_title(self, name: str, redactor: Redactor) -> str:
+        """Returns the title of an item for an operator; "" if the item does not exist."""
+        record = await self.access.query(dead_letter_queries.read_details, name)
+        return "" if record is None else _make_title(record, redactor)
 
     async def read_answer(self, name: str, redactor: Redactor) -> str:
         """The beginning of the target's last response to a delivery, on one line; "" when there was none."""
@@ -256,6 +268,21 @@ class DeadLetterDetails(Struct, frozen=True):
             "history": [attempt_json(item, redactor) for item in record.attempts or record.call_attempts],
             "failed_calls": list(record.failed_calls),
         }
+
+
+def _make_title(record: DeadLetterRecord, redactor: Redactor) -> str:
+    letter = record.letter
+    if letter.kind == "delivery":
+        fault = HeldFault.of_delivery(letter.cause, letter.state, record.kind, maybe_sent=record.maybe_sent)
+    else:
+        fault = HeldFault.of_message(letter.cause, unpack_values(record.journey.trace or None))
+    return make_title(fault, letter.reason, redactor.redact_text)
+
+
+def _pair_bodies(content: BodyVersions, shown: VersionsJson) -> list[tuple[bytes, str]]:
+    """Returns the received and the edited body, each with the text that the reader gets of it."""
+    pairs = ((content.original, shown["original"]), (content.edited, shown["edited"]))
+    return [(data, body.get("text", "")) for data, body in pairs if data is not None and body is not None]
 
 
 def _describe_hold(record: DeadLetterRecord, outdated: Outdated | None, route: RouteSpec | None) -> HoldJson:

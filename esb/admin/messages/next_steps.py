@@ -47,19 +47,19 @@ _REMEDIES = {
 }
 """The step before another try, by the hold or by the error class."""
 _INTRODUCTIONS = {
-    ("send-anyway", "changed-write"): "choose between the old and the changed requests (esb docs M356):",
+    ("send-anyway", "changed-write"): "send it anyway, with the old or the changed requests (esb docs M356):",
     ("send-anyway", "conflict"): "if the target needs both messages, send it anyway:",
-    ("send-anyway", "order-unknown"): "if the target has no newer value:",
-    ("send-anyway", "outdated"): "if the target has no newer value:",
-    ("send-anyway", "replaced"): "to overwrite the newer value:",
-    ("send-anyway", "seems-corrected"): "compare it with the other file; if its rows have not arrived:",
-    ("send-anyway", "unconfirmed"): "to delete the rows that the list lacks:",
-    ("send-anyway", "unknown-outcome"): "if {target} has not received it:",
-    ("discard", "unconfirmed"): "to keep the rows of the table:",
-    ("discard", "undeleted"): "to keep the row, send it in the next list, then",
-    ("discard", "unknown-outcome"): "if it has:",
-    ("discard", "unstored"): "check whether {target} has received it, then",
-    ("discard", "whole-list"): "send the corrected list, then",
+    ("send-anyway", "order-unknown"): "if the target has no newer value, send it anyway:",
+    ("send-anyway", "outdated"): "if the target has no newer value, send it anyway:",
+    ("send-anyway", "replaced"): "to overwrite the newer value, send it anyway:",
+    ("send-anyway", "seems-corrected"): "compare it with the other file; if its rows have not arrived, send it anyway:",
+    ("send-anyway", "unconfirmed"): "to delete the rows that the list lacks, send it anyway:",
+    ("send-anyway", "unknown-outcome"): "if {target} has not received it, send it anyway:",
+    ("discard", "unconfirmed"): "to keep the rows of the table, discard it:",
+    ("discard", "undeleted"): "to keep the row, send it in the next list, then discard this one:",
+    ("discard", "unknown-outcome"): "if it has, discard it:",
+    ("discard", "unstored"): "check whether {target} has received it, then discard it:",
+    ("discard", "whole-list"): "send the corrected list, then discard this one:",
 }
 """The words before a command, where the name of the action says too little."""
 _REPLANNED_HOLDS = ("doubted", "outdated", "rejected")
@@ -140,7 +140,7 @@ def held_next_step(item: HeldFacts) -> str:
         offered.remove("correct")
     steps = [_describe_action(action, item) for action in offered]
     if item.hold == "rejected" and item.target:
-        steps.append(f"remove the cause at {item.target}, then esb held release {item.id}")
+        steps.append(f"remove the cause at {item.target}, then try again: esb held release {item.id}")
     return "; or ".join(steps)
 
 
@@ -150,7 +150,7 @@ def _describe_action(action: HeldAction, item: HeldFacts) -> str:
             words = "correct it:"
             command = f"edit {item.id} FILE"
         case "try-again":
-            words = f"{_find_remedy(item)}, then"
+            words = f"{_find_remedy(item)}, then try again:"
             command = _try_again_command(item)
             if item.is_edited and _needs_replay(item):
                 words += " (this replaces a correction by hand)"

@@ -26,10 +26,13 @@ from esb.admin.operation.backup import backup_problems
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import InformationJson, ProblemJson
 from esb.config.locations import rejection_reason
+from esb.engine.ingress.source_runner import sources_of
 from esb.errors import counted
 from esb.hooks import call_hook
 
-DOUBT_CODES: Final = ("D541", "D543", "D544", "D552")
+_DOUBTED_COLUMN: Final = "D544"
+_DOUBTED_STREAM: Final = "D552"
+DOUBT_CODES: Final = ("D541", "D543", _DOUBTED_COLUMN, _DOUBTED_STREAM)
 """A source suspects that it would miss items. Another node or a restart would have the same doubt."""
 
 
@@ -79,11 +82,24 @@ def _component_problems(control: ControlBus) -> list[ProblemJson]:
     for problem in problems:
         if code := healths[problem["component"]].code:
             problem["code"] = code
+            position_key = _find_position_key(control, problem["component"], code)
+            if position_key:
+                problem["position_key"] = position_key
         if problem["component"] in paused:
             problem["paused"] = True
     if control.bus.store.refusal:
         problems.append({"component": "store", "state": "down", "reason": str(control.bus.store.refusal)})
     return problems + [fault for part in call_hook(esb_status) for fault in part.faults(control.bus)]
+
+
+def _find_position_key(control: ControlBus, component: str, code: str) -> str:
+    """Returns the key that `esb sources reset --set` needs to end the doubt with this code; "" for other problems."""
+    if code == _DOUBTED_STREAM:
+        return "start"
+    if code != _DOUBTED_COLUMN:
+        return ""
+    options = next((spec.options for name, _, spec in sources_of(control.config) if name == component), None)
+    return str(getattr(options, "growing", None) or "")
 
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:

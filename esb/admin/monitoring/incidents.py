@@ -63,6 +63,9 @@ class Incident(Struct, frozen=True):
     parts: tuple[str, ...] = ()
     code: str = ""
     commands: tuple[str, ...] = ()
+    summary: str = ""
+    """The reason without the advice that has commands; "" if it has no such advice."""
+    position_key: str = ""
 
     def concerns(self, route: RouteStatus) -> bool:
         """Whether it is about this route, one of its sources, or a target that it sends to."""
@@ -279,6 +282,7 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
         if problem.get("paused") and route_of(problem["component"]) not in by_bus:
             continue
         commands = tuple(problem.get("commands", ()))
+        summary = problem.get("summary", "")
         if "title" in problem:
             title = problem["title"]
             reason = problem["reason"]
@@ -295,6 +299,7 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
                 line=line,
                 cause=cause,
                 commands=commands,
+                summary=summary and summary + _name_messages(problem),
             )
             continue
         component = problem["component"]
@@ -305,7 +310,15 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
         title = f"{name[:1].upper()}{name[1:].replace('.', ' ', 1)} {what}"
         line = "" if component in paused or reason in restored else f"{name} {what}: {reason}"
         yield Incident(
-            _severity_of(state), component, title, reason, line=line, code=problem.get("code", ""), commands=commands
+            _severity_of(state),
+            component,
+            title,
+            reason,
+            line=line,
+            code=problem.get("code", ""),
+            commands=commands,
+            summary=summary,
+            position_key=problem.get("position_key", ""),
         )
 
 

@@ -72,8 +72,10 @@ def _list_problems(control: ControlBus, stored: Sequence[_Stored]) -> list[Probl
     for item in stored:
         if item.is_problem and item.warning is not None:
             problem = _as_problem(_describe(control.config, item.made, item.warning))
-            advice, problem["commands"] = _describe_repair(item, control.config)
-            problem["reason"] += f"; {advice}"
+            repair = _describe_repair(item, control.config)
+            problem["commands"] = repair.commands
+            problem["summary"] = repair.summarize(problem["reason"])
+            problem["reason"] = repair.advise(problem["reason"])
             problem["messages"] = item.uids
             problem["message_count"] = item.row.named
             problems.append(problem)
@@ -90,8 +92,10 @@ def _list_information(control: ControlBus, stored: Sequence[_Stored]) -> list[In
             entry = _describe(control.config, item.made, item.warning)
             why = "the field is back" if item.row.is_over else "the configuration has changed since"
             cause = entry["reason"] if item.row.is_information else f"{item.warning.message}; {why}"
-            advice, entry["commands"] = _describe_repair(item, control.config)
-            entry["reason"] = f"{cause}; {advice}"
+            repair = _describe_repair(item, control.config)
+            entry["commands"] = repair.commands
+            entry["summary"] = repair.summarize(cause)
+            entry["reason"] = repair.advise(cause)
             entries.append(entry)
     entries += list_notices(control, is_information=True, without=ended)
     return entries
@@ -155,22 +159,36 @@ def _describe(config: Config, made: MadeGuess, warning: Problem) -> InformationJ
     }
 
 
-def _describe_repair(item: _Stored, config: Config) -> tuple[str, list[str]]:
+class _Repair(Struct, frozen=True):
+    """The advice of a notice: a `remark` that every reader needs, and the `commands` with their text for a terminal."""
+
+    remark: str
+    terminal_advice: str
+    commands: list[str]
+
+    def summarize(self, cause: str) -> str:
+        return f"{cause}; {self.remark}" if self.remark else cause
+
+    def advise(self, cause: str) -> str:
+        return f"{self.summarize(cause)}; {self.terminal_advice}"
+
+
+def _describe_repair(item: _Stored, config: Config) -> _Repair:
     """The advice, and its commands: those that send the messages again, and that end the notice."""
     row = item.row
     resume = f"esb resume notice {row.name}"
     acknowledge = f"to acknowledge: {resume}"
     if not item.can_replay:
-        return acknowledge, [resume]
+        return _Repair("", acknowledge, [resume])
     is_of_delivery = item.made.within == ("target", item.made.target)
     if is_of_delivery and _is_only_asked(item.made, config):
         advice = "a replay would use the same response, so get the messages again from their sender"
-        return f"{advice}; {acknowledge}", [resume]
+        return _Repair(advice, acknowledge, [resume])
     which = f"--target {config.names.shown('target', item.made.target)}" if is_of_delivery else "--process-again"
-    bound = f"only the first {MAX_NAMED_MESSAGES} messages are known; " if row.named >= MAX_NAMED_MESSAGES else ""
+    bound = f"only the first {MAX_NAMED_MESSAGES} messages are known" if row.named >= MAX_NAMED_MESSAGES else ""
     replay = f"esb messages replay --group {row.name} {which}"
     loss = " (this replaces corrections by hand)" if is_of_delivery else ""
-    return f"{bound}to send again{loss}: {replay}; {acknowledge}", [replay, resume]
+    return _Repair(bound, f"to send again{loss}: {replay}; {acknowledge}", [replay, resume])
 
 
 def _is_only_asked(made: MadeGuess, config: Config) -> bool:

@@ -10,6 +10,7 @@ from typing import Any, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.held.titles import HeldFault
 from esb.admin.store.failed_calls import FailedCall, read_failed_calls
 from esb.admin.store.message_keys import read_messages
 from esb.admin.store.message_queries import (
@@ -88,6 +89,7 @@ class DeadLetterGroup(Struct, frozen=True, kw_only=True):
     example: str
     rule: str = ""
     outdated: int = 0
+    fault: HeldFault = HeldFault()
 
 
 class DeadLetter(Struct, frozen=True, kw_only=True):
@@ -173,6 +175,9 @@ _MESSAGES = f"""{_MESSAGE} FROM message m INDEXED BY message_held LEFT JOIN body
 _ONE_DELIVERY = f"{_DELIVERY} FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
 _ITS_DELIVERIES = f"{_DELIVERY} FROM delivery d JOIN message m ON m.id = d.message WHERE m.id = {ROW_OF_UID}"
 _ONE_MESSAGE = f"{_MESSAGE} FROM message m LEFT JOIN body b ON b.id = m.body WHERE m.id = {ROW_OF_UID}"
+_EXAMPLE_DELIVERY = f"""SELECT {DELIVERY_CAUSE}, d.maybe_sent, m.uid, d.target, d.nr, d.round
+FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
+_EXAMPLE_MESSAGE = f"SELECT {MESSAGE_CAUSE}, m.uid, m.trace FROM message m WHERE m.id = ?"
 _TERMS = {
     "fingerprint": "{name} = :fingerprint",
     "route": "m.route = :route",
@@ -292,12 +297,17 @@ def _terms(which: Selection, row: str, state: str) -> tuple[str, dict[str, Any]]
 def _group(db: sqlite3.Connection, kind: Kind, row: Row) -> DeadLetterGroup:
     fingerprint, route, target, state, reason, count, first, last, newest, outdated = row
     if kind == "delivery":
-        name = "SELECT m.uid, d.target, d.nr, d.round FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
-        example = delivery_id(*db.execute(name, (newest,)).fetchone())
+        cause, maybe_sent, *name = db.execute(_EXAMPLE_DELIVERY, (newest,)).fetchone()
+        example = delivery_id(*name)
+        attempts = read_attempts(db, newest)
+        error_class = attempts[-1].kind if attempts else ""
+        fault = HeldFault.of_delivery(cause, state, error_class, maybe_sent=bool(maybe_sent))
         rules = []
     else:
-        example, trace = db.execute("SELECT uid, trace FROM message WHERE id = ?", (newest,)).fetchone()
-        rules = broken_rules(unpack_values(trace))
+        cause, example, trace = db.execute(_EXAMPLE_MESSAGE, (newest,)).fetchone()
+        decisions = unpack_values(trace)
+        fault = HeldFault.of_message(cause, decisions)
+        rules = broken_rules(decisions)
     return DeadLetterGroup(
         fingerprint=fingerprint,
         kind=kind,
@@ -311,6 +321,7 @@ def _group(db: sqlite3.Connection, kind: Kind, row: Row) -> DeadLetterGroup:
         example=example,
         rule=rules[0] if rules else "",
         outdated=outdated,
+        fault=fault,
     )
 
 

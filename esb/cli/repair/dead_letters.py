@@ -179,7 +179,7 @@ def release_command(kind: str) -> click.Command:
     @config_option
     @json_option
     def released(file: Path | None, as_json: bool, overwrite: bool, **selection: Any) -> None:
-        """Resubmit the items, after you have removed the cause.
+        """Try again, after you have removed the cause. An item that waits for your consent is sent anyway.
 
         Each delivery keeps its ID, so that the target can recognise a duplicate. A message continues at the step
         that failed, so requests that have already changed another system are not repeated. The first 500 items are
@@ -216,7 +216,7 @@ def waive_command(kind: str) -> click.Command:
     @config_option
     @json_option
     def waived(file: Path | None, as_json: bool, rule: str, why: str, overwrite: bool, **selection: Any) -> None:
-        """Let messages pass despite one rule of their contract. All other rules still apply."""
+        """Send messages anyway, despite one rule or doubt. All other rules still apply."""
         response: Waived = call_api(
             file,
             "POST",
@@ -323,6 +323,8 @@ def _print_dead_letter(item: HeldDetails) -> None:
     for error in item["errors"]:
         rule = f" (rule {printable(str(error['rule']))})" if error["rule"] not in ("", error.get("place")) else ""
         print_line(f"  {error.get('place', '')} {error['code']} {error['message']}{rule}".rstrip())
+        if error.get("hint") and str(error["hint"]) not in item["reason"]:
+            print_line(f"    Hint: {error['hint']}")
     if preview := item.get("release"):
         print_lines(describe_release(preview))
     print_line(f"attempts: {max(item['attempts'], len(item['history']))}")

@@ -145,7 +145,7 @@ def edit_command(kind: str) -> click.Command:
     @config_option
     @json_option
     def edited(body: str, reason: str | None, file: Path | None, as_json: bool, **selection: Any) -> None:
-        """Replace the body of an item with a corrected file. esb keeps the original. To correct several items, pass
+        """Correct an item: replace its body with a file. esb keeps the original. To correct several items, pass
         the folder that `export --as release -o FOLDER` has written."""
         require_selection(selection)
         response: Edited | EditedFolder

@@ -27,7 +27,7 @@ from esb.config.tables.decision import (
 from esb.config.tables.rule_index import RuleIndex
 from esb.errors import ExpressionError, MessageError
 from esb.message.config_format import ConfigFormat
-from esb.message.guesses import note_guess, without_guesses
+from esb.message.guesses import GuessExample, note_example, note_guess, without_guesses
 from esb.message.values.days import day_in
 from esb.message.values.readings import is_number, is_word, read_day, read_number
 from esb.message.values.typed_keys import TypedFrom, may_be_respelled, note_missed_key, sent_key
@@ -38,6 +38,7 @@ from esb.message.values.value_rules import is_number_key, key_of
 
 _ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _PADDED_NUMBER: Final = re.compile(r"\+[\d.,]+|-?0\d[\d.,]*")
+_COUNT_WORDS: Final = ("one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten")
 _PADDED_PREFIX: Final = re.compile(r"0\d*$")
 
 
@@ -157,6 +158,10 @@ def _rule_without_padded_numbers(rule: Rule) -> Rule:
     return rule if conditions == rule.conditions else replace(rule, conditions=conditions)
 
 
+def _spell_count(count: int) -> str:
+    return _COUNT_WORDS[count - 1] if count <= len(_COUNT_WORDS) else str(count)
+
+
 def _read_in_format_1(value: Any) -> Any:
     if isinstance(value, str):
         return value.strip()
@@ -170,6 +175,7 @@ class RuleFinder:
         rules = tuple(map(_rule_without_padded_numbers, decision.rules))
         self._format = format
         self._names = tuple(decision.when)
+        self._expressions = decision.when
         self._text_columns = decision.text_columns
         self._place = f"{section}.{decision.name}"
         self._compared_rules = 1 if decision.match == "first" else None
@@ -228,13 +234,21 @@ class RuleFinder:
                 cell = rule.conditions[at]
                 ranges = cell.listed_ranges_with(values[at]) or [cell]
                 if all(has_other_length(values[at], item.padded_to) for item in ranges):
-                    meaning = "a string matches a range of codes of another length, such as 1067 in 01000-09999"
-                    remedy = (
-                        "if the code has lost its leading zeros, write int(x) in when. "
-                        "If a code of another length must not match, add a column for size(x)"
-                    )
-                    note_guess(meaning, remedy, is_information="unless strict")
+                    self._note_other_length(self._names[at], values[at].strip(), ranges[0].padded_to)
             yield rule
+
+    def _note_other_length(self, column: str, code: str, length: int) -> None:
+        """Notes the guess that a code belongs to a range, although the codes of that range have this other length."""
+        expression = self._expressions[column]
+        meaning = f"the value for {column} has a different number of digits than the table expects, but fits a range"
+        remedy = (
+            f"if the sender leaves out leading zeros, write int({expression}) in `when`. "
+            f"If the codes have several lengths, add a column for size({expression})"
+        )
+        note_guess(meaning, remedy, is_information="unless strict")
+        digits = f"{_spell_count(len(code))} {'digit' if len(code) == 1 else 'digits'}"
+        text = f"{column} {code} has {digits}, but the table expects {_spell_count(length)}"
+        note_example(GuessExample(meaning, code, text))
 
     def _lines(self, match: Callable[[], Iterator[Rule]]) -> list[int] | None:
         """The lines of the rules that apply; None for a refusal."""

@@ -91,7 +91,8 @@ class DeliveryDoubts:
         warning = self._warnings.find(doubt, route, self._clock.now())
         if warning is None:
             return None
-        error = Rejected(f"{self._warnings.describe(warning)}. A release sends it as it is", code=GUESS_WARNING)
+        reason = f"{self._warnings.describe(warning)}. If the result is right as it is, send it anyway"
+        error = Rejected(reason, code=GUESS_WARNING)
         error.needs_consent = True
         error.is_about_values = True
         return error

@@ -12,7 +12,7 @@ from esb.engine.staged.resume import Resumed
 from esb.engine.store.records import NewDelivery
 from esb.engine.store.staged.final_answers import READ_LABEL, EarlierRequest
 from esb.engine.store.staged.resumed_calls import ResumedCall
-from esb.errors import MessageError
+from esb.errors import MessageError, Problem
 from esb.message.delivery_marks import REQUEST_ID_KEY
 from esb.plugin.remote_steps import Answer, requested_route
 
@@ -28,7 +28,9 @@ class WriteChanged(MessageError):
 
     def __init__(self, earlier: EarlierRequest, delivery: NewDelivery) -> None:
         self.fact = _describe_change(earlier)
-        super().__init__(f"{self.fact}; {describe_choices(is_sure=not earlier.unsure)}", place=delivery.target)
+        problem = Problem(self.code, self.fact, describe_choices(is_sure=not earlier.unsure), place=delivery.target)
+        reason = f"{self.fact}. To send it anyway, choose what happens to that request"
+        super().__init__(reason, errors=[problem], place=delivery.target)
         self.earlier = earlier
         self.delivery = delivery
 

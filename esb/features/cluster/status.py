@@ -94,11 +94,13 @@ def _lost_deposits(loss: deposits.Loss, node: str, names: Names) -> ProblemJson:
     period = f"from {format_time(loss.first_at)} to {format_time(loss.last_at)}"
     messages = f"{counted(loss.count, 'message')} of route {route}, which node {node} accepted {period}"
     acknowledge = f"esb resume notice {deposits.name_notice(loss.route)}"
+    summary = f"the broker has lost {messages}. Ask the senders to send again"
     return {
         "component": f"inbox.{loss.route}",
         "state": "degraded",
         "title": f"Route {route} has lost messages that waited for its home",
-        "reason": f"the broker has lost {messages}. Ask the senders to send again. To acknowledge: {acknowledge}",
+        "reason": f"{summary}. To acknowledge: {acknowledge}",
+        "summary": summary,
         "command": acknowledge,
         "cause": str(loss.last_at),
     }

@@ -14,17 +14,6 @@ Moment = str | float
 """A time of the API (ISO 8601 with its offset), or seconds since 1970."""
 
 _TIME_UNITS: Final = (("d", 86400), ("h", 3600), ("min", 60), ("s", 1))
-_SHELL_ADVICE: Final = re.compile(
-    r"""[.;:]\ [^.;:]*?
-    (?:\besb\ (?:held|dead|parked|quarantine|trace)\b|--(?:overwrite|keep-answers|send-changed|from-start|target)\b)
-    [^;]*""",
-    re.VERBOSE,
-)
-
-
-def without_commands(text: str) -> str:
-    """A reason or a note without its advice for the terminal. The page has buttons for that."""
-    return _SHELL_ADVICE.sub("", text)
 
 
 def format_number(value: float) -> str:

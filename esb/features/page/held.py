@@ -13,7 +13,7 @@ from esb.admin.messages.message_words import summarize_dropped
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import GroupJson
 from esb.admin.store.message_queries import QUEUE_OF_STATE
-from esb.features.page.formats import format_count, without_commands
+from esb.features.page.formats import format_count
 from esb.features.page.held_offers import MAX_SHOWN, make_offer, offer_causes, offer_items
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
 from esb.features.page.page_part import list_parts
@@ -118,7 +118,7 @@ async def send_anyway(visit: Visit) -> web.Response:
 
 def _describe_dropped(found: Setbacks) -> str:
     """A further sentence for a notice, if items have ended unsent."""
-    return "".join(f" {without_commands(warning)}." for warning in summarize_dropped(found.get("dropped", ())))
+    return "".join(f" {warning}." for warning in summarize_dropped(found.get("dropped", ())))
 
 
 def _show_held_again(visit: Visit, again: list[HeldAgain], text: str) -> web.Response:

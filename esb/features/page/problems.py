@@ -10,8 +10,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.monitoring.incidents import SEVERITIES, Incident, list_incidents, route_of
-from esb.features.page.formats import format_count, without_commands
-from esb.features.page.remedies import Remedy, list_remedies, without_remedies
+from esb.features.page.formats import format_count
+from esb.features.page.remedies import Remedy, list_remedies
 from esb.features.page.rendering import command, url
 from esb.groups import group_pairs
 
@@ -71,22 +71,20 @@ class Problem(Struct, frozen=True, kw_only=True):
     held: Mapping[str, int] = {}
     code: str = ""
     commands: Sequence[str] = ()
+    summary: str = ""
+    position_key: str = ""
 
     @property
     def remedies(self) -> list[Remedy]:
         """The buttons beside the link to `page`. Held items have their actions on that page."""
-        return (
-            [] if self.held else list_remedies(self.component, self.code, self.reason, [self.command, *self.commands])
-        )
+        if self.held:
+            return []
+        return list_remedies(self.component, self.code, [self.command, *self.commands], self.position_key)
 
     @property
     def page_reason(self) -> str:
-        """The reason keeps a command only if no button replaces it."""
-        return (
-            without_commands(self.reason)
-            if self.held
-            else without_remedies(self.reason, [self.command, *self.commands])
-        )
+        """The text for the page, which has buttons in place of the commands in `reason`."""
+        return self.summary or self.reason
 
     @property
     def needs_shell(self) -> bool:
@@ -139,6 +137,7 @@ def list_notes(status: BusStatus) -> list[Problem]:
             routes=(),
             command=item["command"],
             commands=item.get("commands", ()),
+            summary=item.get("summary", ""),
             page=_SYSTEM_PAGE,
         )
         for item in status.get("information", ())
@@ -191,7 +190,8 @@ def _from_incident(
     if kind == "route" and incident.severity == "paused":
         next_command = command("resume", "route", name)
     elif kind == "drift":
-        reason, next_command = reason.removesuffix(f": {_DRIFT_COMMAND}"), _DRIFT_COMMAND
+        reason = incident.summary or reason
+        next_command = _DRIFT_COMMAND
     return Problem(
         id=f"{incident.component}-{incident.held or incident.severity}",
         severity=incident.severity,
@@ -202,6 +202,8 @@ def _from_incident(
         routes=hit,
         command=next_command,
         commands=incident.commands,
+        summary=incident.summary,
+        position_key=incident.position_key,
         code=incident.code,
         page=page,
         advice=_CANARY_ADVICE if kind == "canary" else "",
@@ -256,6 +258,7 @@ def _with_held(problem: Problem, groups: Sequence[GroupJson], routes: Mapping[st
         cause=cause if scope == "target" else {},
         title=f"{scope.capitalize()} {name} has {format_count(count, 'held item')}",
         reason=largest["reason"] + others,
+        summary=largest.get("title", largest["reason"]) + others,
         since=min(group["first"] for group in groups),
         routes=[route for name in by_route for route in routes.get(f"route.{name}", ())],
         held={route: sum(counts) for route, counts in by_route.items()},

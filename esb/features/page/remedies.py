@@ -5,7 +5,6 @@ problem do. A button only opens a page, and nothing is done before the person co
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
@@ -99,22 +98,13 @@ DECISIONS: Final = {
     ),
 }
 _LOST_SHARE: Final = "D475"
-_DOUBTED_POSITIONS: Final = ("D544", "D552")
-_POSITION_KEY: Final = re.compile(r" --set ([^=]+)=VALUE")
 
 
-def list_remedies(component: str, code: str, reason: str, commands: Sequence[str]) -> list[Remedy]:
+def list_remedies(component: str, code: str, commands: Sequence[str], position_key: str = "") -> list[Remedy]:
     """The buttons of a problem or a note: first those that look, then those that decide."""
     translated = [remedy for command in dict.fromkeys(commands) for remedy in _translate_command(command)]
-    return [*translated, *_of_code(component, code, reason), *_of_component(component)]
-
-
-def without_remedies(reason: str, commands: Sequence[str]) -> str:
-    """The reason of a notice without the clauses that the buttons for its commands replace."""
-    for command in filter(None, commands):
-        for purpose in ("send again", "acknowledge"):
-            reason = reason.replace(f"; to {purpose}: {command}", "")
-    return reason
+    reset = [_decide("source", component.partition(".")[2], position_key)] if position_key else []
+    return [*translated, *_of_code(component, code), *reset, *_of_component(component)]
 
 
 def _decide(kind: str, name: str = "", key: str = "") -> Remedy:
@@ -148,11 +138,7 @@ def _translate_command(command: str) -> Iterator[Remedy]:
             yield _decide("resend", group, target)
 
 
-def _of_code(component: str, code: str, reason: str) -> Iterator[Remedy]:
+def _of_code(component: str, code: str) -> Iterator[Remedy]:
     kind, _, name = component.partition(".")
     if code == _LOST_SHARE and kind in ("route", "target"):
         yield _decide(f"{kind}-folder", route_of(component) or name)
-    elif code in _DOUBTED_POSITIONS:
-        key = _POSITION_KEY.search(reason)
-        if key:
-            yield _decide("source", name, key[1])

@@ -96,7 +96,6 @@ def _environment() -> jinja2.Environment:
         elapsed=jinja2.pass_context(_elapsed),
         moment=jinja2.pass_context(_moment),
         indent_json=formats.indent_json,
-        without_commands=formats.without_commands,
         body_text=readable_text,
     )
     return environment

@@ -135,9 +135,9 @@ async def drift_problems(control: ControlBus) -> list[ProblemJson]:
     """Routes whose messages differ from the usual ones in their volume or a used field. The bus stays ready."""
     drift = await control.query(field_profile.read_news)
     return [
-        {"component": f"drift.{route}", "state": "degraded", "reason": f"{'; '.join(news)}. See esb quality"}
+        {"component": f"drift.{route}", "state": "degraded", "reason": f"{news}. See esb quality", "summary": news}
         for route, baseline in drift.items()
-        if (news := [text for text in baseline.news if text not in baseline.unused])
+        if (news := "; ".join(text for text in baseline.news if text not in baseline.unused))
     ]
 
 

@@ -229,7 +229,7 @@ def replay_command(kind: str) -> click.Command:
     @config_option
     @json_option
     def replayed(file: Path | None, as_json: bool, delivered: bool, **selection: Any) -> None:
-        """Resubmit the items, optionally with a corrected configuration.
+        """Try again, optionally with a preview and a corrected configuration.
 
         If you pass --through now, esb processes the messages again, and --diff shows the new results without sending
         them. With --through or --rate, it starts slowly and stops when an item fails again. A target that already

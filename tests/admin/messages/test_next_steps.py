@@ -28,11 +28,11 @@ def test_the_advised_action_comes_first_and_every_command_is_valid(target):
 
 
 def test_a_message_without_a_case_needs_a_case():
-    assert next_step("no-case").startswith("add a case to route orders, then esb held release m1;")
+    assert next_step("no-case").startswith("add a case to route orders, then try again: esb held release m1;")
 
 
 def test_a_correction_is_released_unless_that_needs_consent():
     assert next_step("rejected", target="erp", is_corrected=True) == "esb held release m1"
     assert next_step("order-unknown", is_corrected=True) == (
-        "if the target has no newer value: esb held release m1 --overwrite"
+        "if the target has no newer value, send it anyway: esb held release m1 --overwrite"
     )

@@ -12,7 +12,7 @@ from support.doubtful_messages import EXAMPLES, FILES, JSON, SPLIT, TOTALS, UPSE
 
 from esb import Component, Reply, hook, note_guess
 from esb.admin.control_bus import create_control_bus
-from esb.admin.held.dead_letter_commands import release_held, waive_rule
+from esb.admin.held.dead_letter_commands import release_held, show_held, waive_rule
 from esb.admin.held.outdated_watch import OutdatedWatch
 from esb.admin.monitoring.notice_entries import notice_problems
 from esb.config.loader import load
@@ -69,7 +69,8 @@ class Site:
         traces = await self.select("SELECT trace FROM message WHERE state = 'quarantined' ORDER BY id")
         errors = [unpack_values(trace)["errors"][0] for trace in traces]
         rule = next(error["place"] for error in errors if error["code"] == "W481")
-        assert f"--rule {rule}" in (await self.held())[0]
+        shown = await show_held(self.control, {"kind": "quarantine", "all": True})
+        assert any(f"--rule {rule}" in item["next"] for item in shown["letters"])
         return await waive_rule(self.control, {"all": True, "rule": rule, "reason": "test"})
 
     def problems(self):

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any, get_args
 
 import pytest
-from esb_plugins.adapters.sql.reading.position import Position
 from lxml import html
 from support.http_peer import answer, peer
 from support.page_bus import PageBus, open_page_bus
@@ -99,11 +98,11 @@ async def test_each_decision_reaches_its_endpoint(bus: PageBus) -> None:
     ],
 )
 def test_a_problem_has_the_button_that_ends_it(component: str, address: str) -> None:
-    assert [remedy.address for remedy in list_remedies(component, "", "", ())] == [f"/ui/problems/{address}"]
+    assert [remedy.address for remedy in list_remedies(component, "", ())] == [f"/ui/problems/{address}"]
 
 
 def test_a_doubted_position_has_a_button_for_its_column() -> None:
-    [remedy] = list_remedies("route.rows", "D544", Position(is_doubtful=True).problem("id", "rows"), ())
+    [remedy] = list_remedies("route.rows", "D544", (), position_key="id")
     assert remedy.address == "/ui/problems/source?name=rows&key=id"
 
 

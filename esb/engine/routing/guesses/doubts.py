@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, tzinfo
 from functools import cached_property
-from shlex import quote
 from typing import Any
 
 from msgspec import Struct
@@ -129,9 +128,8 @@ class DoubtWarnings:
         if not warnings:
             return None
         first = warnings[0]
-        insist = f"esb held waive ID --rule {quote(_rule_of(first))} --why REASON"
         errors = [Problem(warning.code, warning.message, warning.hint, place=warning.place) for warning in warnings]
-        reason = f"{self.describe(first)}. Then release it, or insist with {insist}"
+        reason = f"{self.describe(first)}. Then try again. If the result is right as it is, send it anyway"
         return MessageError(reason, code=first.code, errors=errors)
 
     def describe(self, warning: Problem) -> str:

@@ -105,7 +105,9 @@ async def test_a_key_that_may_be_wrong_deletes_nothing_and_asks_for_the_correcte
     async with open_shop(tmp_path, db, CSV + options, key=key) as harness:
         message = await send(harness, f"N,Sku\n{row}\n5,1\n")
         assert rows_of(db) == ["1|5", "2|0", "3|0"]
-        assert message["next"].startswith(f"send the corrected list, then esb held discard {message['id']}.db --why")
+        assert message["next"].startswith(
+            f"send the corrected list, then discard this one: esb held discard {message['id']}.db --why"
+        )
         assert "replay" not in message["next"]
 
 
@@ -115,8 +117,8 @@ async def test_a_list_of_only_a_header_has_an_account_and_is_first_offered_for_d
         name = f"{message['id']}.db"
         assert (message["rows"]["read"], message["rows"]["read_to_end"]) == (0, True)
         assert {message["next"], message["deliveries"][0]["waits"]["do"]} == {
-            f"to keep the rows of the table: esb held discard {name} --why REASON; "
-            f"or to delete the rows that the list lacks: esb held release {name}"
+            f"to keep the rows of the table, discard it: esb held discard {name} --why REASON; "
+            f"or to delete the rows that the list lacks, send it anyway: esb held release {name}"
         }
 
 

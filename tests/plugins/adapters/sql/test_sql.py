@@ -178,7 +178,7 @@ async def test_a_table_that_may_be_filled_anew_leaves_the_bus_ready(db: Server) 
         await poll(bus, 2)
         readiness = await read_readiness(create_control_bus(bus.bus), {})
     assert readiness["state"] == "ready"
-    assert [problem["code"] for problem in readiness["problems"]] == ["D544"]
+    assert [(item["code"], item["position_key"]) for item in readiness["problems"]] == [("D544", "id")]
 
 
 @on_postgresql
