@@ -144,7 +144,7 @@ def test_an_edit_is_noted_and_keeps_the_original(shop: Shop, tmp_path: Path) -> 
     assert shown["failing"]["text"] == '{"total":4}', "it was not tried with the edited bytes yet"
     assert shown["edited"]["text"] == '{"total": 5}'
     assert shown["note"].startswith("edited 20")
-    assert "(a slip): the edited body is sent; the original is kept" in shown["note"]
+    assert "(a slip): the edited body is sent, and the original is kept" in shown["note"]
     assert "note: edited 20" in shop.call("dead", "show", name).stdout
     refused = shop.call("dead", "release", name)
     assert (refused.exit_code, refused.stdout[:11], refused.stderr[:13]) == (0, "1 released\n", "1 dead again\n")

@@ -112,7 +112,8 @@ def apply_edit(body: bytes, media: str, edited: str, named: str = "") -> bytes:
     except UnicodeEncodeError as error:
         line = len(_LINE_END.findall(text, 0, error.start)) + 1
         raise BadRequest(
-            f"line {line} has {text[error.start]!r}, which {before.encoding}, the encoding of this body, does not have"
+            f"line {line} has {text[error.start]!r}, which {before.encoding}, the encoding of this body, "
+            "does not have. Use another character"
         ) from None
 
 

@@ -404,7 +404,8 @@ async def _replace_body(control: ControlBus, request: EditRequest | FixRequest, 
         return {"edited": 0, "next": "esb held list"}
     if contains_pseudonym(body) and not any(map(contains_pseudonym, filter(None, versions))):
         raise BadRequest(
-            "this body contains pseudonyms (pii:7f3a9c01): export it with --unmask, then edit the exported file"
+            "this body contains pseudonyms (pii:7f3a9c01), which would be sent in place of the hidden values. "
+            "Export it with --unmask, then edit the exported file"
         )
     for is_message, numbers in ((False, deliveries), (True, messages)):
         for number in numbers:
@@ -431,7 +432,8 @@ async def fix_held(control: ControlBus, request: FixRequest) -> Edited:
             return {"edited": 0, "next": f"esb held release {name}"}
         if request["base"] != fingerprint(body):
             raise BadRequest(
-                "this text was not made of the stored body: it had hidden values, or somebody has changed it since"
+                "this text was not made of the stored body: it had hidden values, or somebody has changed it since. "
+                "Open the item again, and repeat your correction"
             )
         return await _replace_body(control, request, edited)
 

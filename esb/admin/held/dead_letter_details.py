@@ -374,6 +374,6 @@ def _describe_edit(edit: message_queries.ActionRow | None) -> EditNote:
     why = f" ({edit.why})" if edit.why else ""
     who = f" by {edit.actor}" if edit.actor else ""
     return {
-        "note": f"edited {format_time(edit.at)}{who}{why}: the edited body is sent; the original is kept",
+        "note": f"edited {format_time(edit.at)}{who}{why}: the edited body is sent, and the original is kept",
         "edit": {"at": format_time(edit.at), "by": edit.actor, "why": edit.why},
     }

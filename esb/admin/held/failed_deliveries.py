@@ -373,7 +373,7 @@ def _moved_trial(
     details = [f"to {now}, not to {before}" if names else f"no longer to {before}"]
     lacking = tuple(name for name in trial.missing if name not in names)
     if lacking:
-        details.append("it goes through another route now: esb messages replay --process-again")
+        details.append("it goes through another route now. Send it with esb messages replay --process-again")
     siblings = [one for one in found if one.member is own[0].member and one.sent and one is not own[0]]
     is_unclear = any(one.wanted is None or one.target in names for one in siblings) or bool(lacking)
     return replace(
@@ -403,7 +403,7 @@ def _check_together(rows: Sequence[DeliveryDifference], wanted: Sequence[Sequenc
     for row, way in zip(rows, ways, strict=True):
         if way != ways[0]:
             name = name_part(row.member.message.part, row.member.message.trace)
-            raise _RowsApart(f"{name} no longer goes with the other rows of its part: use --process-again")
+            raise _RowsApart(f"{name} no longer goes with the other rows of its part. Use --process-again")
 
 
 def _check_move(sent: Sent, row: DeliveryDifference, added: Sequence[Wanted], config: Config) -> None:
@@ -416,7 +416,7 @@ def _check_move(sent: Sent, row: DeliveryDifference, added: Sequence[Wanted], co
         other, own = (config.names.shown("target", target) for target in (name, row.target))
         raise _RowsApart(f"its part also went to {other}, so it is unclear which target takes the place of {own}")
     if targets.issubset(rows.others):
-        raise _RowsApart("its part has gone to each target that it has now; discard it")
+        raise _RowsApart("each target that it has now has got its part already. Discard it")
     for one in added:
         if rows.layout and "rows" not in config.targets[one.target].traits:
             name = config.names.shown("target", one.target)
@@ -432,7 +432,7 @@ def _check_runs(trial: DeliveryTrial, planned_by: Config, running: Config) -> De
     if trial.is_built_otherwise and sender and sender.options != planned_by.targets[trial.target].options:
         # The running target would build the old request again.
         missing = f"this version of {running.names.shown('target', trial.target)}"
-    return trial.untried(f"{missing} is not running yet: esb apply") if missing else trial
+    return trial.untried(f"{missing} is not running yet. Run esb apply first") if missing else trial
 
 
 class Planning(Struct, frozen=True):

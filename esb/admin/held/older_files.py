@@ -108,7 +108,7 @@ class OlderFiles:
         meaning = f"the file {file.name} has overwritten the values of a newer file, because it was read later"
         remedy = "put the newer file back"
         if list_orders(self._planner.spec) != {"mtime"}:
-            remedy += '; with order = "mtime" waiting files are read oldest first'
+            remedy += '. To read waiting files oldest first, write order = "mtime"'
         work = replace(self._planner.work_on(file.uid), place=("route", self._route, "from"))
         return call_with(WORK, work, call, Guess(meaning, remedy, is_notice=True, is_over=is_over))
 
@@ -197,7 +197,7 @@ class OlderFileDoubts:
 
 def _doubt_of(route: str) -> Doubt:
     meaning = "its file would overwrite the values of a newer file, because it was read later"
-    remedy = 'compare the two files; with order = "mtime" waiting files are read oldest first'
+    remedy = 'compare the two files. To read waiting files oldest first, write order = "mtime"'
     return Doubt(meaning, remedy, place="", text="", within=("route", route, "from"))
 
 

@@ -44,7 +44,7 @@ from esb.engine.store.staged.open_messages import messages_with_answers
 from esb.engine.store.staged.sequential_requests import SequenceState
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.staged.step_requests import ReleaseState, RequestState, RequestTurn
-from esb.errors import BodyDamaged, MessageError, NotReady
+from esb.errors import BodyDamaged, MessageError, NotReady, with_hint
 from esb.groups import group_by
 from esb.message.masking import Mask
 from esb.plugin.remote_steps import Answer, requested_route
@@ -135,7 +135,8 @@ def find_objection(preview: ReleasePreview, choice: Choice | None) -> str:
         if choice is None or not choice.covers(item["id"]) or (choice.name == "keep-answers" and not item["is_sure"])
     ]
     facts = dict.fromkeys(item["reason"] for item in changes)
-    return "; ".join([*facts, describe_choices(is_sure=all(item["is_sure"] for item in changes))]) if changes else ""
+    advice = describe_choices(is_sure=all(item["is_sure"] for item in changes))
+    return with_hint(", and ".join(facts), advice) if changes else ""
 
 
 def _list_writes(stored: StoredRequests, config: Config) -> Iterator[WriteJson]:

@@ -72,7 +72,7 @@ class BadRow(Struct, frozen=True):
     def with_values(self, values: Sequence[str]) -> str:
         """The text with these values in the row. An unchanged cell keeps its spelling. Raises BadRequest."""
         if len(values) != max(len(self.columns), len(self.record.cells)):
-            raise BadRequest("the form has other fields than the row")
+            raise BadRequest("the form has other fields than the row. Load its page again")
         cells = [
             old if old is not None and _unquote(old, self.form) == new else _quote(new, self.form)
             for old, new in zip_longest(self.record.cells, values)

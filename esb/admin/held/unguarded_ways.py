@@ -16,8 +16,8 @@ from esb.config.ways import receivers_of, requests_of
 from esb.engine.store.outbox.ages import age_reader
 from esb.engine.store.outbox.newer_values import ANY_ORDER, NewerValues
 
-_RESPONSE: Final = "a response counts as a new value"
-_DEAD_LETTER: Final = "a new dead letter counts as a new value"
+_RESPONSE: Final = "a response counts as a new value there, even if its request is old"
+_DEAD_LETTER: Final = "a new dead letter counts as a new value there, even if its message is old"
 _WAYS: Final = """SELECT m.route, d.target, json_group_array(m.id) FROM delivery d JOIN message m ON m.id = d.message
 WHERE d.id IN (SELECT value FROM json_each(?)) GROUP BY 1, 2"""
 _ROUTES: Final = "SELECT DISTINCT route FROM message WHERE id IN (SELECT value FROM json_each(?))"

@@ -383,7 +383,9 @@ class BusServices(Services):
         """
         spec = self.config.auth.get(name)
         if spec is None:
-            raise OptionError("auth", f"the configuration has no [auth.{name}]")
+            raise OptionError(
+                "auth", f"the configuration has no [auth.{name}]", "add that section, or correct the name"
+            )
         if spec.kind in ("ntlm", "login") or spec.checks_callers or spec.keeps_refresh_token:
             hint = "write basic, bearer, header, or oauth2 without a refresh token"
             raise OptionError("auth", f"[auth.{name}] is no login for a schema registry", hint, code="E188")
@@ -558,7 +560,7 @@ def _enter_codec(opened: AbstractAsyncContextManager[Codec]) -> Codec:
     except StopIteration as ready:
         codec: Codec = ready.value
         return codec
-    raise OptionError("", "a codec may not wait while it is opened")
+    raise OptionError("", "a codec may not wait while it is opened", "remove each await from its open")
 
 
 def _option_error(problems: ExpressionProblems) -> OptionError:

@@ -17,7 +17,7 @@ from esb.expressions.key_template import FilledKey, KeyTemplate
 from esb.message.message import Message, MessageScope
 from esb.message.values.value_rules import with_keys
 
-SPLIT_HINT = "; this is the whole message: for a field of each part write the option beside split"
+SPLIT_HINT = ". This option reads the whole message. For a field of each part, write the option beside split"
 
 _encode_sorted = msgspec.json.Encoder(enc_hook=str, order="sorted").encode
 

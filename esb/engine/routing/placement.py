@@ -149,8 +149,8 @@ class Placement:
         """Logs that a blocking step of a following route runs on the event loop, if it does."""
         if self.blocks and self.begins_on_loop(0):
             log.warning(
-                'route "%s" hands messages to a blocking step, which holds the event loop because other code of a '
-                "plugin on that way is not marked as blocking: mark that code",
+                'route "%s" hands messages to a blocking step, which holds the event loop and so delays all routes. '
+                "The cause is other code of a plugin on that way, which is not marked as blocking. Mark that code",
                 self.route.spec.name,
             )
 

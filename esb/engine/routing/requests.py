@@ -91,7 +91,7 @@ class AnsweredStep:
     def _note_refusals(self) -> None:
         for target in self._refused:
             meaning = f'{target} has refused a lookup or its response is incomplete, and that counts as "not found"'
-            remedy = "correct the request, the rights or max_reply; esb trace shows the cause"
+            remedy = "look up the cause with esb trace. Then correct the request, the rights or max_reply"
             note_guess(meaning, remedy, is_information="unless strict")
 
     def _note_web_pages(self, *, is_dropped: bool) -> None:

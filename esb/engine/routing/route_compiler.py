@@ -404,11 +404,13 @@ class RouteCompiler:
             raise ConfigError([self._locate(spec, error)]) from error
         kind = _step_kind(spec, step)
         if kind == "remote" and not isinstance(step, (RemoteStep, SerialStep)):
-            text = f"step {spec.component.name} waits (async apply), which is not in this version of esb"
+            text = f"step {spec.component.name} has an async apply, which this version of esb cannot run"
             raise ConfigError([self._locate(spec, OptionError("", text, "make apply a plain function", code="E150"))])
         if kind == "fold" and not isinstance(step, Fold):
             text = f"step {spec.component.name} is declared as stateful, but lacks methods of esb.Fold"
-            raise ConfigError([self._locate(spec, OptionError("", text, "see esb.Fold", code="E344"))])
+            raise ConfigError(
+                [self._locate(spec, OptionError("", text, "give the step all methods of esb.Fold", code="E344"))]
+            )
         blocking = spec.component.blocking or members.blocking or "packed" in spec.codec_traits
         is_serial = kind == "remote" and isinstance(step, SerialStep)
         if kind == "fold":

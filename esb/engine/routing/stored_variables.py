@@ -45,7 +45,10 @@ def encode_variables(local: Mapping[str, Any]) -> str:
         raise MessageError(f"the variables cannot be stored: {type(error).__name__}", code="M820") from None
     if len(data) > MAX_STORED_BYTES:
         largest = max(local, key=lambda name: len(msgspec.msgpack.encode(_tagged(local[name]))))
-        text = f"the variables have more than {MAX_STORED_BYTES // 10**6} MB to store; remove local.{largest} before"
+        text = (
+            f"the variables have more than {MAX_STORED_BYTES // 10**6} MB, which is too much to store. "
+            f"Remove local.{largest} before this step"
+        )
         raise MessageError(text, code="M820", place=f"local.{largest}")
     return b64encode(data).decode()
 

@@ -190,7 +190,7 @@ def _note_loss(loss: Loss) -> None:
     if loss.kind == "order":
         meaning = "copied elements lose their order among those of other names"
         cure = f'read and write with mode = "jsonml" to keep the order of {name}, and use positions in paths (body[2])'
-        note_guess(meaning, f"{cure}; or {_advise_lossy('order')}", is_information="unless strict")
+        note_guess(meaning, f"{cure}. {_advise_lossy('order')}", is_information="unless strict")
     elif loss.kind == "attribute namespaces":
         meaning = "an attribute has no namespace at its new place"
         remedy = _advise_prefixes(f"@{_BUILT_IN_PREFIXES.get(loss.uri, '')}{name}", loss.uri)
@@ -202,7 +202,7 @@ def _note_loss(loss: Loss) -> None:
 
 
 def _advise_lossy(kind: str) -> str:
-    return f'add lossy = ["{kind}"] to the write (without one, to the read)'
+    return f'If the loss does no harm, add lossy = ["{kind}"] to the write (without one, to the read)'
 
 
 def _advise_prefixes(name: str, uri: str) -> str:
@@ -210,5 +210,5 @@ def _advise_prefixes(name: str, uri: str) -> str:
     entries = "any other namespaces" if is_built_in else f'p = "{uri:.200}" and any others'
     return (
         f"write prefixes = true at the read to keep the namespace of {name}, list {entries} in [namespaces], "
-        f'and use the prefixes in paths (body["p:Name"]); or {_advise_lossy("namespaces")}'
+        f'and use the prefixes in paths (body["p:Name"]). {_advise_lossy("namespaces")}'
     )

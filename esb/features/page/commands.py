@@ -126,4 +126,4 @@ async def announce_page(config: Config) -> None:
 
 
 def _describe_link(response: PageLink) -> str:
-    return f"the link works once, within {response['minutes']} minutes; esb page prints a new one"
+    return f"the link works once, within {response['minutes']} minutes. For a new one, run esb page"

@@ -85,7 +85,7 @@ async def read_plan_form(visit: Visit) -> tuple[Mapping[str, str], list[str], di
     form = await visit.form()
     moves = (await visit.form_lists()).get("move", [])
     if any("=" not in move for move in moves):
-        raise BadRequest("a move is OLD=NEW")
+        raise BadRequest("a move of deliveries needs the form OLD=NEW, with the names of two targets")
     moved = dict(move.split("=", 1) for move in moves)
     return form, moves, {"plan": form.get("plan", ""), "moved": moved, "reason": form.get("reason", "").strip()}
 

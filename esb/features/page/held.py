@@ -129,7 +129,7 @@ def _show_held_again(visit: Visit, again: list[HeldAgain], text: str) -> web.Res
 def _change(selection: HeldSelection) -> dict[str, Any]:
     """Each form of the page names its items, at least by the time of the newest."""
     if not selection.fields:
-        raise BadRequest("the form selects nothing")
+        raise BadRequest("the form selects nothing. Open the list of held items again")
     return {**selection.parameters, "all": True}
 
 
@@ -146,7 +146,7 @@ def _report(
             "info", f"Nothing was {done}: these items are not held any more, or are held for another cause."
         )
     if warnings := cast("list[str]", found.get("warnings")):
-        notice = Notice("attention", f"{notice.text} Warning: {'; '.join(warnings)}.")
+        notice = Notice("attention", f"{notice.text} Warning: {'. Warning: '.join(warnings)}.")
     if missing := ", ".join(member["name"] for member in gaps_of(found).get("absent", ())):
         notice = Notice("attention", f"{notice.text} No answer from {missing}: items there may be unchanged.")
     return visit.redirect("/ui/held", notice)

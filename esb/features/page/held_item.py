@@ -52,7 +52,7 @@ async def fix(visit: Visit) -> web.Response:
     form = await visit.form()
     kind, name = _item_of(visit)
     if "text" not in form:
-        raise BadRequest("the form has no text")
+        raise BadRequest("the form has no text. Load its page again")
     typed = Editor(await _read_typed_text(visit, form["text"]), form.get("base", ""))
     try:
         found = await visit.post(
@@ -78,8 +78,10 @@ async def download(visit: Visit) -> web.Response:
         HeldPage, "/held/{kind}/show", kind=kind, ids=[name], body="1", unmask=form.get("reason"), key=form.get("key")
     )
     body = release_body(found["letters"][0]) if found["letters"] else None
-    if body is None or body.get("masked"):
-        raise BadRequest("the body is deleted, or has values that are hidden from you")
+    if body is None:
+        raise BadRequest("the body is deleted, or the item is not held any more")
+    if body.get("masked"):
+        raise BadRequest("the body has values that are hidden from you. To see them, you need the right and a reason")
     headers = {"Content-Disposition": 'attachment; filename="body"'}
     return web.Response(body=body_bytes(body), content_type="application/octet-stream", headers=headers)
 
@@ -112,7 +114,7 @@ async def _read_typed_text(visit: Visit, text: str) -> str:
         return text
     row = _find_row(await _read_letter(visit, {}), text)
     if row is None:
-        raise BadRequest("this row is not held any more; load its page again")
+        raise BadRequest("this row is not held any more. Load its page again")
     return row.with_values(cells)
 
 

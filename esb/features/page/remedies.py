@@ -92,7 +92,7 @@ DECISIONS: Final = {
     ),
     "source": Decision(
         label="Reset the source",
-        effect="The source reads from the new position. An earlier one can repeat messages; a later one skips some.",
+        effect="The source reads from the new position. An earlier one can repeat messages. A later one skips some.",
         path="/sources/reset",
         name_field="name",
     ),

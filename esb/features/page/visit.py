@@ -129,7 +129,7 @@ class Visit:
         try:
             posted = await self.request.post()
         except (ValueError, LookupError):
-            raise BadRequest("the form is not readable") from None
+            raise BadRequest("the form is not readable. Load its page again") from None
         return group_pairs((name, value) for name, value in posted.items() if isinstance(value, str))
 
     def render(self, template: str, /, *, http_status: int = 200, **values: Any) -> web.Response:

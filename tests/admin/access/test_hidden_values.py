@@ -217,7 +217,9 @@ def test_bodies_with_hidden_values_are_exported_whole_or_not_at_all_and_no_pseud
     place.write_text(shown["letters"][0]["original"]["text"])
     refused = run_command(tmp_path, ["quarantine", "edit", name, str(place)])
     assert (refused.exit_code, refused.output) == (
-        2, "C400 this body contains pseudonyms (pii:7f3a9c01): export it with --unmask, then edit the exported file\n"
+        2,
+        "C400 this body contains pseudonyms (pii:7f3a9c01), which would be sent in place of the hidden values. "
+        "Export it with --unmask, then edit the exported file\n",
     )  # fmt: skip
 
 

@@ -297,7 +297,7 @@ async def test_a_step_that_makes_two_messages_of_one_is_refused_in_front_of_a_ga
         [sent] = await send(bus, {"order": "a", "lines": 1})
         state, reason = await fate(bus, sent)
         assert state == "quarantined"
-        assert "2 messages come to gather" in reason
+        assert "2 messages of one, but gather takes only one" in reason
 
 
 async def test_parts_that_pass_by_a_gather_are_no_empty_message() -> None:
