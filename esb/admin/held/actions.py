@@ -81,7 +81,9 @@ class Circumstances(Struct, frozen=True, kw_only=True):
 def name_hold(
     cause: Cause, state: str, error_class: str, *, code: str = "", rule: str = "", maybe_sent: bool = False
 ) -> str:
-    """The key of ACTIONS for a held item. `rule` is a rule that it has broken and that can be waived."""
+    """Classifies why an item is held, as a key of ACTIONS. `rule` is a rule that the item has broken and that can be
+    waived.
+    """
     if cause in ACTIONS:
         return cause
     if rule:
@@ -96,13 +98,17 @@ def name_hold(
 
 
 def list_actions(hold: str) -> tuple[HeldAction, ...]:
-    """The actions that can work, the most likely one first. Another release may name no hold, or a new one."""
+    """Returns the actions that can work for a hold, the most likely one first. A node of another release may name no
+    hold, or an unknown one. Such an item gets all actions.
+    """
     return ACTIONS.get(hold, ACTIONS["undecided"])
 
 
 def advise(hold: str, facts: Circumstances) -> HeldAction | None:
-    """The action that the cause makes the right one. There is none if that depends on something which only a person
-    knows or does, such as whether a second invoice corrects the first, or whether a login has been repaired."""
+    """Returns the action to recommend for a held item, or None. There is none if the right action depends on something
+    which only a person knows or does, such as whether a second invoice corrects the first, or whether a login has been
+    repaired.
+    """
     if hold in _NEEDLESS_HOLDS:
         return "discard"
     if not facts.has_body:

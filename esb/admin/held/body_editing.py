@@ -52,13 +52,14 @@ class EditableText(Struct, frozen=True):
 
 
 def fingerprint(body: bytes) -> str:
-    """Identifies the body that a person has seen."""
+    """Returns the SHA-256 of a body, by which an edit proves which version the person has seen."""
     return hashlib.sha256(body).hexdigest()
 
 
 def decode_body(body: bytes, media: str = "", named: str = "") -> EditableText:
-    """The text from which exactly these bytes can be made again. `named` is the encoding that the configuration names
-    for them. Raises BadRequest when there is none."""
+    """Decodes a body for editing, into a text from which exactly these bytes can be made again. `named` is the encoding
+    that the configuration names for them. Raises BadRequest for a body that is too large, or is no text.
+    """
     if len(body) > MAX_EDITED_BYTES:
         raise BadRequest(f"a body of more than {MAX_EDITED_BYTES} bytes is edited as a file")
     return _decode(body, media, named)
@@ -77,7 +78,10 @@ def _decode(body: bytes, media: str, named: str = "") -> EditableText:
 
 
 def readable_text(body: BodyJson) -> str:
-    """A body of a response as text, in its likely encoding; base64 when it is not text."""
+    """Returns a body from an API response as text, in its likely encoding.
+
+    Returns base64 for a body that is no text.
+    """
     if "text" in body:
         return str(body["text"])
     try:
@@ -98,7 +102,9 @@ def _likely_encodings(body: bytes, media: str, named: str) -> Iterator[str]:
 
 
 def apply_edit(body: bytes, media: str, edited: str, named: str = "") -> bytes:
-    """The body with the changes of the edited text; all else keeps its bytes. Raises BadRequest."""
+    """Puts the changes of an edited text into a body, and returns the new body. All else keeps its bytes. Raises
+    BadRequest.
+    """
     before = decode_body(body, media, named)
     pieces = _LINE_END.split(before.text)
     old = pieces[::2]
@@ -118,7 +124,7 @@ def apply_edit(body: bytes, media: str, edited: str, named: str = "") -> bytes:
 
 
 def _match_lines(old: Sequence[str], new: Sequence[str]) -> Iterator[tuple[int, int]]:
-    """The numbers of old lines, each with the number of the new line that is the same or takes its place."""
+    """Yields pairs of line numbers: an old line, and the new line that is the same or takes its place."""
     head = count_equal(old, new)
     tail = count_equal(old[head:][::-1], new[head:][::-1])
     yield from ((number, number) for number in range(head))

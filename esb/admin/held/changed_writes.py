@@ -18,14 +18,16 @@ _REQUESTS: Final = f"SELECT id FROM delivery WHERE message = ? AND {IS_REQUEST}"
 
 
 def read_sent_requests(db: sqlite3.Connection, message: int) -> list[StoredDelivery]:
-    """The requests of all runs of a message, with their bodies."""
+    """Reads the requests that the steps of a message have made in all its runs, with their bodies."""
     return read_deliveries(db, [row for (row,) in db.execute(_REQUESTS, (message,))])
 
 
 def describe_difference(
     change: WriteChanged, sent: Iterable[StoredDelivery], received: bytes, read: TreeReader, mask: Mask
 ) -> list[str]:
-    """One line for each difference. `received` is the body of the message, for a request that has no other."""
+    """Compares a write that has gone out with the request that would replace it, and returns one line for each
+    difference. `received` is the body of the message, for a request that has no body of its own.
+    """
     earlier = change.earlier
     new = change.delivery
     old = next((item for item in sent if (item.target, item.nr) == (earlier.target, earlier.nr)), None)

@@ -87,30 +87,41 @@ _decode_outputs = msgspec.msgpack.Decoder(list[EncodedOutput]).decode
 
 
 class HeldRow(DeadLetterJson):
+    """One held item in a list, with its business keys and any warning about a newer value."""
+
     keys: dict[str, str]
     warning: NotRequired[str]
 
 
 class HeldList(WithNext):
+    """The response that lists held items: the groups by cause, and the single deliveries and messages."""
+
     groups: list[GroupJson]
     deliveries: OldestFirst[HeldRow]
     messages: NewestFirst[HeldRow]
 
 
 class HeldPage(WithNext):
+    """One page of held items with all their details. `after` is the cursor for the next page."""
+
     letters: Annotated[list[HeldDetails], SortedBy(("accepted", "id"), is_limited=False)]
     after: Cursors[str | None]
 
 
 class DeliveryList(WithNext):
+    """The response with the states of the requested deliveries."""
+
     deliveries: OldestFirst[DeliveryJson]
 
 
 class Released(WithNext, Setbacks):
-    """`undecided` are messages that stay held until a choice is made. `repeated` are the known writes that the
-    choice sends again, `kept` those whose old answers are used. The kind `held` does not count an item if it is
-    held again, or a part of it. The other kinds count it in `released`, and in `failed_again`. No kind counts an
-    item that was dropped as a whole."""
+    """The response to a release of held items.
+
+    `undecided` are messages that stay held until a choice is made. `repeated` are the known writes that the choice
+    sends again, `kept` those whose old answers are used. The kind `held` does not count an item if it is held again, or
+    a part of it. The other kinds count it in `released`, and in `failed_again`. No kind counts an item that was dropped
+    as a whole.
+    """
 
     released: int
     failed_again: NotRequired[int]
@@ -121,22 +132,28 @@ class Released(WithNext, Setbacks):
 
 
 class Resent(WithNext):
-    """The present ids of each delivery, separated by spaces."""
+    """The response to a resend. `replayed` has the present ids of each delivery, separated by spaces."""
 
     replayed: dict[str, str]
 
 
 class Waived(WithNext, Setbacks):
+    """The response to a waiver: how many messages were released past the rule, and how many were left."""
+
     waived: int
     left: int
     warnings: NotRequired[list[str]]
 
 
 class Discarded(WithNext):
+    """The response to a discard, with the number of discarded items."""
+
     discarded: int
 
 
 class Edited(WithNext):
+    """The response to a correction, with the number of items whose body was replaced."""
+
     edited: int
 
 
@@ -188,7 +205,7 @@ async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
 async def _read_groups(
     control: ControlBus, kind: HeldKind, selection: Selection
 ) -> Sequence[dead_letter_queries.DeadLetterGroup]:
-    """The groups of the selection; none when it has ids."""
+    """Reads the groups of the selected held items. A selection by ids has no groups."""
     return [] if selection.ids else await control.query(dead_letter_queries.group_dead_letters, kind, selection)
 
 
@@ -301,8 +318,9 @@ async def _release_messages(
 
 
 async def _select_delivered(control: ControlBus, selection: Selection) -> dict[int, str]:
-    """The routes of the delivered items in the selection, by row. Of several replays only the newest counts: one replay
-    is one more delivery."""
+    """Finds the delivered deliveries in a selection, and returns their routes by row. Of several replays of a delivery
+    only the newest counts, so that it is sent only once more.
+    """
     rows = await control.query(list_deliveries, state="delivered", target=selection.target, limit=MAX_ROWS)
     newest: dict[tuple[str, str], int] = {}
     for row in rows:
@@ -393,6 +411,7 @@ async def edit_held(control: ControlBus, request: EditRequest) -> Edited:
 
 
 async def _replace_body(control: ControlBus, request: EditRequest | FixRequest, body: bytes) -> Edited:
+    """Stores a corrected body for the named held item. Raises NotFound, and BadRequest for a body with pseudonyms."""
     kind = request["kind"]
     name = request["id"]
     action = parse_action(request, "edit")
@@ -449,6 +468,7 @@ async def _select_rows(
 async def _select_letters(
     control: ControlBus, kind: HeldKind, selection: Selection
 ) -> tuple[list[DeadLetter], list[DeadLetter]]:
+    """Reads the selected held items, and returns the deliveries apart from the messages."""
     rows = await control.query(dead_letter_queries.read_dead_letters, kind, selection, limit=MAX_ROWS)
     return [item for item in rows if item.kind == "delivery"], [item for item in rows if item.kind == "message"]
 
@@ -467,6 +487,8 @@ async def _apply_in_batches(
 
 
 def details_reader(control: ControlBus) -> DeadLetterDetails:
+    """Builds the reader of held items' details for this bus."""
+
     async def bytes_at_failure(record: DeadLetterRecord, data: bytes) -> bytes | None:
         return None if control.bus is None else await replay_to_failure(control.bus, record, data)
 
@@ -490,6 +512,6 @@ def _add_contacts(config: Config, items: Iterable[GroupJson | HeldItemJson]) -> 
 
 
 def _matches(selection: Selection, row: DeliveryRow) -> bool:
-    """Whether a delivery that needs no attention belongs to the selection."""
+    """Whether a delivery that is not held belongs to the selection."""
     is_named = not selection.ids or row.id in selection.ids or row.uid in selection.ids
     return is_named and selection.covers(row)

@@ -62,6 +62,8 @@ ErrorClass = TypedDict("ErrorClass", {"class": str})
 
 
 class FailureJson(ErrorClass):
+    """The facts about the failure of a held item: step, errors, attempts, and the message's headers and keys."""
+
     kind: str
     step: str
     code: str
@@ -78,24 +80,33 @@ class FailureJson(ErrorClass):
 
 
 class VersionsJson(TypedDict):
+    """The redacted body of a held item: as received, at the failure, and as edited."""
+
     original: BodyJson | None
     failing: BodyJson | None
     edited: BodyJson | None
 
 
 class EditJson(TypedDict):
+    """When a held item's body was edited, by whom, and why."""
+
     at: str
     by: str
     why: str
 
 
 class EditNote(TypedDict):
+    """The last edit of a held item, as a sentence and as fields."""
+
     note: str
     edit: EditJson | None
 
 
 class ConflictJson(TypedDict):
-    """`first` is the id of the message that had the key before; "" if this store does not know it."""
+    """A conflict of a `once` key: the key, and how this message differs from the earlier one.
+
+    `first` is the id of the message that had the key before; "" if this store does not know it.
+    """
 
     key: str
     first: str
@@ -103,6 +114,8 @@ class ConflictJson(TypedDict):
 
 
 class HeldDetails(HeldItemJson, FailureJson, VersionsJson, EditNote, WithNext):
+    """Everything that `esb held show` and the page of an item show about one held item."""
+
     is_edit_untried: bool
     encoding: str
     csv: CsvForm | None
@@ -123,7 +136,7 @@ class BodyVersions(Struct, frozen=True):
 
 
 class DeadLetterDetails(Struct, frozen=True):
-    """Reads the details of dead letters."""
+    """Reads the details of held items from the store, and redacts them for the reader."""
 
     access: StoreAccess
     replay_to_failure: ReplayToFailure
@@ -164,7 +177,9 @@ class DeadLetterDetails(Struct, frozen=True):
         }
 
     async def read_hold(self, name: str, outdated: Outdated | None = None) -> HoldJson:
-        """The facts that decide on the actions for an item. `outdated` tells of a newer value that has passed it."""
+        """Reads why an item is held and which action is advised. `outdated` describes a newer value that the item would
+        overwrite.
+        """
         record = await self.access.query(dead_letter_queries.read_details, name)
         if record is None:
             return {}
@@ -194,7 +209,7 @@ class DeadLetterDetails(Struct, frozen=True):
         return text if len(text) <= MAX_ANSWER_CHARS else f"{text[:MAX_ANSWER_CHARS]}..."
 
     async def read_redactor(self, name: str, redactor: Redactor) -> Redactor:
-        """A redactor that knows the hidden values of this item."""
+        """Returns a copy of the redactor that also knows the hidden values of this item."""
         record = await self.access.query(dead_letter_queries.read_details, name)
         return redactor if record is None else await self._with_bodies(record, redactor)
 
@@ -228,6 +243,7 @@ class DeadLetterDetails(Struct, frozen=True):
         return await self.access.query(message_queries.last_action, "edit", object)
 
     async def _read_versions(self, record: DeadLetterRecord, edit: message_queries.ActionRow | None) -> BodyVersions:
+        """Reads the versions of an item's body. A message is planned again, to get its body at the failing step."""
         original = await self._read_body(record.original)
         edited = await self._read_body(record.edited)
         tried_again = edited if edit is not None and edit.at <= _last_failure_time(record) else None
@@ -239,7 +255,9 @@ class DeadLetterDetails(Struct, frozen=True):
         return BodyVersions(original, failing, edited)
 
     async def _read_body(self, body: DeadLetterBody | None) -> bytes | None:
-        """None also for a damaged body: it must not be edited and sent, and the item must stay in reach."""
+        """Reads a stored body. Returns None for a missing body, and also for a damaged one: it must not be edited and
+        sent, but its item must still be shown.
+        """
         with suppress(BodyDamaged):
             return None if body is None else await self.access.read_body(body.data, body.file)
         return None
@@ -286,6 +304,7 @@ def _pair_bodies(content: BodyVersions, shown: VersionsJson) -> list[tuple[bytes
 
 
 def _describe_hold(record: DeadLetterRecord, outdated: Outdated | None, route: RouteSpec | None) -> HoldJson:
+    """Classifies why an item is held, with regard to newer values, and names the rule that can be waived."""
     letter = record.letter
     can_waive = letter.state == "quarantined" and record.code in (*FINDING_CODES, TooManyBadParts.code)
     rule = broken_rules({"errors": record.errors})[0] if can_waive else ""
@@ -309,6 +328,7 @@ def _describe_hold(record: DeadLetterRecord, outdated: Outdated | None, route: R
 
 
 def _read_circumstances(db: sqlite3.Connection, record: DeadLetterRecord, config: Config) -> Circumstances:
+    """Collects the facts from which `advise` chooses the action for an item."""
     letter = record.letter
     route = config.routes.get(letter.route)
     sent = message_queries.read_sent_records(db, record.journey.message.row).get(letter.row) if letter.target else None
@@ -327,7 +347,7 @@ def _read_circumstances(db: sqlite3.Connection, record: DeadLetterRecord, config
 
 
 def describe_next_step(details: HeldDetails) -> str:
-    """The next step for an item whose hold is known."""
+    """Returns the advice for a held item, with the commands to type. The details must have its `hold` already."""
     facts = HeldFacts(
         id=details["id"],
         hold=details.get("hold", ""),

@@ -1,6 +1,7 @@
-"""Shows the comparison of a selected delivery as a trial, with the outputs that would be sent in its place.
+"""Previews a replay: plans each selected item again, and says what would be sent in its place.
 
-A held message has no deliveries to compare, so its trial is its plan.
+The result for one item is a trial. A delivery is compared with its new plan. A held message has no deliveries to
+compare, so its trial is its plan.
 """
 
 from __future__ import annotations
@@ -59,10 +60,13 @@ this configuration does not run the route here. undecided: a release needs a cho
 
 
 class DeliveryTrial(Struct, frozen=True, kw_only=True):
-    """One delivery, and the `outputs` that would be sent in its place. `failure` is the reason why it failed, "" when
-    it was delivered. A message that ended in planning has no `target`. `edited_body` is the body after an operator's
-    edit. With `is_partial` the steps that have made its message of another one did not run again. With `has_more` a
-    message would cause more than its outputs."""
+    """The preview of a replay for one delivery or held message.
+
+    One delivery, and the `outputs` that would be sent in its place. `failure` is the reason why it failed, "" when it
+    was delivered. A message that ended in planning has no `target`. `edited_body` is the body after an operator's edit.
+    With `is_partial` the steps that have made its message of another one did not run again. With `has_more` a message
+    would cause more than its outputs.
+    """
 
     id: str
     row: int = 0
@@ -103,10 +107,14 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
 
     @property
     def rows(self) -> Sequence[DeliveryDifference]:
+        """The findings that the repeat of a delivered delivery sends: one for the delivery, or one for each of its
+        rows.
+        """
         return self.repeat.differences if self.repeat else ()
 
     @property
     def is_sent(self) -> bool:
+        """Whether the replay would send or release this item."""
         if self.command is UPDATE and self.is_unclear:
             return False
         return self.verdict == "passes" or (self.verdict in self.command.verdicts and bool(self.outputs))
@@ -118,10 +126,13 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
         return is_planned and self.is_edited and self.verdict != "same" and self.is_sent
 
     def untried(self, why: str, cause: Cause | None = None) -> DeliveryTrial:
+        """Returns a copy without outputs, which says why the item cannot be replayed."""
         return replace(self, verdict="untried", details=(*self.details, why), outputs=(), cause=cause)
 
     def marked(self, mark: Callable[[Compared], Compared]) -> DeliveryTrial:
-        """The trial with marks on the findings of its repeat. Its output lacks the outdated ones."""
+        """Returns a copy in which `mark` has marked the findings of the repeat. The rows that it marks as outdated are
+        left out of the output.
+        """
         if self.repeat is None or not self.outputs:
             return self
         trial = replace(self, repeat=mark(self.repeat))
@@ -148,7 +159,10 @@ class StoredItem(Struct, frozen=True):
 
 
 def read_stored(db: sqlite3.Connection, items: Sequence[Selected], config: Config | None = None) -> list[StoredItem]:
-    """Leaves out pruned items. With `config` trials also compare the requests that its targets build."""
+    """Reads the stored data that the trials of the selected items need.
+
+    Leaves out pruned items. With `config` trials also compare the requests that its targets build.
+    """
     reader = FamilyReader(db, config)
     read_family = cache(reader.read_family)
     found = []
@@ -171,13 +185,16 @@ def read_stored(db: sqlite3.Connection, items: Sequence[Selected], config: Confi
 
 
 def _without_refusals(message: OpenMessage) -> OpenMessage:
-    """The message without the answers to the requests that failed: a release sends these again."""
+    """Returns the message without the answers to its failed requests, because a release sends these again."""
     recorded = {about: answer for about, answer in message.recorded.items() if has_succeeded(answer, once=False)}
     return replace(message, answers={}, recorded=recorded)
 
 
 def try_stored(item: StoredItem, rules: Rules | None, mask: Mask, *, as_sent: bool = False) -> DeliveryTrial:
-    """`rules` is None where the route does not run. With `as_sent` a delivery keeps its content."""
+    """Previews the replay of one item. An item that cannot be planned gets the verdict "untried".
+
+    `rules` is None where the route does not run. With `as_sent` a delivery keeps its content.
+    """
     try:
         return _try_item(item, rules, mask, as_sent)
     except KeyError:
@@ -286,6 +303,7 @@ def _try_message(item: StoredItem, replanner: Replanner, mask: Mask) -> Delivery
 
 
 def _try_delivery(item: StoredItem, sent: Sent, family: Family, rules: Rules) -> DeliveryTrial:
+    """Plans the message of a delivery again, and compares the result with that delivery."""
     found = compare_delivery(family, sent, rules)
     own = list_own(found, sent.delivery)
     gaps = [one for one in found if one.kind == "left_out" and not one.target]
@@ -387,7 +405,9 @@ def _moved_trial(
 
 
 def _list_missing(found: Sequence[DeliveryDifference], sent: Sent) -> list[Wanted]:
-    """The wanted deliveries without a stored one. A row that has left its part knows the other targets of that part."""
+    """Returns the deliveries that the new plan makes and the store lacks. For a row that has left its part, the other
+    targets of that part count as reached.
+    """
     rows = DeliveryRows.of(sent.delivery.values)
     reached = rows.others if rows else ()
     return [item.wanted for item in found if item.wanted and not item.sent and item.target not in reached]
@@ -398,7 +418,9 @@ class _RowsApart(Exception):
 
 
 def _check_together(rows: Sequence[DeliveryDifference], wanted: Sequence[Sequence[Wanted]]) -> None:
-    """Raises _RowsApart unless the wanted deliveries of all rows are alike."""
+    """Raises _RowsApart unless all rows of a delivery would still go to the same targets, with the same values and
+    headers.
+    """
     ways = [[(one.target, one.delivery.values, one.delivery.headers) for one in own] for own in wanted]
     for row, way in zip(rows, ways, strict=True):
         if way != ways[0]:
@@ -436,9 +458,10 @@ def _check_runs(trial: DeliveryTrial, planned_by: Config, running: Config) -> De
 
 
 class Planning(Struct, frozen=True):
-    """The configuration that plans a replay. With `as_sent` deliveries keep their stored content.
+    """The settings with which a replay is planned: the configuration, and the kind of repair. With `as_sent` deliveries
+    keep their stored content.
 
-    A run has only one, because it remembers the files that it has split.
+    A run has only one Planning, because it remembers the files that it has split.
     """
 
     config: Config
@@ -450,7 +473,7 @@ class Planning(Struct, frozen=True):
     """As in `Rules`."""
 
     def try_all(self, items: Iterable[StoredItem], replanner: Replanner | None, running: Config) -> list[DeliveryTrial]:
-        """The bus and the commands both plan a replay in this way. Blocks."""
+        """Previews the replay of these items, for the bus and for the commands alike. Blocks."""
         rules = None
         if replanner is not None:
             rules = Rules(inputs=Inputs(replanner, self.origins), command=self.command, before=self.before)
@@ -465,7 +488,7 @@ def _list_routes(item: StoredItem) -> list[str]:
 
 
 async def try_items(control: ControlBus, planning: Planning, items: Sequence[Selected]) -> list[DeliveryTrial]:
-    """The trial of each item that still exists, in the same order."""
+    """Previews the replay of the selected items. Returns a trial for each item that still exists, in the same order."""
     stored = await control.query(read_stored, items, planning.config)
     trials: list[DeliveryTrial] = []
     for (route, *earlier), group in groupby(stored, _list_routes):

@@ -38,7 +38,9 @@ class FileContent(NamedTuple):
     config_hash: str = ""
 
     def is_repeated_by(self, later: FileContent) -> bool:
-        """Half are enough, because a file of two rows has only one good row."""
+        """Whether a later file has at least half of this file's rows or outputs. Half are enough, because a file of two
+        rows has only one good row.
+        """
         pairs = ((self.rows, later.rows), (self.outputs, later.outputs))
         return any(0 < len(own) <= 2 * len(own & other) for own, other in pairs)
 
@@ -54,7 +56,7 @@ class FileContent(NamedTuple):
 
 
 class FileContents:
-    """Plans each file once, by the running configuration."""
+    """Reads and caches the digests of stored files. Each file is planned once, by the running configuration."""
 
     def __init__(self, control: ControlBus) -> None:
         bus = control.require_bus()
@@ -66,7 +68,10 @@ class FileContents:
         self._known: dict[int, FileContent | None] = {}
 
     async def read(self, row: int) -> FileContent | None:
-        """None for a file whose body is pruned or damaged."""
+        """Returns the digests of the file that is the message in this row.
+
+        None for a file whose body is pruned or damaged.
+        """
         if row not in self._known:
             self._known[row] = None
             with suppress(KeyError, OSError, EsbError):
@@ -94,7 +99,7 @@ class FileContents:
 
 
 class _ReadRows(PlanListener):
-    """Notes the rows that the read step gives."""
+    """A listener of a plan that collects digests of the rows and values which the read step gives."""
 
     def __init__(self) -> None:
         self.digests: set[int] = set()
@@ -112,7 +117,10 @@ class _ReadRows(PlanListener):
         self._note_values(message)
 
     def _note_values(self, message: Message) -> None:
-        """Only the first tree counts. Of a streamed file that is its first row."""
+        """Keeps the digests of the values of a message.
+
+        Only the first tree counts. Of a streamed file that is its first row.
+        """
         if not self.values and isinstance(message.body, Mapping | list):
             self.values = list(islice(_digest_values(message.body), MAX_VALUES))
 

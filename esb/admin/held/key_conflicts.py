@@ -41,7 +41,10 @@ class _Content(NamedTuple):
 
 
 async def describe_conflict(control: ControlBus, uid: str, redactor: Redactor) -> ConflictJson | None:
-    """None if neither key nor first message is known. `redactor` knows the hidden values of the held message."""
+    """Describes the `once` conflict of a held message: its key, the earlier message, and their differences.
+
+    None if neither key nor first message is known. `redactor` knows the hidden values of the held message.
+    """
     held = await _read_message(control, uid)
     if held is None:
         return None
@@ -57,7 +60,9 @@ async def describe_conflict(control: ControlBus, uid: str, redactor: Redactor) -
 
 
 async def _find_first(control: ControlBus, held: OpenMessage, key: str) -> tuple[str, str]:
-    """The uid of the first message, and the key. `key` is empty if the sender has given it."""
+    """Finds the message that had the key before the held one. Returns its uid and the key. `key` is empty if the sender
+    has given it.
+    """
     scope_of = part_key_scope if held.made == "part" else key_scope
     holders = await control.query(once_keys.find_holders, [key], scope_of(held.route, held.caller))
     first = next(iter(holders), "") or await control.query(find_conflicting, held.row)
@@ -67,7 +72,9 @@ async def _find_first(control: ControlBus, held: OpenMessage, key: str) -> tuple
 
 
 async def _compare(control: ControlBus, uid: str, new: _Content | None, redactor: Redactor) -> list[str]:
-    """One line for each difference from the first message. The hidden values of both messages must be known."""
+    """Compares the held message with the earlier one, and returns one line for each difference. The hidden values of
+    both messages must be known.
+    """
     first = await _read_message(control, uid) if uid else None
     old = None if first is None else await _read_content(control, first)
     journey = None if old is None else await control.query(read_journey, uid)
@@ -90,7 +97,10 @@ async def _read_message(control: ControlBus, uid: str) -> OpenMessage | None:
 
 
 async def _read_content(control: ControlBus, row: OpenMessage) -> _Content | None:
-    """None for a body that is deleted, damaged or too large."""
+    """Reads the body of a message, and parses it as its route does.
+
+    None for a body that is deleted, damaged or too large.
+    """
     if row.size > MAX_COMPARED_BYTES or (row.body is None and row.body_file is None):
         return None
     try:
@@ -105,7 +115,7 @@ async def _read_content(control: ControlBus, row: OpenMessage) -> _Content | Non
 
 
 def _decode(replanner: Replanner, row: OpenMessage, data: bytes) -> _Content:
-    """Runs the steps that come before the key."""
+    """Runs the steps that come before the `once` key, and returns the parsed body with that key."""
     planner = replanner.planners[row.route]
     with previewing():
         message, _ = message_at_start(planner, row, data, replanner.json)

@@ -1,9 +1,11 @@
-"""Gives a notice while a target has the values of a file that is clearly older than a file before it.
+"""Detects that an older file was read after a newer one, and has overwritten its values at a target.
 
-It works beside the deliveries, and reads them only when the times of a route's files are out of order. All its
-knowledge comes from the store, so it goes on after a restart. With `strict` such values are not sent.
+A notice stays while the target has the older values. With `strict` such values are not sent. The check works beside the
+deliveries, and reads them only when the times of a route's files are out of order. All its knowledge comes from the
+store, so it goes on after a restart.
 
-Its records are those of `record_keys.py`. It cannot ask the index, for which the file that came last is the newest."""
+Its records are those of `record_keys.py`. It cannot ask the index, for which the file that came last is the newest.
+"""
 
 from __future__ import annotations
 
@@ -65,6 +67,8 @@ Place = tuple[str, str, str]
 
 
 class _File(NamedTuple):
+    """A file that a route has read, with its modification time and the row of its message."""
+
     row: int
     uid: str
     name: str
@@ -73,12 +77,16 @@ class _File(NamedTuple):
 
 
 def list_orders(route: RouteSpec) -> set[str]:
-    """The `order` of each source of files."""
+    """Returns the values of the option `order` among the file sources of a route. The set is empty if the route reads
+    no files.
+    """
     return {getattr(source.options, "order", "") for source in route.sources if hasattr(source.options, "settled")}
 
 
 class OlderFiles:
-    """Follows the files of one route, by one configuration."""
+    """Watches the files of one route, and keeps a notice open for each older file that has overwritten newer values. It
+    belongs to one configuration.
+    """
 
     def __init__(self, bus: Bus, places: OverwrittenPlaces, route: str) -> None:
         self._store = bus.store
@@ -92,7 +100,7 @@ class OlderFiles:
         """For each older file: the places that still have its values, each with that of its whole list."""
 
     async def check(self) -> None:
-        """Gives and ends the notices."""
+        """Compares the files that have arrived since the last check, and opens or ends their notices."""
         before = set(self._overwritten)
         found = await self._store.query(self._follow_files)
         open_names = {file.name for file in self._overwritten}
@@ -113,7 +121,9 @@ class OlderFiles:
         return call_with(WORK, work, call, Guess(meaning, remedy, is_notice=True, is_over=is_over))
 
     def _follow_files(self, db: sqlite3.Connection) -> set[_File]:
-        """Returns the files that have overwritten newer values, also if those are back."""
+        """Compares the new files with the earlier ones. Returns the files that have overwritten newer values, even if
+        those values are back by now.
+        """
         found: set[_File] = set()
         last = select_value(db, "SELECT coalesce(max(message), 0) FROM file_name")
         for file in _read_files(db, self._last_row, last, self._route):
@@ -164,6 +174,7 @@ class OlderFileDoubts:
         self._newer: dict[tuple[str, float], tuple[str, set[Place]]] = {}
 
     async def find(self, rows: Sequence[StoredDelivery]) -> list[tuple[StoredDelivery, Doubt]]:
+        """Returns each of these deliveries that would overwrite the values of a newer file, with its doubt."""
         places = self._follow_config()
         found = []
         for row in rows:
@@ -226,6 +237,7 @@ def _list_places(
 
 
 def _list_newer(file: _File, before: Iterable[_File], route: RouteSpec) -> list[_File]:
+    """Returns the files that were read before this file, but are clearly newer."""
     newer = [it for it in before if it.mtime > file.mtime + CLEARLY_OLDER_S]
     if list_orders(route) <= {"name", "filename"}:  # the route says that the names tell the age
         return [it for it in newer if it.name >= file.name]
@@ -235,7 +247,9 @@ def _list_newer(file: _File, before: Iterable[_File], route: RouteSpec) -> list[
 def _read_files(
     db: sqlite3.Connection, after: int, last: int, route: str, most: int = MAX_WAITING_FILES
 ) -> Iterator[_File]:
-    """The files in the order of their arrival. Returned rows are left out: their time is that of their correction."""
+    """Reads the files of a route in a range of rows, in the order of their arrival. Files of returned rows are left
+    out, because their time is that of their correction.
+    """
     for found in map(_CELLS.read, reversed(db.execute(_FILES, (after, last, route, most)).fetchall())):
         source = unpack_values(found.source)
         mtime = source.get("mtime")

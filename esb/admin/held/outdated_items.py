@@ -1,4 +1,4 @@
-"""Tells which held items a newer value has passed, before anything is sent."""
+"""Finds the held items that would overwrite a newer value at their target, before anything is sent."""
 
 from __future__ import annotations
 
@@ -27,8 +27,10 @@ LIST_DEPTH: Final = 100_000
 async def find_outdated(
     control: ControlBus, letters: Sequence[DeadLetter], guard: NewerValues | None = None
 ) -> dict[str, Outdated]:
-    """The outdated ones among these items, by their ids. The keys of a message are known only while the bus runs, and
-    if it passes its route now. One that is not planned here is judged by its mark."""
+    """Returns the held items that would overwrite a newer value, by their ids. The keys of a message are known only
+    while the bus runs, and if the message passes its route now. A message that is not planned here is judged by its
+    stored mark.
+    """
     own = guard or NewerValues(control.config)
     trials = list[DeliveryTrial]()
     messages = [Selected(it.row, True) for it in letters if it.kind == "message" and it.size <= MAX_TRIED_BYTES]
@@ -48,7 +50,9 @@ def read_outdated(
     trials: Sequence[DeliveryTrial] = (),
     guard: NewerValues | None = None,
 ) -> list[Outdated]:
-    """The outdated ones among `items`. The keys of a message are known only from its entry in `trials`."""
+    """Reads which of the `items` would overwrite a newer value. The keys of a message are known only from its entry in
+    `trials`.
+    """
     rows = [item.row for item in items if not item.is_message]
     of_messages = ((find_row(db, trial.id), trial) for trial in trials if not trial.target)
     plans = {row: (trial.id, _list_planned(trial)) for row, trial in of_messages if row}
@@ -82,6 +86,7 @@ def _list_planned(trial: DeliveryTrial) -> list[Planned]:
 
 
 def list_warnings(outdated: Sequence[Outdated]) -> list[str]:
+    """Returns a warning for each of the first outdated items, and one line that counts the others."""
     warnings = [item.warning for item in outdated[:MAX_NAMED]]
     more = len(outdated) - MAX_NAMED
     verb = "may overwrite" if any(item.doubt for item in outdated[MAX_NAMED:]) else "overwrite"
@@ -91,5 +96,5 @@ def list_warnings(outdated: Sequence[Outdated]) -> list[str]:
 def read_warnings(
     db: sqlite3.Connection, config: Config, items: Sequence[Selected], trials: Sequence[DeliveryTrial] = ()
 ) -> list[str]:
-    """The warnings for a replay."""
+    """Returns the warnings about newer values that a replay of these items would overwrite."""
     return list_warnings(read_outdated(db, config, items, trials))

@@ -63,7 +63,10 @@ class _Item(NamedTuple):
 
 
 async def watch_held(bus: Bus) -> None:
-    """Runs until cancelled."""
+    """The background task that marks held items as outdated once their targets have newer values.
+
+    Runs until cancelled.
+    """
     watch = None
     pause_s = CHECK_S
     while True:
@@ -79,7 +82,9 @@ async def watch_held(bus: Bus) -> None:
 
 
 class OutdatedWatch:
-    """Compares the held items with the later deliveries, by one configuration."""
+    """Marks a held item as outdated once later deliveries have replaced all its values. It belongs to one
+    configuration.
+    """
 
     def __init__(self, bus: Bus) -> None:
         self.places = OverwrittenPlaces(bus)
@@ -127,7 +132,9 @@ class OutdatedWatch:
         return json.dumps(targets), json.dumps(self.places.routes)
 
     def _read_counts(self, db: sqlite3.Connection) -> tuple[object, object]:
-        """Figures that change with the held items, and figures that change with each delivery."""
+        """Reads two sets of counters, by which `check` sees whether anything has changed: one for the held items, and
+        one for the deliveries.
+        """
         names = self._list_names(db)
         if not (groups := db.execute(_GROUPS, names).fetchall()):
             return None, None

@@ -1,7 +1,8 @@
-"""The records that a held message would have overwritten, found by planning only its keys.
+"""Finds the records at a target that a held item would overwrite. For a message only its keys are planned.
 
-The guard of a release objects to all that may be outdated. Here a doubt has the opposite result: the records are not
-known, and the item goes on waiting for a person."""
+The guard of a release objects to all that may be outdated. Here a doubt has the opposite result: the records count as
+unknown, and the item goes on waiting for a person.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +33,10 @@ MAX_WRITES: Final = 100_000
 
 
 class HeldMessage(NamedTuple):
-    """`served` has the target and the number of each delivery that the message has got in spite of its failure."""
+    """A held message with its age, for the search of the records that it would write.
+
+    `served` has the target and the number of each delivery that the message has got in spite of its failure.
+    """
 
     stored: OpenMessage
     age: Age
@@ -40,8 +44,9 @@ class HeldMessage(NamedTuple):
 
 
 class OverwrittenPlaces:
-    """Finds writes by the running configuration. `keys` has the targets at which a write replaces the one
-    before, and `routes` the routes whose held messages can become outdated."""
+    """Finds the records that deliveries and held messages write, by the running configuration. `keys` has the targets
+    at which a write replaces the one before, and `routes` the routes whose held messages can become outdated.
+    """
 
     def __init__(self, bus: Bus) -> None:
         config = self.config = bus.config
@@ -105,7 +110,9 @@ class OverwrittenPlaces:
         return {row: found.get(row) or writes for row, writes in unplanned.items()}
 
     def _without_bodies(self, route: str, messages: Sequence[HeldMessage]) -> dict[int, set[Write]]:
-        """The writes that are known of messages that cannot even be read: a whole table, or a file of a fixed name."""
+        """Finds the writes that are known without reading the body of a message: a whole table, or a file of a fixed
+        name.
+        """
         planner = self._planners[route]
         found = dict[int, set[Write]]()
         targets = {to.name for spec in self._graph.reached([route]) for to in spec.recipients if to.route is None}
@@ -153,6 +160,9 @@ def are_known(writes: Collection[Write]) -> bool:
 
 
 def _without_doubts(writes: Sequence[Write], target: str, age: Age) -> list[Write]:
-    """Also drops the rows, because these writes stay in memory for as long as their item is held."""
+    """Returns the writes with ANY_KEY in place of each key that does not surely identify a record.
+
+    Also drops the rows, because these writes stay in memory for as long as their item is held.
+    """
     kept = [write._replace(key=write.key if write.detail else ANY_KEY, row=b"") for write in writes]
     return kept or [Write(target, ANY_KEY, age)]

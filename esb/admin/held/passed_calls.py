@@ -1,4 +1,6 @@
-"""Warns where the correction of a caller cannot reach the work of its called route."""
+"""Warns if the correction of a held message cannot reach the messages that a route which it has called has passed
+on.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +14,9 @@ from esb.message.part_names import Names
 
 
 def warn_of_passed_work(db: sqlite3.Connection, letters: Sequence[DeadLetter], names: Names) -> list[str]:
+    """Returns a warning for each edited message whose called route has split, gathered or handed over the old
+    content.
+    """
     corrected = [item for item in letters if item.edited and not item.target]
     return [
         f"the correction of {item.id} does not reach what {names.shown('target', target)} has split, gathered or "

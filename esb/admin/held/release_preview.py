@@ -69,15 +69,16 @@ class WriteJson(TypedDict):
 
 
 class ChangeJson(WriteJson):
-    """A write that would now be different."""
+    """A write that has gone out, and that a release would now send with other content."""
 
     reason: str
     differences: list[str]
 
 
 class ReleasePreview(TypedDict):
-    """A release needs a choice for the `changed` writes. `sends` describes the next requests if their answers are
-    kept."""
+    """The writes that a held message has made, and what its release would send. A release needs a choice for the
+    `changed` writes. `sends` describes the next requests if the old answers are kept.
+    """
 
     writes: list[WriteJson]
     sends: list[str]
@@ -97,7 +98,10 @@ class StoredRequests(Struct, frozen=True):
 
 
 def read_requests(db: sqlite3.Connection, file: Callable[[str], BodyFile], row: int) -> StoredRequests | None:
-    """None for a message that has made no request which may change something."""
+    """Reads a message with its earlier requests, including those of the routes that it has called.
+
+    None for a message that has made no request which may change something.
+    """
     earlier = read_earlier_requests(db, row)
     if not earlier:
         return None
@@ -114,7 +118,10 @@ def read_requests(db: sqlite3.Connection, file: Callable[[str], BodyFile], row: 
 def preview_release(
     stored: StoredRequests, config: Config, replanner: Replanner | None, show: ShowDifference
 ) -> ReleasePreview:
-    """Blocks. Without `replanner` only the writes are known."""
+    """Lists the writes that a held message has made, and plans what its release would send.
+
+    Blocks. Without `replanner` only the writes are known.
+    """
     preview: ReleasePreview = {"writes": list(_list_writes(stored, config)), "sends": [], "changed": []}
     if preview["writes"] and replanner is not None and not stored.is_poison:
         walk = _Walk(replanner, show, preview)
@@ -140,6 +147,7 @@ def find_objection(preview: ReleasePreview, choice: Choice | None) -> str:
 
 
 def _list_writes(stored: StoredRequests, config: Config) -> Iterator[WriteJson]:
+    """Yields the earlier requests that have changed another system, or may have."""
     for item in stored.earlier:
         target = config.targets.get(item.target)
         if item.called in stored.called:
@@ -196,7 +204,9 @@ class _Walk(Struct, frozen=True):
         unmatched: list[EarlierRequest],
         stored: StoredRequests,
     ) -> RequestTurn | None:
-        """Plans a turn. Notes each changed write, and goes on with its old answer if it has one."""
+        """Plans the next requests of a step. Adds each changed write to the preview, and goes on with its old answer if
+        it has one.
+        """
         while len(self.preview["changed"]) < MAX_CHANGES:
             try:
                 return _plan_turn(replace(waiting, release=ReleaseState(unmatched)), known)
@@ -225,7 +235,7 @@ class _Walk(Struct, frozen=True):
         return describe_difference(change, sent, data, self.replanner.tree, mask)
 
     def _describe_requests(self, turn: RequestTurn, stored: StoredRequests) -> dict[str, Answer]:
-        """Returns the last answers of the requests that only read."""
+        """Adds the requests of one turn to the preview. Returns the last answers of the requests that only read."""
         reads: dict[str, Answer] = {}
         for (name, about), delivery in zip(turn.requests.items(), turn.progress.deliveries, strict=False):
             new = next((item for item in turn.progress.made if item.route == requested_route(delivery.target)), None)
@@ -256,8 +266,9 @@ def _plan_turn(waiting: Resumed, answers: Mapping[str, Answer]) -> RequestTurn |
 async def preview_releases(
     control: ControlBus, rows: Sequence[int], redactors: Mapping[int, Redactor] | None = None
 ) -> list[tuple[OpenMessage, ReleasePreview]]:
-    """The previews of those among the held messages that have made a write. Only with `redactors` for their rows they
-    show how a write differs."""
+    """Previews the release of each of these held messages that has made a write. A preview shows how a write differs
+    only if `redactors` has a redactor for its row.
+    """
     config = control.config
     file = control.access.bodies.file
     found = await control.query(lambda db: [item for row in rows if (item := read_requests(db, file, row))])

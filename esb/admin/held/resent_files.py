@@ -39,6 +39,8 @@ _FIRST_WHOLE: Final = "SELECT min(id) FROM message WHERE id IN (SELECT value FRO
 
 
 class _File(NamedTuple):
+    """A stored file of a route. `has_passed` says that it was neither held nor dropped."""
+
     row: int
     origin: tuple[str, str]
     """The route with the folder, and the sender of a mail."""
@@ -50,9 +52,9 @@ class _File(NamedTuple):
 
 
 class Resent(NamedTuple):
-    """The warning for a held item. With `holds`, only a person may send the item.
-
-    `reason` replaces that of the item when nothing else holds it any more."""
+    """The warning that a later file may have corrected a held item. With `holds`, only a person may send the item.
+    `reason` replaces that of the item when nothing else holds it any more.
+    """
 
     warning: str
     holds: bool = True
@@ -60,7 +62,7 @@ class Resent(NamedTuple):
 
 
 async def find_resent(control: ControlBus, letters: Sequence[DeadLetter]) -> dict[str, Resent]:
-    """Returns, by their ids, the items whose correction has arrived or may have."""
+    """Finds the held items that a later file has corrected, or may have. Returns their warnings by their ids."""
     found = await _compare_files(control, letters)
     for item in letters:
         if item.cause == "corrected":
@@ -73,7 +75,9 @@ async def find_resent(control: ControlBus, letters: Sequence[DeadLetter]) -> dic
 
 
 def save_reasons(transaction: Transaction, kept: Sequence[tuple[DeadLetter, Resent]]) -> None:
-    """Says why these files stay held, although their own fault is mended."""
+    """Stores a new reason for each file that stays held because a later file seems to correct it, although its own
+    fault is gone.
+    """
     for letter, resent in kept:
         is_unchanged = select_value(transaction.db, _STATE, (letter.row,)) == letter.state
         if resent.reason and is_unchanged:
@@ -81,7 +85,10 @@ def save_reasons(transaction: Transaction, kept: Sequence[tuple[DeadLetter, Rese
 
 
 async def _compare_files(control: ControlBus, letters: Sequence[DeadLetter]) -> dict[str, Resent]:
-    """Finds nothing while the bus is stopped."""
+    """Compares each held file with the later files of its origin, and returns the warnings by id.
+
+    Finds nothing while the bus is stopped.
+    """
     if not letters or control.bus is None:
         return {}
     config = control.config
@@ -111,7 +118,10 @@ async def _compare_files(control: ControlBus, letters: Sequence[DeadLetter]) -> 
 async def _find_correction(
     config: Config, contents: FileContents, held: _File, later: Sequence[_File]
 ) -> Resent | None:
-    """Most later files are no corrections, so one that cannot be read holds only with `strict`."""
+    """Looks for a later file that seems to correct the held one, and returns the warning for it.
+
+    Most later files are no corrections, so one that cannot be read holds only with `strict`.
+    """
     doubt = None
     is_strict = config.is_strict(held.route)
     for file in later:
@@ -135,7 +145,9 @@ def read_letters(db: sqlite3.Connection, rows: Sequence[int]) -> list[DeadLetter
 
 
 async def warn_of_repeats(control: ControlBus, letters: Sequence[DeadLetter]) -> list[str]:
-    """The warnings for an operator who sends these items."""
+    """Returns the warnings that sending these items may repeat rows or messages, or that a correction misses a called
+    route.
+    """
     resent = await find_resent(control, letters)
     warnings = [item.warning for item in resent.values()]
     duplicates = sum(item.cause == "duplicate" for item in letters)
@@ -171,6 +183,7 @@ def _read_files(db: sqlite3.Connection, held: Sequence[int], routes: Sequence[st
 
 
 def _list_later(held: _File, files: Sequence[_File], route: RouteSpec) -> list[_File]:
+    """Returns the later files that may be a correction of the held one, beginning with those of its name."""
     later = [file for file in files if file.row > held.row and file.origin == held.origin and file.has_passed]
     if expects_repeats(route):
         later = [file for file in later if file.accepted_at <= held.accepted_at + route.once_for]

@@ -1,6 +1,8 @@
-"""A bad row of a CSV body as fields, and the corrected fields as text again. Pure functions.
+"""Turns a bad row of a CSV body into the fields of a form, and the corrected fields into text again. Pure functions.
 
-The module csv does not say where a cell stands, and refuses the rows that need a correction most."""
+It has its own parser, because the module csv does not say where a cell is, and refuses the rows that need a correction
+most.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +24,11 @@ _LINE_END: Final = re.compile(r"\r\n|\r|\n")
 
 
 class CsvForm(TypedDict):
-    """`columns` are those of a file without a header. `above` counts the lines before the header of a whole file.
-    Without a `delimiter` the header shows it."""
+    """The CSV dialect with which a route reads its files.
+
+    `columns` are those of a file without a header. `above` counts the lines before the header of a whole file. Without
+    a `delimiter` the header shows it.
+    """
 
     delimiter: str
     quote: str
@@ -41,13 +46,17 @@ class Record(Struct, frozen=True):
 
 
 class Field(Struct, frozen=True):
+    """One cell of a bad row in the form: the name of its column, its value, and the error about it."""
+
     label: str
     value: str
     fault: str
 
 
 class BadRow(Struct, frozen=True):
-    """One row of a text, with the names of its columns. `is_alone` says that the text has no other row."""
+    """The row of a CSV text that needs a correction, with the names of its columns. `is_alone` says that the text has
+    no other row.
+    """
 
     text: str
     form: CsvForm
@@ -100,7 +109,9 @@ def read_csv_form(config: Config, route: str) -> CsvForm | None:
 
 
 def find_bad_row(text: str, form: CsvForm, reason: str) -> BadRow | None:
-    """The only row of a text, or the row in the line that the reason names. None where that is not certain."""
+    """Finds the row to correct in a CSV text: its only row, or the row in the line that the reason names. Returns None
+    where that is not certain.
+    """
     if not form["delimiter"]:
         first = _LINE_END.split(text, maxsplit=1)[0]
         is_clear = "," not in first and not form["above"]

@@ -41,17 +41,24 @@ RELEASE_CHECK_S = 0.05
 
 
 class Undecided(TypedDict):
+    """A held message that was not released because it needs a choice, with the reason."""
+
     id: str
     reason: str
 
 
 class HeldAgain(Undecided):
+    """An item that has failed again after its release, with its new reason and its queue."""
+
     kind: str
 
 
 class Setbacks(TypedDict, total=False):
-    """`outdated` stay held because of a newer value. `held_again` have failed again within seconds. `dropped`
-    have ended unsent in that time, for example as duplicates or by a filter."""
+    """The items for which a release has not worked.
+
+    `outdated` stay held because of a newer value. `held_again` have failed again within seconds. `dropped` have ended
+    unsent in that time, for example as duplicates or by a filter.
+    """
 
     outdated: list[str]
     held_again: list[HeldAgain]
@@ -59,7 +66,7 @@ class Setbacks(TypedDict, total=False):
 
 
 class RunningRelease:
-    """One release or waiver, and what has become of its items."""
+    """Carries out one release or waiver of held items, and finds out what has become of them."""
 
     def __init__(self, control: ControlBus, is_careful: bool, action: OperatorAction, watched: Watched) -> None:
         self.control = control
@@ -73,10 +80,13 @@ class RunningRelease:
 
     @classmethod
     async def begin(cls, control: ControlBus, request: KeepingNewer, action: OperatorAction) -> RunningRelease:
+        """Starts a release, and notes the state of the store, so that later failures can be told from earlier ones."""
         return cls(control, keeps_newer(request), action, await control.query(released_items.begin_watch))
 
     async def send(self, items: Sequence[Item], *, only_warns: bool = False) -> None:
-        """Commits the items together."""
+        """Releases or replays these items in one transaction. With `only_warns` a newer value holds back only whole
+        lists.
+        """
         guard = (self._guard.of_lists() if only_warns else self._guard) if self._keeps_newer else None
         action = replace(self._action, ahead=self.count)
         sent = await self.control.access.commit(partial(reenter, items=items, act=action, guard=guard))
@@ -85,7 +95,10 @@ class RunningRelease:
             self.count += 1
 
     async def send_deliveries(self, held: Sequence[int], delivered: Mapping[int, str], *, only_warns: bool) -> None:
-        """`delivered` has the routes by row."""
+        """Releases the `held` deliveries and replays the `delivered` ones, in batches.
+
+        `delivered` has the routes by row.
+        """
         passed = await self.control.query(self._guard.find, [*held, *delivered])
         self._passed += [item._replace(is_needless=False) if only_warns else item for item in passed.values()]
         await self.control.query(self._unguarded.add_deliveries, [*held, *delivered])
@@ -102,7 +115,9 @@ class RunningRelease:
             await self.send([Replay(row) for row in some])
 
     async def leave_needless(self, messages: Sequence[DeadLetter]) -> list[int]:
-        """The rows of the messages that have anything to send but outdated values."""
+        """Returns the rows of the messages to release. Unless newer values may be overwritten, it skips and records the
+        messages whose writes are all outdated.
+        """
         await self.control.query(self._unguarded.add_messages, [item.row for item in messages])
         found = await find_outdated(self.control, messages, self._guard)
         guarded = messages if self._guard.targets else ()
@@ -140,7 +155,9 @@ class RunningRelease:
         return again, count
 
     async def report_dropped(self, response: Setbacks) -> int:
-        """Adds the items that have ended unsent by now. Returns of how many released ones nothing else is left."""
+        """Adds the items that have ended unsent by now to the response. Returns the number of released items that were
+        dropped as a whole.
+        """
         items, count = await self.control.query(released_items.read_dropped, self._watched)
         redactor = masking_redactor(self.control.config, {"withhold": "1"})
         if items:
@@ -148,11 +165,14 @@ class RunningRelease:
         return count
 
     def list_warnings(self) -> list[str]:
-        """Names the items that a newer value has passed. One that was sent anyway cannot be discarded any more."""
+        """Returns the warnings about newer values that the items have overwritten, or would have. An item that was sent
+        anyway gets no advice to discard it.
+        """
         passed = [item if self._keeps_newer else item._replace(is_needless=False) for item in self._passed]
         return [*list_warnings(passed), *self._unguarded.list_warnings()]
 
     def report(self, response: Setbacks, again: list[HeldAgain]) -> None:
+        """Adds the outdated items, and those that are held again, to the response."""
         if self._guard.left_alone:
             response["outdated"] = self._guard.left_alone
         if again:
@@ -160,7 +180,7 @@ class RunningRelease:
 
 
 def keeps_newer(request: KeepingNewer) -> bool:
-    """Whether newer values stay: they do unless the operator insists."""
+    """Whether a request forbids overwriting newer values. It does unless the operator has set `keep_newer` to false."""
     return request.get("keep_newer") is not False
 
 

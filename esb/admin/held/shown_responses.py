@@ -41,8 +41,9 @@ class _Response(Struct, frozen=True):
 
 
 class StoredResponses(Struct, frozen=True):
-    """The answers of a message, and the record of its last request by step and target. Only a record is free of the
-    logins that a target may repeat."""
+    """The responses of other systems to a held message: its answers, and the record of its last request by step and
+    target. Only a record is free of the logins that a target may repeat.
+    """
 
     suspects: Suspects = Suspects()
     answers: Answers = {}
@@ -61,7 +62,9 @@ class StoredResponses(Struct, frozen=True):
         return redactor
 
     async def describe(self, redactor: Redactor, cut: int | None, *, knows_secrets: bool) -> list[ResponseJson]:
-        """The suspected responses. One without a record, as from a cache, is shown only if `knows_secrets`."""
+        """Returns the redacted responses that may have caused the failure. A response without a record, as from a
+        cache, is shown only if `knows_secrets`.
+        """
         found = [item for step in self.suspects.steps for item in self._list_responses(step, knows_secrets)]
         shown: list[ResponseJson] = []
         for item in found[-MAX_RESPONSES:]:

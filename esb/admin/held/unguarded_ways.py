@@ -1,4 +1,4 @@
-"""Warns of the ways on which a release may overwrite a newer value, because the guard holds nothing back there."""
+"""Warns of the targets at which a release may overwrite a newer value without being stopped by the guard."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _ROUTES: Final = "SELECT DISTINCT route FROM message WHERE id IN (SELECT value F
 
 
 async def warn_of_ways(control: ControlBus, items: Sequence[Selected]) -> list[str]:
-    """The warnings for a replay of these items."""
+    """Returns a warning for each target at which a replay of these items may overwrite a newer value unchecked."""
     ways = UnguardedWays(control, NewerValues(control.config))
     await control.query(ways.add_messages, [item.row for item in items if item.is_message])
     await control.query(ways.add_deliveries, [item.row for item in items if not item.is_message])
@@ -32,7 +32,9 @@ async def warn_of_ways(control: ControlBus, items: Sequence[Selected]) -> list[s
 
 
 class UnguardedWays:
-    """Collects the warnings of one release. Add its items before they are sent."""
+    """Collects the targets at which one release may overwrite a newer value unchecked, each with the reason. Add the
+    items before they are sent.
+    """
 
     def __init__(self, control: ControlBus, guard: NewerValues) -> None:
         self._guard = guard
@@ -48,7 +50,7 @@ class UnguardedWays:
         return [f"a released message may overwrite a newer value at {to}: {why}" for to, why in reasons.items()]
 
     def add_messages(self, db: sqlite3.Connection, rows: Sequence[int]) -> None:
-        """Adds the messages in these rows."""
+        """Notes the unguarded targets that the messages in these rows can reach."""
         routes = [route for (route,) in db.execute(_ROUTES, (json.dumps(rows),))]
         reached = self._graph.reached(routes)
         asked = [name for route in reached for _, name in requests_of(route)]

@@ -181,6 +181,7 @@ def _unescape(text: str) -> str:
 
 
 def _scan_json(text: str) -> Iterator[Node]:
+    """Yields each value of a JSON text with its path and its place. The text may be invalid."""
     if not text.lstrip().startswith(("{", "[")):
         return
     path: list[str | int] = []
@@ -208,12 +209,15 @@ def _json_node(path: Path, token: re.Match[str]) -> Node:
 
 
 class _OpenElement(Struct, frozen=True):
+    """An XML element whose end tag has not been read yet, with the count of its children by name."""
+
     path: Path
     start: int
     children: Counter[str]
 
 
 def _scan_xml(text: str) -> Iterator[Node]:
+    """Yields each element and attribute of an XML text with its path and its place. The text may be invalid."""
     stack = [_OpenElement((), 0, Counter())]
     for tag in _XML_TOKEN.finditer(text):
         if tag["name"] is None:

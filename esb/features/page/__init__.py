@@ -1,5 +1,9 @@
-"""The page for browsers, and its overview in a terminal and as a file. `site.py` lists the pages of the core; other
-features add theirs as a `PagePart`."""
+"""The web page of a bus, and its overview in a terminal and as a file.
+
+Read `site.py` (the addresses and the menu), `visit.py` (one request, and its calls of the admin API) and `rendering.py`
+(the templates). Then read `overview.py`, with `figures.py` and `problems.py`. Most other modules serve one page each.
+Other features add their pages as a `PagePart`.
+"""
 
 from __future__ import annotations
 
@@ -20,6 +24,7 @@ if TYPE_CHECKING:
 
 @hook
 def esb_serve(app: web.Application, site: Site) -> None:
+    """Adds the web pages to the server at the admin address."""
     from esb.features.page.site import add_pages
 
     add_pages(app, site)
@@ -27,6 +32,7 @@ def esb_serve(app: web.Application, site: Site) -> None:
 
 @hook
 def esb_pages() -> PagePart:
+    """Returns the pages and menu entries of the core."""
     from esb.features.page.page_part import PagePart
     from esb.features.page.site import MENU, PAGES
 
@@ -35,6 +41,7 @@ def esb_pages() -> PagePart:
 
 @hook
 def esb_cli() -> CliPart:
+    """Lets `esb run` announce the page, and `esb status` write the overview as HTML."""
     from esb.cli.cli_part import CliPart
 
     return CliPart(announce=_announce, render_status=_render_status)

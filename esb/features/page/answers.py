@@ -19,7 +19,10 @@ MAX_ANSWERS: Final = 10
 
 
 async def with_answers(visit: Visit, problems: Sequence[Problem]) -> list[Problem]:
-    """A problem stays without its answer when the view is refused, or cannot be recorded."""
+    """Returns the problems, the first ones with the response of the target that has caused them.
+
+    A problem stays without its answer when the view is refused, or cannot be recorded.
+    """
     found = list(problems)
     for at, problem in enumerate(problems[:MAX_ANSWERS]):
         with suppress(Refused):

@@ -61,7 +61,10 @@ _ENDINGS: Final = {
 
 
 class Box(Struct, frozen=True):
-    """`y` is the middle of its height. `kind` is the connection or adapter of a target, `lines` the wrapped title."""
+    """A source, route, case or target in the flow diagram.
+
+    `y` is the middle of its height. `kind` is the connection or adapter of a target, `lines` the wrapped title.
+    """
 
     column: Column
     y: float
@@ -79,7 +82,10 @@ class Box(Struct, frozen=True):
 
 
 class Line(Struct, frozen=True):
-    """A path of SVG. `tone` is the tone of a state, or "flowing"."""
+    """A connection between two boxes of the flow diagram, as an SVG path.
+
+    `tone` is the tone of a state, or "flowing".
+    """
 
     path: str
     tone: str
@@ -87,6 +93,8 @@ class Line(Struct, frozen=True):
 
 
 class Drawing(Struct, frozen=True):
+    """The finished flow diagram: its boxes, its lines and its height."""
+
     boxes: Sequence[Box]
     lines: Sequence[Line]
     height: float
@@ -95,7 +103,7 @@ class Drawing(Struct, frozen=True):
 def draw_map(
     graph: GraphJson, systems: SystemMap, overview: Overview, routes: Sequence[Row], conditions: Conditions
 ) -> Drawing:
-    """The diagram of these routes, from the response of `/graph`."""
+    """Lays out the flow diagram of these routes, from the response of `/graph`."""
     sketch = _Sketch(graph, systems, overview, shown=routes, conditions=conditions)
     for row in routes:
         sketch.add_route(row)
@@ -103,7 +111,9 @@ def draw_map(
 
 
 def spread(wanted: Sequence[float], distance: float, first: float) -> list[float]:
-    """Places near the wanted ones, which are in order: at least `distance` apart, and none before `first`."""
+    """Moves sorted positions apart so that boxes do not overlap. The results are near the wanted positions, at least
+    `distance` apart, and none is before `first`.
+    """
     runs: list[list[float]] = []
 
     def start(run: Sequence[float]) -> float:
@@ -118,6 +128,7 @@ def spread(wanted: Sequence[float], distance: float, first: float) -> list[float
 
 
 def _connect(left: Box, right: Box, per_minute: int, tone: str = "") -> Line:
+    """Draws the curve between two boxes. A higher rate gives a thicker line."""
     x1 = sum(COLUMNS[left.column][:2])
     x2 = COLUMNS[right.column][0]
     middle = (x1 + x2) / 2
@@ -168,7 +179,7 @@ def _measure(boxes: Sequence[Box]) -> int:
 
 
 def _describe(row: Row, waiting: int) -> str:
-    """The rate, and the figure that matters most beside it."""
+    """Returns the note in the box of a route or target: its rate, and the figure that matters most beside it."""
     rates = row.rates
     parts = [f"{format_number(rates.per_minute)}/min"]
     parts += [f"{format_number(waiting)} waiting"] if waiting else []
@@ -186,7 +197,7 @@ def _inner_box(column: Column, y: float, name: str) -> Box | None:
 
 
 class _Sketch:
-    """A diagram that grows from the top."""
+    """Builds the flow diagram route by route, from the top down."""
 
     def __init__(
         self, graph: GraphJson, systems: SystemMap, overview: Overview, shown: Sequence[Row], conditions: Conditions
@@ -259,14 +270,19 @@ class _Sketch:
         return sources
 
     def _match_uses(self, route: str, sources: Sequence[str]) -> dict[int, Use]:
-        """The use of a system by each source, by its index. That is not its position in `from`: topics come last."""
+        """Maps the index of each source of a route to its use of a system. The index is not the position in `from`,
+        because topics come last.
+        """
         outer = [index for index, name in enumerate(sources) if not name.startswith(("route ", TOPIC_PREFIX))]
         inputs = [use for use in self._uses.get(route, ()) if use.role == "from"]
         uses = [use for use in inputs if self._system_kinds[use.system] != "bus"]
         return dict(zip(outer, uses, strict=True)) if len(uses) == len(outer) else {}
 
     def _add_sources(self, route: Box, sources: Sequence[tuple[Box, int | None]], per_minute: int) -> None:
-        """A queue that an earlier route reads too has its box already."""
+        """Adds the boxes of a route's sources, and their lines to the route.
+
+        A queue that an earlier route reads too has its box already.
+        """
         drawn = [self._queues[join][0] for _, join in sources if join is not None and join in self._queues]
         new = [(box, join) for box, join in sources if join not in self._queues]
         boxes = _stack([box for box, _ in new], route.y)
@@ -308,7 +324,10 @@ class _Sketch:
         return link["last_minute"] if (link := self._overview.links.get(f"{route} {recipient}")) else 0
 
     def _add_case(self, route: Box, case: Box, rates: Mapping[str, int]) -> None:
-        """A case without a title has no box: the line goes through its place."""
+        """Adds the box of a case and the line to it, and remembers its recipients.
+
+        A case without a title has no box: the line goes through its place.
+        """
         tones = set()
         for recipient, per_minute in rates.items():
             target = self._targets.get(recipient)
@@ -320,7 +339,7 @@ class _Sketch:
         self._lines.append(line if case.title else replace(line, path=f"{line.path}h{COLUMNS['case'][1]}"))
 
     def finish(self) -> Drawing:
-        """Adds each recipient near the cases that lead to it."""
+        """Adds each recipient near the cases that lead to it, and returns the finished diagram."""
         wanted = sorted((fmean(case.y for case, _, _ in cases), name) for name, cases in self._cases_of.items())
         height = COLUMNS["target"][2]
         places = spread([y for y, _ in wanted], height + _GAP * 2, _TOP + height / 2)

@@ -42,6 +42,8 @@ START_WAIT_S = 5.0
 
 
 class PageLink(TypedDict):
+    """A link that signs a browser in once, and the minutes for which it is valid."""
+
     link: str
     minutes: int
 
@@ -91,7 +93,7 @@ def _read_overview(config: BusConfig) -> Overview:
 
 
 def render_status_file(file: Path | None, status: BusStatus) -> str:
-    """HTML with its style sheet and without scripts."""
+    """Renders the overview for `esb status --html`, as one HTML document with its style sheet and without scripts."""
     held = {kind: cast("HeldList", call_api(file, "GET", "/held/{kind}", {"kind": kind})) for kind in QUEUES}
     recounted = to_plain(
         {**status, "totals_balance": cast("Accounting", call_api(file, "GET", "/account"))["balanced"]}

@@ -37,8 +37,11 @@ _UNCOUNTED: Final = re.compile(r'data-count="(\w+)"></span>')
 
 
 def link_error_codes(html: str) -> str:
-    """A plant or an article can have the name of a code. So these stay text: a word in quotes, the whole of a cell, and
-    all in an element with `data-verbatim`, which must not contain an element of its own kind."""
+    """Turns each error code in a page into a link to its page in the manual.
+
+    A plant or an article can have the name of a code. So these stay text: a word in quotes, the whole of a cell, and
+    all in an element with `data-verbatim`, which must not contain an element of its own kind.
+    """
     known = list_error_codes()
 
     def link(piece: re.Match[str]) -> str:
@@ -49,7 +52,9 @@ def link_error_codes(html: str) -> str:
 
 
 async def show_complete(view: View, visit: Visit) -> web.Response:
-    """The response of a view, completed if it is a page."""
+    """Runs a view. If the response is HTML, adds the counts of the menu, the links of error codes and the names of
+    messages.
+    """
     response = await view(visit)
     html = response.text if response.content_type == "text/html" else None
     if html:
@@ -60,7 +65,9 @@ async def show_complete(view: View, visit: Visit) -> web.Response:
 
 
 async def _read_counts(visit: Visit) -> dict[str, int]:
-    """No counts while the bus gives none, or a node is silent: the manual must still open."""
+    """Reads the counts for the menu. Returns none if the bus refuses or a node is silent, because the manual must still
+    open.
+    """
     try:
         summary = await asyncio.wait_for(visit.get(Summary, "/summary"), COUNTS_TIMEOUT_S)
     except (Refused, TimeoutError):
@@ -83,7 +90,10 @@ def _fill_counts(html: str, counts: Mapping[str, int]) -> str:
 
 
 async def _name_messages(visit: Visit, html: str) -> str:
-    """A message keeps the end of its id when it has no name, or when the person may not ask for it."""
+    """Replaces the message ids in a page with the names of their messages.
+
+    A message keeps the end of its id when it has no name, or when the person may not ask for it.
+    """
     names: dict[str, str] = {}
     with suppress(Refused):
         for ids in batch_ids(_UNNAMED.findall(html)):

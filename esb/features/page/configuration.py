@@ -27,6 +27,7 @@ SECTIONS_OF_PAGE: Final = 25
 
 
 async def show_running(visit: Visit) -> web.Response:
+    """Shows the running configuration and its history."""
     config, history, nodes = await asyncio.gather(
         visit.get(ConfigJson, "/config"),
         visit.get(History, "/history", limit=HISTORY_ROWS),
@@ -39,6 +40,7 @@ async def show_running(visit: Visit) -> web.Response:
 
 
 async def show_text(visit: Visit) -> web.Response:
+    """Shows all values of the running configuration, filtered by section and divided into pages."""
     wanted = visit.request.query.get("filter", "")
     count = (await visit.get(ConfigText, "/config/text", filter=wanted, limit=1))["sections"]
     paging = parse_paging(visit.request.query.get("sections", ""), count, SECTIONS_OF_PAGE)
@@ -51,6 +53,7 @@ def _move_words(moves: Iterable[str]) -> list[str]:
 
 
 async def show_plan(visit: Visit) -> web.Response:
+    """Shows what the configuration files on disk would change."""
     moves = [item for item in visit.request.query.getall("move", ()) if item]
     plan, config, nodes = await asyncio.gather(
         visit.get(
@@ -81,7 +84,9 @@ def render_plan(
 
 
 async def read_plan_form(visit: Visit) -> tuple[Mapping[str, str], list[str], dict[str, Any]]:
-    """The form, its moves, and the parameters that name the plan. Raises BadRequest."""
+    """Reads a posted plan form. Returns the form, its moves of waiting deliveries, and the parameters for the endpoint.
+    Raises BadRequest.
+    """
     form = await visit.form()
     moves = (await visit.form_lists()).get("move", [])
     if any("=" not in move for move in moves):
@@ -91,13 +96,16 @@ async def read_plan_form(visit: Visit) -> tuple[Mapping[str, str], list[str], di
 
 
 def describe_refusal(what: str, error: Refused) -> Notice:
-    """Raises the error again for a person without the right, who could not see the next page either."""
+    """Turns a refused change into a notice that begins with `what`. Raises the error again for a person without the
+    right, who could not see the next page either.
+    """
     if error.status == 403:
         raise error
     return Notice("failing", f"{what}: {error.code} {error}", detail=error.detail)
 
 
 async def apply(visit: Visit) -> web.Response:
+    """Applies the plan that the posted form names, and shows the result."""
     form, moves, fields = await read_plan_form(visit)
     probe = "probe" in form
     break_glass = "break_glass" in form
@@ -112,6 +120,7 @@ async def apply(visit: Visit) -> web.Response:
 
 
 async def approve(visit: Visit) -> web.Response:
+    """Signs the plan that the posted form names, and goes back to it."""
     form, moves, fields = await read_plan_form(visit)
     try:
         response = await visit.post(Approved, "/approve", **fields, key=form.get("key", ""))
@@ -124,6 +133,7 @@ async def approve(visit: Visit) -> web.Response:
 
 
 async def show_rollback(visit: Visit) -> web.Response:
+    """Shows what a rollback to an earlier configuration would change, with the form that confirms it."""
     earlier, nodes = await asyncio.gather(
         visit.get(RollbackChanges, "/config/earlier", table=visit.request.match_info["table"]),
         visit.get(NodeList, "/nodes"),
@@ -132,6 +142,7 @@ async def show_rollback(visit: Visit) -> web.Response:
 
 
 async def roll_back(visit: Visit) -> web.Response:
+    """Rolls back to the configuration in the address, and shows the result."""
     config_hash = visit.request.match_info["table"]
     reason = (await visit.form()).get("reason", "").strip()
     restore = (await visit.form_lists()).get("restore", [])

@@ -22,7 +22,10 @@ IDLE_AFTER_S: Final = 300.0
 
 
 async def list_connections(visit: Visit, **shown: Any) -> web.Response:
-    """With a name in the address, the page also has the form that pauses this connection."""
+    """Shows all connections with their states, and the pools.
+
+    With a name in the address, the page also has the form that pauses this connection.
+    """
     overview = await read_overview(visit)
     rows = []
     for item in overview.status["named_connections"]:
@@ -46,7 +49,10 @@ async def resume(visit: Visit) -> web.Response:
 
 
 def _find_trouble(connection: ConnectionStatus, problems: Sequence[Problem]) -> State | None:
-    """Held items and the pauses of its uses say nothing about a connection."""
+    """Returns the state of a connection that is paused or fails, or None.
+
+    Held items and the pauses of its uses say nothing about a connection.
+    """
     if connection.get("paused"):
         return State("paused", "paused")
     if own := next((item for item in problems if item.component == f"connection.{connection['name']}"), None):
@@ -57,6 +63,7 @@ def _find_trouble(connection: ConnectionStatus, problems: Sequence[Problem]) -> 
 
 
 def _find_use(connection: ConnectionStatus, status: BusStatus, visit: Visit) -> State:
+    """Returns the state of a connection without a problem, by its last use."""
     last = connection.get("last_success")
     if last and visit.site.now() - datetime.fromisoformat(last).timestamp() < IDLE_AFTER_S:
         return State("ok", "ok")

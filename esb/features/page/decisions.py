@@ -18,7 +18,7 @@ from esb.features.page.visit import Notice, Refused, Visit
 
 
 class _Decided(TypedDict):
-    """The responses of all decisions share `next`. Only a replay has the other fields."""
+    """The response of the endpoint of any decision. All have `next`. Only a replay has the other fields."""
 
     next: str
     selected: NotRequired[int]
@@ -26,7 +26,10 @@ class _Decided(TypedDict):
 
 
 def _find_decision(visit: Visit) -> Decision:
-    """Raises NotFound, also for the action of a feature that is not installed."""
+    """Returns the decision that the address names.
+
+    Raises NotFound, also for the action of a feature that is not installed.
+    """
     decision = DECISIONS.get(visit.request.match_info["kind"])
     if decision is None or all(endpoint.path != decision.path for endpoint in list_endpoints()):
         raise NotFound("there is no page at this address")
@@ -34,6 +37,7 @@ def _find_decision(visit: Visit) -> Decision:
 
 
 async def show_decision(visit: Visit) -> web.Response:
+    """Shows the form that confirms an action, with the problems that it ends."""
     return await _render(visit, visit.request.query)
 
 
@@ -54,7 +58,10 @@ async def _render(visit: Visit, typed: Mapping[str, str], **values: Any) -> web.
 
 
 async def decide(visit: Visit) -> web.Response:
-    """A refusal shows the form again, with what was typed."""
+    """Carries out the action that a person has confirmed, such as acknowledging a notice.
+
+    A refusal shows the form again, with what was typed.
+    """
     decision = _find_decision(visit)
     form = await visit.form()
     try:
@@ -73,7 +80,7 @@ async def decide(visit: Visit) -> web.Response:
 
 
 def _read_fields(kind: str, form: Mapping[str, str]) -> dict[str, object]:
-    """The request for the endpoint. Raises BadRequest."""
+    """Builds the request for the endpoint of a decision from its form. Raises BadRequest."""
     decision = DECISIONS[kind]
     name = form.get("name", "")
     value = form.get("value", "").strip()

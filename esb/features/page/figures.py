@@ -25,20 +25,23 @@ _OF_TARGET: Final = {"failing": "target fails", "paused": "target paused", "atte
 
 
 class State(Struct, frozen=True):
-    """The tone of a state, which gives its icon and colour, and its word."""
+    """The shown state of a route, target or connection: a tone, which gives its icon and colour, and a word."""
 
     tone: str
     word: str
 
     @property
     def rank(self) -> int:
-        """The worst state has the lowest rank."""
+        """The sort key of the state. The worst state has the lowest rank."""
         return SEVERITIES.index(self.tone) if self.tone in SEVERITIES else len(SEVERITIES)
 
 
 class Rates(Struct, frozen=True):
-    """`series` has the count of each minute and ends with the count of the last 60 seconds. `error_rate` is the share
-    of failed attempts; None without any attempt."""
+    """The recent traffic of a route, a target or the bus.
+
+    `series` has the count of each minute and ends with the count of the last 60 seconds. `error_rate` is the share of
+    failed attempts; None without any attempt.
+    """
 
     series: Sequence[int]
     attempts: int = 0
@@ -79,7 +82,9 @@ class Row(Struct, frozen=True):
 
 
 class Overview(Struct, frozen=True):
-    """The whole bus. Routes and targets with the worst state come first. `links` has the traffic of "ROUTE TARGET"."""
+    """All that the overview shows of a bus: its status, problems, routes, targets and totals. Routes and targets with
+    the worst state come first. `links` has the traffic of "ROUTE TARGET".
+    """
 
     status: BusStatus
     problems: Sequence[Problem]
@@ -91,17 +96,21 @@ class Overview(Struct, frozen=True):
 
     @property
     def notes(self) -> list[Problem]:
+        """The entries of the status that only inform."""
         return list_notes(self.status)
 
     @property
     def today(self) -> int:
+        """The number of messages that all routes have accepted today."""
         return sum(row.traffic.get("today", 0) for row in self.routes)
 
 
 def build_overview(
     status: BusStatus, traffic: Traffic, held: Mapping[str, Sequence[GroupJson]], now: float
 ) -> Overview:
-    """From the responses of `/status` and `/traffic`, and the groups of `/held/{kind}` by kind."""
+    """Builds the overview from the responses of `/status` and `/traffic`, and from the groups of `/held/{kind}` by
+    kind.
+    """
     problems = list_problems(status, traffic["failing"], held)
     states = _find_states(problems)
     counts = _count_held(held)

@@ -30,7 +30,9 @@ _NO_SYSTEMS: Final = SystemMap(systems=(), routes=(), joins=(), arrows=(), outag
 
 
 async def show_flow(visit: Visit) -> web.Response:
-    """The page, or with `save` its drawing as a file."""
+    """Shows the picture of systems, or the diagram of routes. With `save` in the address it returns the drawing as an
+    SVG file.
+    """
     query = visit.request.query
     overview = await read_overview(visit)
     graph = await visit.get(GraphJson, "/graph")

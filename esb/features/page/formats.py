@@ -35,8 +35,9 @@ def format_short_number(count: int) -> str:
 
 
 def wrap_address(text: str, width: int) -> list[str]:
-    """Lines of at most `width` characters. A word or a number is broken only if it is longer than a line, and a port
-    keeps its colon."""
+    """Wraps an address into lines of at most `width` characters. A word or a number is broken only if it is longer than
+    a line, and a port keeps its colon.
+    """
     lines = [""]
     for piece in re.findall(rf":?[^\W_]{{1,{width - 2}}}[-./_]?|.", text):
         if len(lines[-1] + piece.rstrip()) > width:
@@ -46,7 +47,7 @@ def wrap_address(text: str, width: int) -> list[str]:
 
 
 def format_percent(share: float) -> str:
-    """A share between 0 and 1. Only none is 0 % and only all is 100 %."""
+    """Formats a share between 0 and 1 as a percentage. Only exactly 0 gives 0 %, and only exactly 1 gives 100 %."""
     if 0 < share < 0.001:
         return "< 0.1 %"
     if 0.995 <= share < 1:
@@ -55,7 +56,7 @@ def format_percent(share: float) -> str:
 
 
 def format_size(size: float) -> str:
-    """Bytes in decimal units."""
+    """Formats a number of bytes in decimal units, such as "1.5 MB"."""
     for unit, factor in (("TB", 1e12), ("GB", 1e9), ("MB", 1e6), ("kB", 1e3)):
         if size >= factor:
             return f"{format_number(size / factor)} {unit}"
@@ -78,7 +79,7 @@ def to_seconds(moment: Moment) -> float:
 
 
 def format_age(moment: Moment, now: float) -> str:
-    """ "3 min ago", or "in 3 min"."""
+    """Formats a time relative to now, such as "3 min ago" or "in 3 min"."""
     seconds = int(now - to_seconds(moment))
     if seconds == 0:
         return "just now"
@@ -98,12 +99,15 @@ def format_curve(values: Sequence[float], height: int) -> str:
 
 
 def format_count(count: int, singular: str, plural: str = "") -> str:
-    """ "1 route", "2 routes"."""
+    """Formats a count with its noun, such as "1 route" or "2 routes"."""
     return f"{count:,} {singular if count == 1 else plural or singular + 's'}"
 
 
 def indent_json(text: str) -> str:
-    """JSON on one line with a line for each field, and its values as they are written; any other text as it is."""
+    """Indents JSON that is written on one line, and keeps the spelling of its values.
+
+    Returns any other text unchanged.
+    """
     if "\n" in text.strip() or text.lstrip()[:1] not in ("{", "["):
         return text
     try:

@@ -22,6 +22,7 @@ from esb.features.page.visit import Notice, Visit
 
 
 async def show_held(visit: Visit) -> web.Response:
+    """Shows the selected held items, grouped by cause and one by one, with their actions."""
     selection = await read_selection(visit)
     found = await visit.get(HeldList, "/held/{kind}", **selection.parameters, limit=MAX_SHOWN, answers="1")
     is_filtered = bool(selection.fields) or selection.kind != "held"
@@ -63,6 +64,9 @@ async def release(visit: Visit) -> web.Response:
 
 
 async def release_selection(visit: Visit, selection: HeldSelection) -> web.Response:
+    """Releases the selected items with the choices of the posted form. Leads to the first item that is still held, or
+    else to the list.
+    """
     form = await visit.form()
     writes = (await visit.form_lists()).get("writes")
     choice = form.get("choice") or None
@@ -84,6 +88,7 @@ async def release_selection(visit: Visit, selection: HeldSelection) -> web.Respo
 
 
 async def discard(visit: Visit) -> web.Response:
+    """Discards the items that the posted form selects, and goes back to the list."""
     selection = await read_selection(visit)
     reason = (await visit.form()).get("reason", "").strip()
     found = await visit.post(Discarded, "/held/{kind}/discard", **_change(selection), reason=reason)
@@ -91,7 +96,9 @@ async def discard(visit: Visit) -> web.Response:
 
 
 async def send_anyway(visit: Visit) -> web.Response:
-    """Passes the one rule or doubt that the form names. The reason goes into the journal."""
+    """Sends the selected items despite the one rule or doubt that the form names. The form needs a reason, which goes
+    into the journal.
+    """
     selection = await read_selection(visit)
     form = await visit.form()
     if not form.get("reason", "").strip():
@@ -122,12 +129,14 @@ def _describe_dropped(found: Setbacks) -> str:
 
 
 def _show_held_again(visit: Visit, again: list[HeldAgain], text: str) -> web.Response:
-    """The page of the first such item shows its new reason."""
+    """Leads to the page of the first item that is held again, which shows its new reason."""
     return visit.redirect(url("/ui/held", again[0]["kind"], "item", again[0]["id"]), Notice("attention", text))
 
 
 def _change(selection: HeldSelection) -> dict[str, Any]:
-    """Each form of the page names its items, at least by the time of the newest."""
+    """Returns the parameters of an action on the selected items. Raises BadRequest for an empty selection: each form of
+    the page names its items, at least by the time of the newest.
+    """
     if not selection.fields:
         raise BadRequest("the form selects nothing. Open the list of held items again")
     return {**selection.parameters, "all": True}
@@ -136,6 +145,7 @@ def _change(selection: HeldSelection) -> dict[str, Any]:
 def _report(
     visit: Visit, found: Released | Discarded | Waived, count: int, done: str, command: str = ""
 ) -> web.Response:
+    """Goes back to the list, with a notice about the result of an action."""
     dropped = _describe_dropped(cast(Setbacks, found))
     if dropped:
         notice = Notice("attention", f"{count} {done}.{dropped}")

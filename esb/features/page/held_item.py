@@ -26,7 +26,9 @@ from esb.features.page.visit import Notice, Refused, Visit
 
 
 class Editor(Struct, frozen=True):
-    """The text to edit and the fingerprint of its bytes; or without `base`, why there is none."""
+    """The content of the form that corrects a body: its text, and the fingerprint of its bytes as `base`. If the body
+    cannot be edited, `base` is empty and `obstacle` says why.
+    """
 
     text: str = ""
     base: str = ""
@@ -39,7 +41,7 @@ async def show_item(visit: Visit) -> web.Response:
 
 
 async def unmask(visit: Visit) -> web.Response:
-    """Shows the hidden values once. The reason is posted, so that no address repeats the view."""
+    """Shows a held item once with its hidden values. The reason is posted, so that no address repeats the view."""
     form = await visit.form()
     try:
         return await _render(visit, unmask=form.get("reason") or " ", key=form.get("key"))
@@ -48,7 +50,9 @@ async def unmask(visit: Visit) -> web.Response:
 
 
 async def fix(visit: Visit) -> web.Response:
-    """Saves the typed body. The buttons that send post this form too, so that they send what the person sees."""
+    """Saves the corrected body of a held item. The buttons that send or preview post this form too, so that they use
+    what the person sees.
+    """
     form = await visit.form()
     kind, name = _item_of(visit)
     if "text" not in form:
@@ -71,7 +75,7 @@ async def fix(visit: Visit) -> web.Response:
 
 
 async def download(visit: Visit) -> web.Response:
-    """A body that no form can show, as a file. Hidden values need a reason."""
+    """Returns the body of a held item as a file, for a body that no form can show. Hidden values need a reason."""
     form = await visit.form()
     kind, name = _item_of(visit)
     found = await visit.get(
@@ -119,6 +123,7 @@ async def _read_typed_text(visit: Visit, text: str) -> str:
 
 
 def _find_row(letter: HeldDetails | None, text: str) -> BadRow | None:
+    """Returns the CSV row of an item that needs a correction, or None if the body is edited as text."""
     is_short = len(text) <= 2 * MAX_EDITED_BYTES  # a browser adds to the line ends
     if not letter or not is_short:
         return None
@@ -178,7 +183,9 @@ async def _render(
 
 
 async def _read_letter(visit: Visit, unmasking: Mapping[str, str | None]) -> HeldDetails | None:
-    """The item; with its whole body where that is small enough for the form."""
+    """Reads the held item in the address, with its whole body if that is small enough for the form. Returns None if it
+    is not held.
+    """
     kind, name = _item_of(visit)
     letters = (await visit.get(HeldPage, "/held/{kind}/show", kind=kind, ids=[name]))["letters"]
     body = release_body(letters[0]) if letters else None
@@ -192,6 +199,7 @@ async def _read_letter(visit: Visit, unmasking: Mapping[str, str | None]) -> Hel
 
 
 def _open_editor(body: BodyJson | None, encoding: str) -> Editor:
+    """Decodes a body for the form, or says why it cannot be edited."""
     if body is None:
         return Editor(obstacle="deleted")
     if body.get("masked"):

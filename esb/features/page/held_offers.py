@@ -23,7 +23,10 @@ MAX_SEARCHED: Final = 10
 
 
 class Offer(Struct, frozen=True, kw_only=True):
-    """The actions for `count` items. Correct opens the item `example`, unless a feature has a `correction`."""
+    """The action buttons for `count` held items.
+
+    Correct opens the item `example`, unless a feature has a `correction`.
+    """
 
     selection: HeldSelection
     count: int
@@ -37,13 +40,16 @@ class Offer(Struct, frozen=True, kw_only=True):
 
     @property
     def overwrites(self) -> bool:
+        """Whether sending these items anyway may overwrite a newer value."""
         return self.hold in OVERWRITING_HOLDS
 
 
 def make_offer(
     selection: HeldSelection, members: Sequence[GroupJson | HeldItemJson], count: int, example: str
 ) -> Offer:
-    """The actions that work for all members. Send anyway passes one rule or doubt, so it needs a common cause."""
+    """Builds the offer of the actions that work for all these groups or items. Send anyway passes one rule or doubt, so
+    it needs a common cause.
+    """
     first = members[0]
     if len({(item["group"], item.get("hold")) for item in members}) > 1:
         may_try = all("hold" in item and "try-again" in list_actions(item["hold"]) for item in members)
@@ -67,8 +73,9 @@ def make_offer(
 
 
 async def with_advice(visit: Visit, offer: Offer) -> Offer:
-    """Advises a place that a feature knows, such as the table that lacks a row, or else Try again if the
-    configuration has been corrected."""
+    """Returns the offer with a better recommendation, if a feature has one: Correct at the place of the cause, such as
+    a table that lacks a row, or Try again after the configuration has been corrected.
+    """
     if offer.overwrites or "correct" not in offer.actions:
         return offer
     if offer.hold and offer.actions[0] in ("correct", "try-again"):
@@ -86,14 +93,14 @@ async def with_advice(visit: Visit, offer: Offer) -> Offer:
 
 
 async def offer_causes(visit: Visit, selection: HeldSelection, groups: Sequence[GroupJson]) -> list[Offer]:
-    """One offer for each cause."""
+    """Builds the action buttons for each group of held items."""
     offers = [make_offer(selection.of_cause(group), [group], group["count"], group["example"]) for group in groups]
     searched = [await with_advice(visit, offer) for offer in offers[:MAX_SEARCHED]]
     return searched + offers[MAX_SEARCHED:]
 
 
 async def offer_items(visit: Visit, kind: str, items: Sequence[HeldItemJson]) -> Offer:
-    """One offer for exactly these items."""
+    """Builds the action buttons for exactly these held items."""
     ids = [item["id"] for item in items]
     offer = make_offer(HeldSelection(kind, {"ids": ids}), items, count=len(ids), example=ids[0])
     return await with_advice(visit, offer)

@@ -39,13 +39,16 @@ class HeldSelection(Struct, frozen=True):
         return url("/ui/held", self.kind, *segments, **{**self.fields, **more})
 
     def command(self, verb: str) -> str:
+        """Returns the `esb` command that applies this verb to the same items."""
         return selection_command(self.parameters, verb)
 
     def with_fields(self, **more: Any) -> HeldSelection:
         return replace(self, fields={name: value for name, value in {**self.fields, **more}.items() if value})
 
     def of_cause(self, group: GroupJson) -> HeldSelection:
-        """One of the listed causes. It takes the kind along, because two queues can have a cause of the same name."""
+        """Narrows the selection to one group. It takes the group's kind along, because two queues can have a group of
+        the same name.
+        """
         return replace(self, kind=group.get("kind", self.kind)).with_fields(group=group["group"])
 
     def up_to(self, newest: str | None) -> HeldSelection:
@@ -61,7 +64,10 @@ class HeldSelection(Struct, frozen=True):
 
 
 def parse_held(kind: str, given: Mapping[str, Sequence[str]], zone: tzinfo = UTC) -> HeldSelection:
-    """A time without an offset is one of the zone, as the page shows it. Raises NotFound."""
+    """Builds a selection of held items from the fields of an address or a form.
+
+    A time without an offset is one of the zone, as the page shows it. Raises NotFound.
+    """
     fields: dict[str, Any] = {name: given[name][0] for name in ("route", "target", "group") if given.get(name)}
     fields |= {name: with_offset(given[name][0], zone) for name in ("since", "until") if given.get(name)}
     fields["ids"] = [name for name in given.get("ids", ()) if name]

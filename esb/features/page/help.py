@@ -33,14 +33,14 @@ HELP_PATH: Final = "/ui/help/"
 
 @cache
 def list_files() -> Mapping[str, Path]:
-    """The pages and pictures by their paths in the manual. No other file is served."""
+    """Returns the pages and pictures of the manual, by their paths in it. No other file is served."""
     files = sorted(path for path in MANUAL.rglob("*") if path.suffix in (".md", ".png"))
     return {path.relative_to(MANUAL).as_posix(): path for path in files}
 
 
 @cache
 def list_error_codes() -> frozenset[str]:
-    """The codes that have a page."""
+    """Returns the error codes that have a page in the manual."""
     return frozenset(path.stem for path in (MANUAL / "reference" / "errors").glob("*.md"))
 
 
@@ -52,7 +52,7 @@ def read_sections(name: str) -> Sequence[Section]:
 
 @lru_cache(16)
 def render_page(name: str) -> str:
-    """A page as HTML. HTML in its source stays text, except for anchors."""
+    """Renders a page of the manual from Markdown to HTML. HTML in its source stays text, except for anchors."""
     from markdown_it import MarkdownIt
 
     parser = MarkdownIt("commonmark", {"html": False}).enable("table")
@@ -71,7 +71,7 @@ def render_page(name: str) -> str:
 
 
 def _drop_outer_links(tokens: Sequence[Token], folder: str) -> None:
-    """A link to a file of the source that is not installed becomes text."""
+    """Turns each link to a file outside the installed manual into plain text."""
     for token in tokens:
         path = str(token.attrs.get("href", "")).partition("#")[0]
         if path and ":" not in path and posixpath.normpath(posixpath.join(folder, path)) not in list_files():
@@ -79,7 +79,9 @@ def _drop_outer_links(tokens: Sequence[Token], folder: str) -> None:
 
 
 async def show_search(visit: Visit) -> web.Response:
-    """The best pages for the words. An error code leads to its page, and no word to the first page."""
+    """Searches the manual, and shows the best pages. An error code leads to its page, and an empty search to the first
+    page.
+    """
     text = visit.request.query.get("q", "").strip()
     if not text or text.upper() in list_error_codes():
         return visit.redirect(HELP_PATH + (f"reference/errors/{text.upper()}.md" if text else INDEX))
@@ -90,6 +92,7 @@ async def show_search(visit: Visit) -> web.Response:
 
 
 async def show_page(visit: Visit) -> web.Response:
+    """Shows a page or a picture of the manual. Raises NotFound."""
     name = visit.request.match_info["path"] or INDEX
     files = list_files()
     if name not in files:

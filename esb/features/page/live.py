@@ -32,7 +32,9 @@ MAX_STREAMS: Final = 200
 
 
 class Event(Struct, frozen=True):
-    """`page` has the HTML, `same` says that it has not changed, `stale` and `ended` have the reason."""
+    """A server-sent event for an open page. The event `page` has the HTML, `same` says that it has not changed, and
+    `stale` and `ended` have the reason.
+    """
 
     name: str
     text: str = ""
@@ -42,7 +44,9 @@ class Event(Struct, frozen=True):
 
 
 class Round(Struct):
-    """The responses and pages that were cached since `began`, and the seconds that this took."""
+    """One period in which all live pages share their data: the responses and pages that were cached since `began`, and
+    the seconds that this took.
+    """
 
     began: float
     cost: float = 0.0
@@ -51,11 +55,12 @@ class Round(Struct):
 
     @property
     def ends(self) -> float:
+        """The time at which the cached data expires. A costly round lasts longer."""
         return self.began + min(max(MIN_ROUND_S, self.cost * ROUND_PER_COST), MAX_ROUND_S) + self.cost
 
 
 class LivePages:
-    """The streams of all browsers at one admin address."""
+    """Streams the updates of live pages to all browsers at one admin address."""
 
     def __init__(self, site: Site) -> None:
         self._call = site.call
@@ -103,6 +108,7 @@ class LivePages:
         return not self._closing.is_set()
 
     async def _next_event(self, page: Page, request: web.Request) -> tuple[Round, Event]:
+        """Returns the current round, and its event for this page and person. The page is rendered once in a round."""
         async with self._working:
             time = asyncio.get_running_loop().time
             began = time()
@@ -126,7 +132,9 @@ class LivePages:
             return Event("stale", str(error).encode("utf-8", "backslashreplace").decode())
 
     async def _call_once(self, caller: Principal, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:
-        """All pages of a round get the same values. They must not change them."""
+        """Calls an endpoint, or returns its cached response of this round. All pages of a round get the same values,
+        and must not change them.
+        """
         allowed = authorize(caller, endpoint, fields)
         responses = self._round.responses
         is_audited = endpoint.payloads != "never" and "withhold" not in allowed

@@ -42,7 +42,7 @@ MAX_RERUN_BYTES: Final = 256_000
 
 
 async def show_search(visit: Visit) -> web.Response:
-    """The messages that meet the criteria in the address. One exact hit leads to its message."""
+    """Searches for messages by the criteria in the address, and shows the hits. One exact hit leads to its message."""
     query = visit.request.query
     zone = visit.site.zone()
     typed = {name: query.get(name, "").strip() for name in _CRITERIA}
@@ -81,7 +81,7 @@ async def show_search(visit: Visit) -> web.Response:
 
 
 def _choices(names: list[str], chosen: str) -> list[str | tuple[str, str]]:
-    """The options of a list. The chosen name stays, though only old messages may have it."""
+    """Returns the options of a drop-down list. The chosen name stays, though only old messages may have it."""
     return [("", "Any"), *sorted({*names, chosen} - {""})]
 
 
@@ -93,12 +93,12 @@ def _search_command(criteria: Mapping[str, str]) -> str:
 
 
 async def show_message(visit: Visit) -> web.Response:
-    """The id of a delivery leads to its message."""
+    """Shows the page of one message. The id of a delivery leads to its message."""
     return await _render(visit, {})
 
 
 async def show_unmasked(visit: Visit) -> web.Response:
-    """The same page with hidden values. The reason goes into the journal."""
+    """Shows the page of a message with its hidden values. The reason goes into the journal."""
     form = await visit.form()
     try:
         return await _render(visit, {"unmask": form.get("reason") or " ", "key": form.get("key")})
@@ -167,7 +167,9 @@ def _list_followers(uid: str, journeys: Sequence[TracedMessage]) -> list[TracedM
 async def _explain(
     visit: Visit, message: MessageWithBody, unmask: Mapping[str, str | None]
 ) -> tuple[MessageExplanation | None, str, bool]:
-    """The explanation with the output of each step. Else None, the reason, and whether the person can ask for it."""
+    """Runs the steps of a message again, and returns the explanation with the output of each step. If they are not run,
+    returns None, the reason, and whether the person can ask for it.
+    """
     if not visit.principal.sees_payloads_of(message["route"]):
         return None, "The output of the steps needs the right to see payloads.", False
     if message.get("body") is None:
@@ -183,6 +185,7 @@ async def _explain(
 
 
 def _why_only_on_request(message: MessageDetails) -> str:
+    """Returns why the steps of a message are not run again unasked, or "" if that is safe."""
     codes = [error["code"] for error in cast(list[dict[str, str]], message["trace"].get("errors", []))]
     cause = received_cause(message.get("cause"), "message", message["state"], message["reason"])
     if cause == "poison" or any(class_of_code(code) in UNSAFE_CLASSES for code in codes):

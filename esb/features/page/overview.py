@@ -59,7 +59,7 @@ class Paging(Struct, frozen=True):
 
 
 def parse_paging(text: str, count: int, size: int) -> Paging:
-    """The page with this number, or the nearest one that exists."""
+    """Returns the page of a list with this number, or the nearest one that exists."""
     pages = max(1, math.ceil(count / size))
     wanted = int(text) if re.fullmatch(r"[0-9]{1,9}", text) else 1
     return Paging(max(1, min(wanted, pages)), pages, size)
@@ -91,6 +91,7 @@ async def redirect_to_overview(visit: Visit) -> web.Response:
 
 
 async def show_overview(visit: Visit) -> web.Response:
+    """Shows the first page. A user who may see no route is led to the first entry of the menu."""
     if not visit.principal.sees_routes:
         return visit.redirect(visit.list_menu()[""][0][0].address)
     overview = await read_overview(visit)

@@ -23,7 +23,9 @@ View = Callable[[Visit], Awaitable[web.Response]]
 
 
 class Page(Struct, frozen=True):
-    """One address. The elements with `data-live` of a live page are kept up to date in the browser."""
+    """One address of the web page, with its method and its view. The elements with `data-live` of a live page are kept
+    up to date in the browser.
+    """
 
     method: Literal["GET", "POST"]
     path: str
@@ -39,7 +41,9 @@ class Correction(Struct, frozen=True):
 
 
 class PagePart(Struct, frozen=True, kw_only=True):
-    """The result of the hook `esb_pages`."""
+    """The contribution of a feature to the web page: its pages, menu entries, and sections of shared pages. The hook
+    `esb_pages` returns it.
+    """
 
     pages: Sequence[Page] = ()
     menu: Sequence[MenuEntry] = ()
@@ -68,7 +72,7 @@ def esb_pages() -> PagePart | None:
 
 @cache
 def list_parts() -> Sequence[PagePart]:
-    """The parts of all features, the last one first."""
+    """Returns the contributions of all features to the web page, in the reverse order of their hooks."""
     return list(reversed(call_hook(esb_pages)))
 
 
@@ -84,4 +88,5 @@ def list_menu_entries() -> Sequence[MenuEntry]:
 
 
 async def read_held_notices(visit: Visit, message_id: str) -> list[Section]:
+    """Returns the sections that features add to the pages of a held message."""
     return [await part.held_notice(visit, message_id) for part in list_parts() if part.held_notice]

@@ -76,7 +76,9 @@ def part_url(scope: Scope, name: str) -> str:
 
 
 async def read_part(visit: Visit, scope: Scope) -> dict[str, Any]:
-    """The values for the template. `spec` is None for a target that does not run. Raises UnknownName and Refused."""
+    """Reads the values for the page of a route or a target. `spec` is None for a target that does not run. Raises
+    UnknownName and Refused.
+    """
     name = visit.request.match_info["name"]
     overview = await read_overview(visit)
     rows = {row.name: row for row in (overview.routes if scope == "route" else overview.targets)}
@@ -114,7 +116,9 @@ async def _read_spec(visit: Visit, scope: Scope, name: str) -> RouteConfig | Tar
 
 
 def parse_until(text: str, zone: tzinfo, now: float) -> datetime | None:
-    """The end of a pause; a time without an offset is one of the bus's zone. Raises BadRequest."""
+    """Parses the end of a pause, and returns None for an empty text. A time without an offset is one of the bus's zone.
+    Raises BadRequest.
+    """
     if not text.strip():
         return None
     try:
@@ -129,7 +133,9 @@ def parse_until(text: str, zone: tzinfo, now: float) -> datetime | None:
 
 
 async def pause_part(visit: Visit, scope: Scope, show: Callable[..., Awaitable[web.Response]]) -> web.Response:
-    """Pauses with the reason and the end of the form, and goes back to the page. `show` draws it after a refusal."""
+    """Pauses a route, target or connection with the reason and the end in the form, and goes back to its page. `show`
+    draws that page after a refusal.
+    """
     name = visit.request.match_info["name"]
     form = await visit.form()
     zone = visit.site.zone()
@@ -148,7 +154,7 @@ async def pause_part(visit: Visit, scope: Scope, show: Callable[..., Awaitable[w
 
 
 async def resume_part(visit: Visit, scope: Scope) -> web.Response:
-    """Ends the pause and goes back to the page."""
+    """Resumes a route, target or connection, and goes back to its page."""
     name = visit.request.match_info["name"]
     response = await visit.post(Resumed, "/resume", scope=scope, name=name)
     remark = response["resumed"].removeprefix(f"{scope} {name}")
@@ -172,7 +178,9 @@ async def probe_part(visit: Visit, scope: Scope) -> web.Response:
 
 
 def done(response: Mapping[str, object], text: str, line: str) -> Notice:
-    """The notice of an action, which names the workers and nodes that have not confirmed it."""
+    """Builds the notice for a successful action, with the command `line` that does the same. It names the workers and
+    nodes that have not confirmed the action.
+    """
     missing = [item["name"] for item in gaps_of(response).get("absent") or ()]
     if response.get("alone"):
         missing.append("the other nodes (the broker is not available)")

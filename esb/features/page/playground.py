@@ -19,16 +19,18 @@ from esb.message.header_lines import parse_header_lines
 
 
 class DraftRoutes(TypedDict):
+    """The part of a draft's response that names its routes."""
+
     routes: list[str]
 
 
 async def show_playground(visit: Visit) -> web.Response:
-    """The empty form, with the route of the address chosen."""
+    """Shows the empty form of the playground, with the route of the address chosen."""
     return await _render(visit, {"route": visit.request.query.get("route", "")})
 
 
 async def try_message(visit: Visit) -> web.Response:
-    """Shows the form as it was sent, and the route's result for its message."""
+    """Runs the posted message through its route without sending it, and shows the result beside the form."""
     form = await visit.form()
     try:
         headers = parse_header_lines(line for line in form.get("headers", "").splitlines() if line.strip())

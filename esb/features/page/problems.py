@@ -48,10 +48,12 @@ class Answer(Struct, frozen=True):
 
 
 class Problem(Struct, frozen=True, kw_only=True):
-    """One problem. `routes` are the affected entries of the status. `messages` is the number of messages that it holds
-    up, `impact` says that in words. `page` is the text and the address of the link to its details. `cause`
-    selects the failed attempts or the held items whose `answer` explains it. `parts` are the components that fail
-    with a connection. `held` counts the held items of each route."""
+    """A problem of the bus, as the page shows it. `routes` are the affected entries of the status. `messages` is the
+    number of messages that it holds up, `impact` says that in words. `page` is the text and the address of the link to
+    its details. `cause` selects the failed attempts or the held items whose `answer` explains it. `parts` are the
+    components that fail with a connection. `held` counts the held items of each route. `summary` is the reason without
+    commands, or the title of held items. `position_key` is the key of a source's position that needs a reset.
+    """
 
     id: str
     severity: str
@@ -88,7 +90,7 @@ class Problem(Struct, frozen=True, kw_only=True):
 
     @property
     def needs_shell(self) -> bool:
-        """Whether it has a command for which no page has a button."""
+        """Whether the problem has a command for which no page has a button."""
         has_page = self.command == "esb nodes" or (self.page != _SYSTEM_PAGE and self.component != "canary")
         return bool(self.command) and not (has_page or self.remedies)
 
@@ -101,7 +103,9 @@ class Problem(Struct, frozen=True, kw_only=True):
 def list_problems(
     status: BusStatus, failing: Sequence[NamedTime], held: Mapping[str, Sequence[GroupJson]]
 ) -> list[Problem]:
-    """The worst first: by severity, then by the number of messages. `held` has the groups of each kind."""
+    """Turns the incidents of a status into problems for the page. The worst come first: by severity, then by the number
+    of messages. `held` has the groups of each kind.
+    """
     since = {item["name"]: item["first"] for item in failing}
     targets = {f"target.{item['name']}": item for item in status["targets"]}
     routes = _routes_by_component(status)
@@ -125,7 +129,7 @@ def list_problems(
 
 
 def list_notes(status: BusStatus) -> list[Problem]:
-    """The information of a status, which needs nobody, in the form of problems."""
+    """Returns the entries of a status that only inform, in the form of problems."""
     return [
         Problem(
             id=item["component"],
@@ -145,7 +149,7 @@ def list_notes(status: BusStatus) -> list[Problem]:
 
 
 def _with_unique_ids(problems: Sequence[Problem]) -> Iterator[Problem]:
-    """One component can have several problems."""
+    """Numbers repeated ids, because one component can have several problems."""
     seen = Counter[str]()
     for problem in problems:
         seen[problem.id] += 1
@@ -211,6 +215,7 @@ def _from_incident(
 
 
 def _with_parts(problem: Problem, parts: Sequence[Problem], targets: Mapping[str, TargetStatus]) -> Problem:
+    """Adds the routes and the waiting deliveries of the failing `parts` to the problem of their connection."""
     waiting = sum(targets[part.component]["waiting"] for part in parts if part.component in targets)
     return replace(
         problem,
@@ -224,6 +229,7 @@ def _with_parts(problem: Problem, parts: Sequence[Problem], targets: Mapping[str
 
 
 def _with_target(problem: Problem, target: TargetStatus) -> Problem:
+    """Adds the waiting deliveries and the advice to the problem of a target."""
     halt = target.get("halt")
     waiting = target["waiting"]
     in_turn = target.get("in_turn", 0)
@@ -247,6 +253,7 @@ def _with_target(problem: Problem, target: TargetStatus) -> Problem:
 
 
 def _with_held(problem: Problem, groups: Sequence[GroupJson], routes: Mapping[str, Sequence[RouteStatus]]) -> Problem:
+    """Rewrites a problem as the summary of these groups of held items. The largest group gives the reason."""
     scope, _, name = problem.component.partition(".")
     count = sum(group["count"] for group in groups)
     largest = max(groups, key=lambda group: group["count"])

@@ -15,7 +15,9 @@ from esb.features.page.rendering import url
 
 
 class Remedy(Struct, frozen=True):
-    """A link. It is hidden from a person who may not call the method and path in `endpoint`."""
+    """A button of a problem, which links to a page. It is hidden from a person who may not call the method and path in
+    `endpoint`.
+    """
 
     label: str
     address: str
@@ -101,13 +103,16 @@ _LOST_SHARE: Final = "D475"
 
 
 def list_remedies(component: str, code: str, commands: Sequence[str], position_key: str = "") -> list[Remedy]:
-    """The buttons of a problem or a note: first those that look, then those that decide."""
+    """Returns the buttons of a problem or a note: first those for its commands, then those for its code and its
+    component. `position_key` adds the button that resets a source.
+    """
     translated = [remedy for command in dict.fromkeys(commands) for remedy in _translate_command(command)]
     reset = [_decide("source", component.partition(".")[2], position_key)] if position_key else []
     return [*translated, *_of_code(component, code), *reset, *_of_component(component)]
 
 
 def _decide(kind: str, name: str = "", key: str = "") -> Remedy:
+    """Builds the button that opens the confirmation page of a decision."""
     decision = DECISIONS[kind]
     return Remedy(f"{decision.label}…", url("/ui/problems", kind, name=name, key=key), ("POST", decision.path))
 
@@ -121,6 +126,7 @@ def _of_component(component: str) -> Iterator[Remedy]:
 
 
 def _translate_command(command: str) -> Iterator[Remedy]:
+    """Yields the button that does the same as an `esb` command, if there is one."""
     match command.split()[1:]:
         case ["explain" | "trace", uid]:
             yield Remedy("Open the message", url("/ui/messages", uid))

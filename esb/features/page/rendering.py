@@ -27,14 +27,17 @@ STATIC_PATH: Final = "/static/"
 
 
 def url(path: str, /, *segments: object, **query: object) -> str:
-    """An address of the page. Segments and query are quoted; empty values of the query are left out."""
+    """Builds an address within the web page.
+
+    Segments and query are quoted, and empty values of the query are left out.
+    """
     given = {name: value for name, value in query.items() if value not in (None, "")}
     address = "/".join([path, *(quote(str(item), safe="", errors="backslashreplace") for item in segments)])
     return f"{address}?{urlencode(given, doseq=True, errors='backslashreplace')}" if given else address
 
 
 def command(*words: object) -> str:
-    """An `esb` command that a shell reads as these words. Empty words are left out."""
+    """Builds an `esb` command line from these words, quoted for a shell. Empty words are left out."""
     return shlex.join(["esb", *(str(word) for word in words if word not in (None, ""))])
 
 
@@ -52,7 +55,10 @@ def read_static_files() -> Mapping[str, bytes]:
 
 @cache
 def static_url(name: str) -> str:
-    """The address changes with the content, so that browsers may keep the file."""
+    """Returns the address of a style sheet, script or picture.
+
+    The address changes with the content, so that browsers may keep the file.
+    """
     return f"{STATIC_PATH}{name}?v={hashlib.sha256(read_static_files()[name]).hexdigest()[:10]}"
 
 

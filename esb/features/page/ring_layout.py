@@ -44,6 +44,8 @@ _BOTTOM: Final = -1j
 
 
 class Rectangle(Struct, frozen=True):
+    """An upright rectangle, given by its middle and its size."""
+
     middle: complex
     width: float
     height: float
@@ -97,6 +99,8 @@ class Curve(Struct, frozen=True):
 
 
 class Layout(Struct, frozen=True):
+    """The finished geometry of the picture of systems: its boxes, curves and labels."""
+
     height: int
     boxes: Mapping[str, Rectangle]
     curves: Mapping[Pair, Curve]
@@ -118,7 +122,9 @@ def _format_points(*points: complex) -> str:
 
 @lru_cache(16)
 def lay_out(names: tuple[str, ...], pairs: tuple[Pair, ...]) -> Layout:
-    """The layout of these boxes and arrows. It knows no state and no count, so that a live picture stands still."""
+    """Computes the positions of these boxes and of the arrows between them. It knows no state and no count, so that a
+    live picture stands still.
+    """
     hub = _find_hub(pairs)
     ring = _Ring(names, pairs, hub)
     if ring.is_hub_in_the_way():
@@ -188,7 +194,7 @@ def _cover(middle: complex, width: float, height: float) -> Iterator[Cell]:
 
 
 class _Ring:
-    """The boxes around the field, and the curves between them."""
+    """Arranges the boxes around the empty field, and computes the curves between them."""
 
     def __init__(self, names: Sequence[str], pairs: Sequence[Pair], hub: str | None) -> None:
         self._hub = hub
@@ -208,7 +214,9 @@ class _Ring:
         self.curves = {pair: self._bend(pair, ports[pair[0], pair], ports[pair[1], pair]) for pair in self._pairs}
 
     def _measure_field(self) -> tuple[int, int]:
-        """The width and the height. The field outgrows the screen only if a column or the labels need the room."""
+        """Returns the width and the height of the empty field. It outgrows the screen only if a column or the labels
+        need the room.
+        """
         count = len(self._port_counts.keys() | self._side_of.keys())
         if count == 1:
             return -_BOX_WIDTH, 2 * _BOX_HEIGHT  # puts the left column in the middle
@@ -300,6 +308,7 @@ class _Ring:
         return any(map(self.boxes[self._hub].grow(2 * margin, 2 * margin).contains, curve.sample(100)))
 
     def is_hub_in_the_way(self) -> bool:
+        """Whether an arrow between two other boxes comes too close to the box in the middle."""
         return any(self._nears_hub(pair, curve, margin=12) for pair, curve in self.curves.items())
 
     def locate_loop(self, name: str) -> complex:

@@ -8,7 +8,10 @@ from msgspec import Struct
 
 
 class ShownState(Struct, frozen=True):
-    """`tone` gives the icon and the colour. `detail` tells apart the stored states that share a word."""
+    """The state of a message or delivery, as pages show it.
+
+    `tone` gives the icon and the colour. `detail` tells apart the stored states that share a word.
+    """
 
     tone: str
     word: str
@@ -35,17 +38,20 @@ _STATES: Final = {
 
 
 def show_state(stored: str) -> ShownState:
-    """A state that only a newer node knows keeps its name."""
+    """Translates a stored state into the one that pages show.
+
+    A state that only a newer node knows keeps its name.
+    """
     return _STATES.get(stored, ShownState("idle", stored))
 
 
 def name_state(stored: str) -> str:
-    """The word with its detail, such as "held (parked)"."""
+    """Returns the shown word for a stored state, with its detail, such as "held (parked)"."""
     shown = show_state(stored)
     return f"{shown.word} ({shown.detail})" if shown.detail else shown.word
 
 
 def name_outcome(outcome: str) -> str:
-    """An outcome of `format_outcome`, whose first word may be the state of a held message."""
+    """Rewrites a text of `format_outcome` in the words of the page: a leading "parked" becomes "held (parked)"."""
     stored, space, rest = outcome.partition(" ")
     return name_state(stored) + space + rest if show_state(stored).word == "held" else outcome

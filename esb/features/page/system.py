@@ -28,11 +28,13 @@ _FLAGS: Final = {"who": "--who", "what": "--what", "q": "--text", "since": "--si
 
 
 class FoldedAction(ActionJson):
+    """An entry of the audit log that stands for `records` equal ones."""
+
     records: int
 
 
 def fold_repeats(actions: Sequence[ActionJson]) -> list[FoldedAction]:
-    """One row for equal actions that follow each other closely, with their number in `records`."""
+    """Merges equal entries of the audit log that follow each other closely. `records` has their number."""
     rows: list[FoldedAction] = []
     for item in actions:
         is_same = bool(rows) and all(rows[-1][key] == item[key] for key in ("actor", "what", "object", "why"))
@@ -57,6 +59,7 @@ def describe_object(text: str) -> tuple[str, str]:
 
 
 async def show_audit(visit: Visit) -> web.Response:
+    """Shows one page of the audit log, filtered by the fields in the address."""
     query = visit.request.query
     zone = visit.site.zone()
     typed = {name: query.get(name, "").strip() for name in _FLAGS}
@@ -81,6 +84,7 @@ async def show_audit(visit: Visit) -> web.Response:
 
 
 async def show_system(visit: Visit) -> web.Response:
+    """Shows the nodes, stores, counters and plugins of the bus."""
     system, nodes, config, counters = await asyncio.gather(
         visit.get(SystemJson, "/system"),
         visit.get(NodeList, "/nodes"),
@@ -102,6 +106,7 @@ async def show_system(visit: Visit) -> web.Response:
 
 
 async def show_log(visit: Visit) -> web.Response:
+    """Shows the recent lines of the log, filtered by level and text."""
     level = visit.request.query.get("level", "")
     text = visit.request.query.get("q", "").strip()
     found = await visit.get(LogLines, "/log", level=level, limit=MAX_LINES)

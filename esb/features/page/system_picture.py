@@ -30,6 +30,8 @@ _SYMBOLS: Final = {"connection": "connection", "callers": "source", "local": "au
 
 
 class SystemBox(Struct, frozen=True, kw_only=True):
+    """The box of one system in the picture of systems."""
+
     name: str
     lines: Sequence[str]
     """The name, wrapped."""
@@ -70,6 +72,8 @@ class Bundle(Struct, frozen=True, kw_only=True):
 
 
 class Picture(Struct, frozen=True):
+    """The finished picture of systems: its boxes and arrows."""
+
     boxes: Sequence[SystemBox]
     bundles: Sequence[Bundle]
     height: int
@@ -85,7 +89,7 @@ class _Count(Struct, frozen=True):
 
 
 def bundle_arrows(systems: SystemMap) -> dict[Pair, list[Arrow]]:
-    """The arrows of all roles, by their two boxes."""
+    """Groups the arrows of all roles by the two boxes that they connect."""
     return group_by(systems.arrows, lambda arrow: (arrow.start or BUS.name, arrow.end or BUS.name))
 
 
@@ -107,7 +111,7 @@ def label_systems(systems: SystemMap) -> dict[str, str]:
 
 
 def draw_picture(graph: GraphJson, systems: SystemMap, overview: Overview) -> Picture:
-    """The picture with the present states and counts."""
+    """Builds the picture of systems, with the present states and counts."""
     arrows = bundle_arrows(systems)
     shown = list(systems.systems)
     if any(BUS.name in pair for pair in arrows):
@@ -133,7 +137,10 @@ def draw_picture(graph: GraphJson, systems: SystemMap, overview: Overview) -> Pi
 
 
 def fit_labels(bundles: Sequence[Bundle], boxes: Collection[Rectangle]) -> list[Bundle]:
-    """A warning can be wider than the layout expects. If it would touch a label or a box, only its sign is shown."""
+    """Removes the count from each label of an arrow that would overlap another label or a box.
+
+    A warning can be wider than the layout expects. If it would touch a label or a box, only its sign is shown.
+    """
     areas = [Rectangle(item.label, item.label_width, LABEL_HEIGHT) for item in bundles if item.label is not None]
     fitted = list(bundles)
     for index, bundle in enumerate(bundles):

@@ -29,8 +29,10 @@ SHOWN_ROWS: Final = 10
 
 
 class BacklogChart(Struct, frozen=True):
-    """`points` lie in a square of 100, from `left` on. `levels` label the value axis from its top, `times` the time
-    axis."""
+    """The chart of a target's waiting deliveries over time.
+
+    `points` lie in a square of 100, from `left` on. `levels` label the value axis from its top, `times` the time axis.
+    """
 
     range: str
     points: str
@@ -41,7 +43,9 @@ class BacklogChart(Struct, frozen=True):
 
 
 def draw_backlog(minutes: Mapping[str, int], started: float, waiting: int, now: float, wanted: str) -> BacklogChart:
-    """The curve from the start of the bus, or of the range, to the present number."""
+    """Builds the chart of a target's backlog, from the start of the bus or of the `wanted` range to the present
+    number.
+    """
     name = wanted if wanted in RANGES else "1h"
     span = RANGES[name][1]
     last = int(now // 60)
@@ -99,6 +103,7 @@ async def pause(visit: Visit) -> web.Response:
 
 
 async def retry_now(visit: Visit) -> web.Response:
+    """Makes all waiting deliveries of a target due at once, and goes back to its page."""
     name = visit.request.match_info["name"]
     response = await visit.post(Retried, "/now", target=name)
     text = f"{format_count(response['now'], 'delivery is', 'deliveries are')} due now."

@@ -98,6 +98,7 @@ def _message_events(item: TracedMessage) -> Iterator[Event]:
 
 
 def _origin(item: TracedMessage) -> str:
+    """Returns the title of the first event of a message, which says where it came from."""
     if item["made"] == "part":
         return (format_place(item["trace"]) or f"row {item['part']}").capitalize()
     if item["made"] == "route":
@@ -155,7 +156,10 @@ async def show_timeline(visit: Visit) -> web.Response:
 
 
 async def _read_trace(visit: Visit, uid: str) -> Trace:
-    """The trace is empty if the message was deleted after the search."""
+    """Reads the path of a message over routes and nodes.
+
+    The trace is empty if the message was deleted after the search.
+    """
     try:
         return await visit.get(Trace, "/trace/{id}", id=uid)
     except Refused as error:

@@ -94,8 +94,9 @@ _TARGET_COLUMNS: Final = (
 
 
 def draw_overview(overview: Overview, width: int, height: int | None = None, failure: str = "") -> RenderableType:
-    """The head, the problems, and the two tables. With a `height` everything is cut to fit. `failure` says why the
-    overview is not up to date."""
+    """Draws the screen of `esb top`: the head, the problems, and the tables of routes and targets. With a `height`
+    everything is cut to fit. `failure` says why the overview is not up to date.
+    """
     lines = _draw_head(overview, failure) + _draw_problems(overview, None if height is None else MAX_PROBLEMS)
     routes = len(overview.routes)
     targets = len(overview.targets)
@@ -140,6 +141,9 @@ def _draw_problems(overview: Overview, limit: int | None) -> list[Text]:
 
 
 def _draw_table(columns: Sequence[Column], rows: Sequence[Row], room: int, width: int) -> list[RenderableType]:
+    """Draws a table within `room` rows and this width. Rows that do not fit are counted, and the least important
+    columns are left out.
+    """
     shown = rows if len(rows) <= room else rows[: room - 1]
     cells = {column: [_text(column.cell(row)) for row in shown] for column in columns}
     for name in cells[columns[0]]:

@@ -48,7 +48,9 @@ class Notice(Struct, frozen=True):
 
 
 class Visit:
-    """The request of a browser, as a page sees it. `notices` wait for the browsers at this admin address."""
+    """One request of a browser. A view uses it to call the admin API as that user, to read the form, and to respond.
+    `notices` wait for the browsers at this admin address.
+    """
 
     def __init__(
         self,
@@ -71,13 +73,17 @@ class Visit:
         self.is_signed_in = bool(self.csrf_token)
 
     async def get(self, kind: type[T] | UnionType, path: str, /, **parameters: object) -> T:
-        """The response of a GET endpoint. Parameters that are None or empty are left out. Raises Refused."""
+        """Calls a GET endpoint as this user, and returns its response. Parameters that are None or empty are left out.
+        Raises Refused.
+        """
         return cast(
             T, await self._call("GET", path, {name: value for name, value in parameters.items() if value != ""})
         )
 
     async def post(self, kind: type[T] | UnionType, path: str, /, **parameters: object) -> T:
-        """The response of a POST endpoint. Parameters that are None are left out. Raises Refused."""
+        """Calls a POST endpoint as this user, and returns its response. Parameters that are None are left out. Raises
+        Refused.
+        """
         return cast(T, await self._call("POST", path, parameters))
 
     async def _call(self, method: str, path: str, parameters: Mapping[str, Any]) -> Any:
@@ -133,12 +139,13 @@ class Visit:
         return group_pairs((name, value) for name, value in posted.items() if isinstance(value, str))
 
     def render(self, template: str, /, *, http_status: int = 200, **values: Any) -> web.Response:
-        """A template as the response, with the notice that waits for this browser."""
+        """Renders a template as the response, with the notice that waits for this browser."""
         values.setdefault("notice", self._notices.pop(self.request.cookies.get(NOTICE_COOKIE, ""), None))
         text = self.render_section(template, **values).html
         return web.Response(status=http_status, text=text, content_type="text/html")
 
     def render_section(self, template: str, /, **values: object) -> Section:
+        """Renders a template as a part that another page includes."""
         return Section(render(template, now=self.site.now(), zone=self.site.zone(), visit=self, **values))
 
     def redirect(self, address: str, notice: Notice | None = None) -> web.Response:

@@ -33,7 +33,7 @@ async def request_report(visit: Visit, target: str, *, update: bool, reason: str
 
 
 def report_view(report: UpdateReport) -> dict[str, Any]:
-    """A report with its sentences, for `outdated.html`."""
+    """Adds the sentences to a report about outdated waiting deliveries, for the template `outdated.html`."""
     return {
         **report,
         "total": waiting_report.describe_total(report),
@@ -44,8 +44,10 @@ def report_view(report: UpdateReport) -> dict[str, Any]:
 
 
 async def read_outdated(visit: Visit, target: str) -> dict[str, Any] | None:
-    """The view of the first request of a comparison, if it finds anything. A page is shown without it too: Resume
-    compares again."""
+    """Compares the first batch of a target's waiting deliveries with the running configuration. Returns the values for
+    the template, or None if nothing differs or the request is refused. The page is shown in any case, and Resume
+    compares again.
+    """
     try:
         report = await visit.get(UpdateReport, "/waiting/outdated", target=target)
     except Refused:
@@ -84,7 +86,9 @@ def _with_lines(notice: Notice, lines: Sequence[str], is_warning: bool) -> Notic
 
 
 async def show_outdated(visit: Visit) -> web.Response:
-    """The comparison of all waiting deliveries, with the buttons."""
+    """Shows which waiting deliveries of a target the running configuration would change, with the buttons that update
+    them.
+    """
     return await _render(visit, await request_report(visit, visit.request.match_info["name"], update=False))
 
 
@@ -94,6 +98,7 @@ async def _render(visit: Visit, report: UpdateReport, **more: Any) -> web.Respon
 
 
 async def update(visit: Visit) -> web.Response:
+    """Updates the waiting deliveries of a target by the running configuration, and goes back to its page."""
     name = visit.request.match_info["name"]
     report = await request_report(visit, name, update=True)
     text = "The update is finished." if report["counts"] else "No waiting delivery needed an update."
@@ -101,7 +106,9 @@ async def update(visit: Visit) -> web.Response:
 
 
 async def resume(visit: Visit) -> web.Response:
-    """Resumes a target. The field `update` is "yes" or "no"; without it outdated deliveries lead to that question."""
+    """Resumes a target. The field `update` is "yes" or "no". Without that field, the page first asks whether outdated
+    deliveries are updated.
+    """
     name = visit.request.match_info["name"]
     choice = (await visit.form()).get("update")
     report = None
