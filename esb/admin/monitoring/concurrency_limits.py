@@ -123,6 +123,6 @@ def _describe(spec: TargetSpec, keys: Sequence[str], names: Names) -> Informatio
     return {
         "component": f"target.{spec.name}",
         "title": f"The backlog of target {name} grows",
-        "reason": f"{limit} limits it; if the partner takes more at once, {remedy}",
+        "reason": f"{limit} limits it. If the partner takes more at once, {remedy}",
         "command": "esb docs throttler",
     }

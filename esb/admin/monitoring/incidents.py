@@ -264,7 +264,7 @@ def _of_connection(connection: ConnectionStatus, failures: Sequence[Incident], s
         reason,
         f"esb probe {component if any(item['name'] == name for item in status['targets']) else name}",
         min((item.since for item in failures if item.since), default=None),
-        f"{title}: {reason}; it affects {join_first(parts, _NAMED_PARTS)}",
+        f"{title}: {reason}. It affects {join_first(parts, _NAMED_PARTS)}",
         parts=parts,
         code=failures[0].code,
     )
@@ -328,7 +328,7 @@ def _name_messages(problem: ProblemJson) -> str:
     if count < 2:
         return ""
     more = ", ... (esb status --json)" if count > _NAMED_MESSAGES else ""
-    return f"; {count} messages: {', '.join(problem['messages'][:_NAMED_MESSAGES])}{more}"
+    return f". It affects {count} messages: {', '.join(problem['messages'][:_NAMED_MESSAGES])}{more}"
 
 
 def _severity_of(state: str) -> Severity:
@@ -365,8 +365,8 @@ def _of_bus(status: BusStatus) -> Iterator[Incident]:
     if not status.get("running", True):
         yield Incident("failing", "bus", "The bus is stopped", "These figures are from its store.", "esb run")
     elif not status.get("accepting", True):
-        line = "the bus was drained and accepts no messages; restart it"
-        yield Incident("failing", "bus", "The bus accepts no messages", "It was drained; restart it.", line=line)
+        line = "the bus was drained and accepts no messages. Restart it"
+        yield Incident("failing", "bus", "The bus accepts no messages", "It was drained. Restart it.", line=line)
     if not status.get("totals_balance", True):
         line = "the accounting does not balance"
         yield Incident("failing", "accounting", "The accounting does NOT balance", command="esb account", line=line)
@@ -417,7 +417,7 @@ def _of_target(target: TargetStatus, problems: Sequence[ProblemJson]) -> Iterato
         line = _halt_line(target, halt, problems)
         yield Incident("failing", component, title, halt["why"], halt["type"], halt["since"], line, code=code)
     if error := target.get("failing"):
-        retrying = f"; deliveries that wait for a retry: {target['retrying']}" if target.get("retrying") else ""
+        retrying = f". Deliveries that wait for a retry: {target['retrying']}" if target.get("retrying") else ""
         severity: Severity = "attention" if target.get("works") else "failing"
         what = "works, but earlier deliveries have failed" if target.get("works") else "fails"
         line = f"{component} {what}: {error}{retrying}"
@@ -448,7 +448,8 @@ def _halt_line(target: TargetStatus, halt: HaltJson, problems: Sequence[ProblemJ
     if _is_paused_by_bus(target):
         times = [f"since {halt['since']}"] if halt["since"] else []
         times += [f"next attempt at {halt['until']}"] if halt["until"] else []
-        return "; ".join(filter(None, [f"target.{target['name']} is {halt['why']}", ", ".join(times), halt["do"]]))
+        when = f" ({', '.join(times)})" if times else ""
+        return f"target.{target['name']} is {halt['why']}{when}. To do: {halt['do']}"
     if halt["kind"] == "restore":
         is_reported = any(item["component"] == "restore" for item in problems)
         return "" if is_reported else f"restore is degraded: {target['paused']}{_UNTIL_RESUMED}"

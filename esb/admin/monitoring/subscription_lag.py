@@ -57,8 +57,8 @@ async def overdue_problems(config: Config, query: Query, now: float) -> list[Pro
         if item.oldest is None or item.oldest > begin or item.name not in routes:
             continue
         why = (
-            f"{item.lag} events are stored for it longer than their topic says, the oldest from"
-            f" {format_time(item.oldest)}: let route {routes[item.name]} run, or remove it from the configuration"
+            f"it has not read {item.lag} events, which are kept longer than their topic says. The oldest is from"
+            f" {format_time(item.oldest)}. Let route {routes[item.name]} run, or remove it from the configuration"
         )
         problems.append({"component": f"subscription.{item.name}", "state": "degraded", "reason": why})
     return problems

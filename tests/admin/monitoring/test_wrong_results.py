@@ -160,7 +160,7 @@ async def test_all_messages_without_a_name_are_known_when_it_is_back_after_a_res
         await send(bus, RIGHT)
         assert await problems_of(bus) == []
         [note] = await notice_information(create_control_bus(bus.bus))
-        assert "the field is back; to send again" in note["reason"]
+        assert "The field is back. To send again" in note["reason"]
 
 
 async def test_the_named_messages_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -185,7 +185,7 @@ async def test_after_a_kill_the_shown_commands_repair_the_rows_in_encrypted_work
     async with BusProcess(tmp_path).running():
         await until(lambda: len(read_sent()) == 3)
     _, shown = await typed(tmp_path, "status")
-    assert "; 2 messages: " in shown
+    assert ". It affects 2 messages: " in shown
     replay, acknowledge = re.findall(r"to (?:send again|acknowledge): esb ([^;]+)", shown)
     write_config(tmp_path, text.replace("timestamp(body.at)", "string(body.at)"), {})
     async with bus.running():
