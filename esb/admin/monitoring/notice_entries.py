@@ -90,8 +90,8 @@ def _list_information(control: ControlBus, stored: Sequence[_Stored]) -> list[In
     for item in ended:
         if item.warning is not None:
             entry = _describe(control.config, item.made, item.warning)
-            why = "the field is back" if item.row.is_over else "the configuration has changed since"
-            cause = entry["reason"] if item.row.is_information else f"{item.warning.message}; {why}"
+            why = "The field is back" if item.row.is_over else "The configuration has changed since"
+            cause = entry["reason"] if item.row.is_information else f"{item.warning.message}. {why}"
             repair = _describe_repair(item, control.config)
             entry["commands"] = repair.commands
             entry["summary"] = repair.summarize(cause)
@@ -167,28 +167,28 @@ class _Repair(Struct, frozen=True):
     commands: list[str]
 
     def summarize(self, cause: str) -> str:
-        return f"{cause}; {self.remark}" if self.remark else cause
+        return f"{cause}. {self.remark}" if self.remark else cause
 
     def advise(self, cause: str) -> str:
-        return f"{self.summarize(cause)}; {self.terminal_advice}"
+        return f"{self.summarize(cause)}. {self.terminal_advice}"
 
 
 def _describe_repair(item: _Stored, config: Config) -> _Repair:
     """The advice, and its commands: those that send the messages again, and that end the notice."""
     row = item.row
     resume = f"esb resume notice {row.name}"
-    acknowledge = f"to acknowledge: {resume}"
+    acknowledge = f"To acknowledge: {resume}"
     if not item.can_replay:
         return _Repair("", acknowledge, [resume])
     is_of_delivery = item.made.within == ("target", item.made.target)
     if is_of_delivery and _is_only_asked(item.made, config):
-        advice = "a replay would use the same response, so get the messages again from their sender"
+        advice = "A replay would use the same response, so get the messages again from their sender"
         return _Repair(advice, acknowledge, [resume])
     which = f"--target {config.names.shown('target', item.made.target)}" if is_of_delivery else "--process-again"
-    bound = f"only the first {MAX_NAMED_MESSAGES} messages are known" if row.named >= MAX_NAMED_MESSAGES else ""
+    bound = f"Only the first {MAX_NAMED_MESSAGES} messages are known" if row.named >= MAX_NAMED_MESSAGES else ""
     replay = f"esb messages replay --group {row.name} {which}"
     loss = " (this replaces corrections by hand)" if is_of_delivery else ""
-    return _Repair(bound, f"to send again{loss}: {replay}; {acknowledge}", [replay, resume])
+    return _Repair(bound, f"To send again{loss}: {replay}. {acknowledge}", [replay, resume])
 
 
 def _is_only_asked(made: MadeGuess, config: Config) -> bool:
