@@ -57,18 +57,18 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
     await require_approver(control, draft, request)
     await notice_deployment(bus)
     if draft.rejection:
-        raise DraftOutdated("the submission was rejected; its author can send it again")
+        raise DraftOutdated("the submission was rejected. Its author can correct it and send it again")
     action = _parse_action(request)
     moved = request.get("moved", {})
     checked = await check_draft(bus, draft)
     config = await bus.adapt_config(checked.require_config())
     plan = requested_plan(bus.config, config, moved)
     if len(request["plan"]) < 8 or not plan.hash.startswith(request["plan"]):
-        raise PlanOutdated("the draft or the configuration has changed since this plan; look at the new one")
+        raise PlanOutdated("the draft or the configuration has changed since this plan. Review the new plan")
     path = bus.config.folder / draft.file
     text = config.file_texts[draft.file]
     if not is_writable(path):
-        raise DraftOutdated(f"{draft.file} is read-only for the bus; make the draft's change where the file comes from")
+        raise DraftOutdated(f"{draft.file} is read-only for the bus. Make this change where the file is deployed from")
     await check_approved(bus, plan, action)
     await asyncio.to_thread(describe_home_moves, bus.config, config)
     await build_config(bus, config, bus.registry, stored_moves(bus.config, config, moved), is_from_files=True)

@@ -71,7 +71,9 @@ def find_hidden(bus: Bus, file: str, text: str) -> HiddenTexts:
     try:
         return HiddenTexts(text, file, is_secret)
     except ConfigError as error:
-        raise DraftOutdated(f"{file} on disk has an error in line {error.problems[0].line}; correct it there") from None
+        raise DraftOutdated(
+            f"{file} on disk has an error in line {error.problems[0].line}. Correct that file"
+        ) from None
 
 
 async def read_texts(bus: Bus) -> dict[str, str]:
@@ -157,7 +159,9 @@ def _build_text(bus: Bus, draft: Draft, disk: dict[str, str]) -> str:
     if draft.template not in bus.config.templates:
         raise ConfigError(Problem(DraftOutdated.code, f"the template {draft.template} no longer exists"))
     if disk != bus.config.file_texts:
-        raise ConfigError(Problem(DraftOutdated.code, "a change on disk waits", "an admin must apply it first"))
+        raise ConfigError(
+            Problem(DraftOutdated.code, "a change on disk is not applied yet", "an admin must apply it first")
+        )
     route = write_form_route(bus.config.written, bus.registry, draft.template, draft.route, draft.fields)
     text = disk[draft.file]
     return text.rstrip() + with_line_ends(f"\n\n{route}", text)

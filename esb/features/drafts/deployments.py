@@ -121,7 +121,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
             "component": f"draft.{draft.id}",
             "state": "degraded",
             "title": f"A deployment lacks edits of {draft.file}",
-            "reason": f"a draft {draft.reason}; apply it under Drafts, or discard it to accept the file",
+            "reason": f"a draft {draft.reason}. Apply it under Drafts, or discard it to accept the deployed file",
             "command": "esb page",
         }
         for draft in await read_all(control)

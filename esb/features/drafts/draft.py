@@ -105,9 +105,9 @@ async def read_draft(control: ControlBus, request: DraftRequest) -> Draft:
     found = await control.query(queries.read_draft, "config", request["draft"])
     draft = None if found is None else msgspec.json.decode(found[1], type=Draft)
     if draft is None or not may_see(control.config, draft, request):
-        raise NotFound("there is no such draft; it may have been applied or discarded")
+        raise NotFound("there is no such draft. It may have been applied or discarded")
     if request.get("revision", draft.revision) != draft.revision:
-        raise DraftOutdated("the draft has changed since you saw it; look at it again")
+        raise DraftOutdated("the draft has changed since you saw it. Review it again")
     return draft
 
 
@@ -117,14 +117,14 @@ async def save_draft(control: ControlBus, draft: Draft) -> Draft:
     about = msgspec.json.encode(replace(draft, base="", text="", written="", files={}, created={}))
     row = queries.DraftRow(draft.id, "config", draft.revision, about)
     if not await control.access.commit(partial(queries.save_draft, draft=row, content=msgspec.json.encode(draft))):
-        raise DraftOutdated("the draft has changed in the meantime; look at it again")
+        raise DraftOutdated("the draft has changed in the meantime. Review it again")
     return draft
 
 
 async def delete_draft(control: ControlBus, draft: Draft) -> None:
     """Deletes a draft from the store. Raises DraftOutdated if it has changed meanwhile."""
     if not await control.access.commit(partial(queries.delete_draft, id=draft.id, revision=draft.revision)):
-        raise DraftOutdated("the draft has changed in the meantime; look at it again")
+        raise DraftOutdated("the draft has changed in the meantime. Review it again")
 
 
 async def finish_draft(control: ControlBus, draft: Draft) -> None:

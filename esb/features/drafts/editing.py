@@ -48,7 +48,7 @@ def merge_lines(base: str, first: str, second: str) -> str:
     end = 0
     for start, stop, text in sorted(edits):
         if parts and start <= end:
-            raise ValueError(f"both have changed the text at line {start + 1}")
+            raise ValueError(f"the draft and the file on disk have both changed the text at line {start + 1}")
         parts += [*old[end:start], text]
         end = stop
     return "".join([*parts, *old[end:]])
@@ -57,7 +57,7 @@ def merge_lines(base: str, first: str, second: str) -> str:
 async def begin_draft(control: ControlBus, caller: OnBehalf, file: str) -> Draft:
     """Returns a new, unsaved draft of a file. Raises BadRequest if the caller has too many drafts."""
     if sum(item.author == actor_of(caller) for item in await read_all(control)) >= MAX_DRAFTS_OF_PERSON:
-        raise BadRequest(f"you have {MAX_DRAFTS_OF_PERSON} drafts; discard one first")
+        raise BadRequest(f"you have {MAX_DRAFTS_OF_PERSON} drafts, which is the limit. Discard one first")
     return Draft(id=secrets.token_hex(6), author=actor_of(caller), file=file)
 
 
@@ -108,7 +108,7 @@ def _merge(bus: Bus, draft: Draft, on_disk: str) -> Draft:
         base, own = (with_line_ends(old.renumber(text, new), on_disk) for text in (old.hide(), draft.text))
         return replace(draft, base=on_disk, text=merge_lines(base, own, new.hide()))
     except ValueError as error:
-        raise DraftOutdated(f"{error}; take your change of it back and merge again, or begin a new draft") from None
+        raise DraftOutdated(f"{error}. Undo your change there and merge again, or begin a new draft") from None
 
 
 async def submit_form(control: ControlBus, request: FormRequest) -> DraftSummary:
@@ -116,12 +116,12 @@ async def submit_form(control: ControlBus, request: FormRequest) -> DraftSummary
     bus = control.require_bus()
     template = request["template"]
     if not may_fill_in(bus.config, template, request):
-        raise Forbidden(f"this needs a [template.{template}] with your name in editors")
+        raise Forbidden(f"you may not use this form. It needs a [template.{template}] with your name in editors")
     if request.get("draft"):
         earlier: RevisionRequest = {"draft": request["draft"], "revision": request.get("revision", 0)}
         draft = await read_draft(control, earlier)
         if (draft.author, draft.template) != (actor_of(request), template):
-            raise Forbidden("only its author changes a submission")
+            raise Forbidden("only its author may change a submission")
     else:
         draft = await begin_draft(control, request, bus.config.file.name)
     draft = replace(
@@ -167,9 +167,11 @@ async def reject_draft(control: ControlBus, request: RevisionRequest) -> DraftSu
     draft = await read_draft(control, request)
     reason = request.get("reason", "").strip()
     if not may_apply(control.config, draft, request):
-        raise Forbidden("only a person who may approve a submission rejects it")
-    if not reason or not draft.template:
-        raise BadRequest("only a submission is rejected, and with a reason")
+        raise Forbidden("only a person who may approve a submission may reject it")
+    if not draft.template:
+        raise BadRequest("this draft is an edit of a file. Only a submitted form can be rejected")
+    if not reason:
+        raise BadRequest("a submission can only be rejected with a reason")
     draft = await save_draft(control, replace(draft, rejection=f"{actor_of(request)}: {reason}"))
     await _record(control, "reject", draft, request)
     return summarize(control, draft, request)
@@ -179,7 +181,7 @@ async def discard_draft(control: ControlBus, request: RevisionRequest) -> DraftS
     """Deletes a draft."""
     draft = await read_draft(control, request)
     if not is_admin(request) and draft.author != actor_of(request):
-        raise Forbidden("only its author or an admin discards a draft")
+        raise Forbidden("only its author or an admin may discard a draft")
     await delete_draft(control, draft)
     await _record(control, "discard", draft, request)
     return summarize(control, draft, request)

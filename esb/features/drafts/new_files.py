@@ -45,7 +45,7 @@ def write_with_files(folder: Path, name: str, old: str, new: str, files: Mapping
     and DraftOutdated is raised.
     """
     if taken := find_taken(folder, files):
-        raise DraftOutdated(f"{taken[0]} already exists with other content; nothing was overwritten")
+        raise DraftOutdated(f"{taken[0]} already exists with other content. Nothing was overwritten")
     missing = select_missing(folder, files)
     try:
         for file, content in missing.items():
@@ -90,7 +90,7 @@ def replace_text(path: Path, old: str, new: str) -> None:
         content = path.read_bytes() if _exists(path) else b""
         mark = codecs.BOM_UTF8 if content.startswith(codecs.BOM_UTF8) else b""
         if content != mark + old.encode():
-            raise DraftOutdated(f"{path.name} has changed on disk; nothing was overwritten")
+            raise DraftOutdated(f"{path.name} has changed on disk. Nothing was overwritten")
         write_whole(path.resolve(), mark + new.encode())
     except OSError as error:
         raise DraftOutdated(f"{path.name} cannot be written: {error.strerror}") from error

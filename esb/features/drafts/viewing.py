@@ -206,9 +206,9 @@ async def require_approver(control: ControlBus, draft: Draft, caller: OnBehalf) 
     Raises DraftOutdated if an approver who is no admin would also apply other changes on disk.
     """
     if not may_apply(control.config, draft, caller):
-        raise Forbidden(f"this needs an admin, or another person of approvers in [template.{draft.template}]")
+        raise Forbidden(f"this needs an admin, or an approver of [template.{draft.template}] other than the author")
     if not is_admin(caller) and await describe_unapplied(control.require_bus(), delay_s=0):
-        raise DraftOutdated("a change on disk waits; an admin must apply it first")
+        raise DraftOutdated("a change on disk is not applied yet. An admin must apply it first")
 
 
 async def plan_draft(control: ControlBus, request: DraftPlanRequest) -> DraftPlan | PlanErrors:

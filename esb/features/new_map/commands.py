@@ -75,7 +75,7 @@ def new_map(name: str, sources: Sequence[str], results: Sequence[str], file: Pat
 
     A rule that the samples do not prove is marked GUESS, and a field without a rule GAP. `esb check` lists both."""
     if not NAME_PATTERN.fullmatch(name):
-        raise click.UsageError(f'"{printable(name)}" cannot be a name; names are a-z 0-9 _ -, at most 48')
+        raise click.UsageError(f'"{printable(name)}" cannot be a name. Use at most 48 characters of a-z 0-9 _ -')
     from esb.features.new_map.project_tables import read_tables
     from esb.features.new_map.schema_route import suggest_route
 
@@ -86,7 +86,9 @@ def new_map(name: str, sources: Sequence[str], results: Sequence[str], file: Pat
         source = _read_given(sources, config.folder, {}, is_input=True)
         target = _read_given(results, config.folder, source.schema.files if source.schema else {}, is_input=False)
         if target.samples and len(source.samples) != len(target.samples):
-            raise click.UsageError("each --from needs its --to, and each wanted sample an input that is no schema")
+            raise click.UsageError(
+                "each --from needs its --to. A wanted sample needs a sample as its input, not a schema"
+            )
         taken = {*config.maps, *config.lookups, *(path.stem for path in config.folder.glob("lookups/*"))}
         suggestion = suggest_route(
             name, source, target, registry, time_zone=config.bus.time_zone, taken=taken, project=tables
@@ -126,10 +128,10 @@ def _open_project(file: Path | None, name: str) -> tuple[Config, Registry]:
             return load(Path("routes.toml"), registry, text_overrides={"routes.toml": text}), registry
     config, registry = load_config(file)
     if config.format < LATEST_FORMAT:
-        advice = "move it to format 2 (esb docs format-2), or run this command in an empty folder"
-        raise CommandError(f"{config.file} has esb = 1, and the maps need esb = 2: {advice}; nothing was written", 2)
+        advice = "Move it to format 2 (esb docs format-2), or run this command in an empty folder"
+        raise CommandError(f"{config.file} has esb = 1, and the maps need esb = 2, so nothing was written. {advice}", 2)
     if name in config.routes:
-        raise CommandError(f'route "{name}" already exists: choose another name; nothing was written', 2)
+        raise CommandError(f'route "{name}" already exists, so nothing was written. Choose another name', 2)
     return config, registry
 
 
@@ -154,7 +156,7 @@ def _read_given(names: Sequence[str], project: Path, planned: Mapping[str, bytes
                 raise UnusableSample(f"{sample.name} is no schema, so #{part} chooses nothing")
             samples.append(sample)
         elif schema is not None:
-            raise UnusableSample(f"{schema.name} and {sample.name} are both schemas; give only the main one")
+            raise UnusableSample(f"{schema.name} and {sample.name} are both schemas. Give only the main one")
         else:
             found = gather_files(
                 path.resolve().as_posix(), content, _read_if_present, partial(_schemas_near, path.resolve())

@@ -132,7 +132,9 @@ def _check_sample(sample: Sample, first: Sample) -> None:
     if sample.format != first.format:
         raise UnusableSample(f"{sample.name} is {sample.format}, but {first.name} is {first.format}")
     if len(sample.content) > MAX_SAMPLE_BYTES:
-        raise UnusableSample(f"{sample.name} has over {MAX_SAMPLE_BYTES // 10**6} MB; a few items of each list suffice")
+        raise UnusableSample(
+            f"{sample.name} has over {MAX_SAMPLE_BYTES // 10**6} MB. Keep only a few items of each list"
+        )
     if not sample.content.strip():
         raise UnusableSample(f"{sample.name} is empty")
     if description := describe_unreadable(sample.content):
@@ -149,7 +151,7 @@ def read_tree(sample: Sample, options: Mapping[str, Any], make_codec: MakeCodec,
     except EsbError as error:
         raise UnusableSample(f"{sample.name} cannot be read as {sample.format}: {error.code} {error}") from error
     if sample.format == "hl7" and "messages" in tree:
-        raise UnusableSample(f"{sample.name} has several messages or an envelope; give one message as the sample")
+        raise UnusableSample(f"{sample.name} has several messages or an envelope. Give one message as the sample")
     if sample.format == "hl7" and is_wanted:
         tree["MSH"] = {key: value for key, value in tree["MSH"].items() if key not in ("1", "2")}
     if sample.format == "hl7" or _DEFAULT_PREFIX in options.get("namespaces", ()):

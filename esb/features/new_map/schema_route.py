@@ -171,7 +171,7 @@ class _GapWriter:
             name = self._new_name(f"{self._name}-{singular(field.name)}")
             self._maps[name] = []  # it stands before the maps of its own lists
             self._maps[name] += self.write_fields(shape, (*path, "[]"))
-            mark = self._mark(path, "a required list; give each the items")
+            mark = self._mark(path, "a required list. Write the path of its items into each")
             yield f"{format_keys(keys)} = {{ each = '[]', map = \"{name}\" }}  {mark}"
         else:
             inner = list(self.write_fields(shape, path, keys)) if has_fields else []

@@ -100,7 +100,7 @@ def open_schema(
         is_free = all(_is_free(project / path, planned.get(path), data) for path, data in schema.files.items())
         if is_free and (not versions or not versions.isdisjoint(schema.files)):
             return schema
-    raise UnusableSample(f"contracts/ has other files under the names that {title} refers to; move them first")
+    raise UnusableSample(f"contracts/ has other files under the names that {title} refers to. Move them away first")
 
 
 def _describe_failure(title: str, found: Mapping[str, bytes], error: Exception) -> UnusableSample:
@@ -245,7 +245,7 @@ def _list_requests(folder: Path, main: str) -> dict[str, str]:
     names = [one.get("name") for document in documents for one in document.root.iterfind(".//{*}element[@name]")]
     requests = {one.name: one.request for one in reader.Definitions(documents).operations() if one.request.tag}
     if requests and all(request.parts is not None for request in requests.values()):
-        raise ValueError("its requests are no elements of a schema, as in the style rpc; give a sample of the request")
+        raise ValueError("its requests are no elements of a schema, as in the style rpc. Give a sample of the request")
     tags = {name: request.tag for name, request in requests.items() if request.parts is None}
     local_names = {tag: tag.rpartition("}")[2] for tag in tags.values()}
     return {name: tag if names.count(local_names[tag]) > 1 else local_names[tag] for name, tag in tags.items()}

@@ -60,7 +60,7 @@ def show_replay(name: str, file: Path | None, as_json: bool) -> None:
 @config_option
 @json_option
 def stop_replay(name: str, file: Path | None, as_json: bool) -> None:
-    """Stop a running or interrupted replay. Items that were sent are still delivered; the others stay as they are."""
+    """Stop a running or interrupted replay. Items that were sent are still delivered. The others stay as they are."""
     response = _stop(file, name)
     print_with_next(
         response, as_json, lambda found: print_line("stopped" if found["stopped"] else "it had ended before")
@@ -88,7 +88,7 @@ def follow_replay(config: BusConfig, name: str) -> ReplayJson:
             elif time.monotonic() >= next_report:
                 next_report = time.monotonic() + REPORT_S
                 print_line(
-                    f"{run['replayed']} of {run['selected']} sent; to stop: Ctrl-C or esb replays stop {name}", err=True
+                    f"{run['replayed']} of {run['selected']} sent. To stop: Ctrl-C or esb replays stop {name}", err=True
                 )
             time.sleep(POLL_S)
     except KeyboardInterrupt:
@@ -132,7 +132,7 @@ def print_progress(run: ReplayJson) -> None:
     if run.get("overtaken"):
         print_line(f"! {run['overtaken']} sent after a later message with the same key")
     if run.get("too_late"):
-        print_line(f"! {run['too_late']} left out because of a later message with the same key; --overwrite insists")
+        print_line(f"! {run['too_late']} left out because of a later message with the same key. --overwrite sends them")
     if run.get("skipped", 0) > run.get("replaced", 0) + run.get("too_late", 0):
         why = "they would fail in processing, need a choice, or cannot be reprocessed"
         print_line(
@@ -143,5 +143,5 @@ def print_progress(run: ReplayJson) -> None:
     names = read_names(typed_file(), [item["id"] for item in (*run["failed"], *run["open"])])
     print_lines(f"! {names.label(item['id'])} failed again: {printable(item['reason'])}" for item in run["failed"])
     for late in run["open"]:
-        why = f"{late['target'] or 'its route'} is slow or has a long backlog; use a longer --wait"
+        why = f"{late['target'] or 'its route'} is slow or has a long backlog. Use a longer --wait"
         print_line(f"{names.label(late['id'])} has no outcome yet: {why}")

@@ -54,7 +54,7 @@ def list_repeatable(message: Mapping[str, Any]) -> dict[str, str]:
 
 
 def describe_replaced(count: int) -> str:
-    return f"{count} left out, because the target has a newer value; --overwrite sends the older one"
+    return f"{count} left out, because the target has a newer value. --overwrite sends the older one"
 
 
 def describe_unsure(count: int) -> str:

@@ -300,7 +300,7 @@ async def start_job(
     if not _NAME.fullmatch(request["name"]):
         raise BadRequest("the name of a replay has 1 to 64 letters, digits and hyphens")
     if request.get("configuration") not in (None, "", configuration):
-        raise PlanOutdated("the configuration has changed since the dry run: look at a new one")
+        raise PlanOutdated("the configuration has changed since the dry run. Repeat the dry run")
     action = parse_action(request, "replay")
     now = bus.clock.now()
     rate = parse_option(Rate, "--rate", request.get("rate") or DEFAULT_RATE)

@@ -74,7 +74,7 @@ async def open_planning(control: ControlBus, request: Mapping[str, Any]) -> Asyn
         async with control.past_configs.open_config(applied) as config:
             yield Planning(config, bus.registry, command=command_of(request))
     elif len(plan) < 8:
-        raise PlanOutdated(f"there is no plan {plan}: esb plan")
+        raise PlanOutdated(f"there is no plan {plan}. To make one, run esb plan")
     else:
         yield Planning(*await load_planned(bus, plan, {}), command=command_of(request))
 

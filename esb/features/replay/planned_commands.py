@@ -112,9 +112,9 @@ def run_replay(
         )
     if not trials:
         nodes = ", ".join(others)
-        hint: str = f" on this node; other nodes of the group: {nodes}: run the same command there" if others else ""
-        hint += f"; {_describe_unstored(unstored)}" if unstored else ""
-        hint += f"; {MISSING_HINT}" if request["kind"] == "delivered" else ""
+        hint: str = f" on this node. Run the same command on the other nodes of the group: {nodes}" if others else ""
+        hint += f". {_describe_unstored(unstored)}" if unstored else ""
+        hint += f". {MISSING_HINT}" if request["kind"] == "delivered" else ""
         raise CommandError(f"there is nothing to replay{hint}", 1)
     counts = count_verdicts(trials)
     partly = sum(item.is_partial or bool(item.stale_routes) for item in trials if item.verdict == "same")
@@ -184,7 +184,9 @@ def _confirm_overwriting(warnings: Sequence[str]) -> bool:
     print_lines(warnings, prefix="! ")
     if not click.confirm("Replay, and overwrite the newer values?", err=True):
         raise CommandError(
-            "nothing was sent: check the target before esb held discard ID --why REASON, then replay the others", 1
+            "nothing was sent. Check the target, and discard each outdated item with esb held discard ID --why REASON. "
+            "Then replay the others",
+            1,
         )
     return True
 
@@ -210,7 +212,7 @@ def _check_outcome(response: ReplayJson) -> None:
     if response.get("failed"):
         raise CommandError("the replay stopped at the first delivery that failed again", 1)
     if response.get("open"):
-        raise CommandError("the replay stopped because outcomes are missing: deliveries already sent continue", 1)
+        raise CommandError("the replay stopped because outcomes are missing. What was sent is still delivered", 1)
     if response.get("phase", "done") != "done":
         raise CommandError(f"the replay is {response['phase']}: {response['left']} were not sent", 1)
     if response.get("note"):
@@ -381,7 +383,7 @@ def _print_trials(file: Path | None, response: _Trials, edits: int) -> None:
         print_line(f"... and {len(response['deliveries']) - MAX_SHOWN} more; --json shows all")
     _print_counts(response)
     if edits:
-        print_line(f"! edited bodies that would be replaced: {edits}; the replay starts from the message as it came in")
+        print_line(f"! edited bodies that would be replaced: {edits}. The replay starts from the message as it came in")
 
 
 def _print_counts(response: _Trials) -> None:
@@ -391,12 +393,12 @@ def _print_counts(response: _Trials) -> None:
         words = _LEFT_OUT_WORDS.get(verdict) if response["only_changed"] else None
         print_line(f"{n} {words or VERDICT_WORDS[verdict]}{warning}")
     if count := response["partly_compared"]:
-        print_line(f"! {count} of the same were made of another message, whose steps could not run again")
+        print_line(f"! {count} with the same content were made of another message, whose steps could not run again")
     print_lines(response["warnings"], prefix="! ")
     if response["counts"].get("elsewhere") and not any(item["failure"] for item in response["deliveries"]):
         print_line("! to bring delivered messages to their present targets: esb messages replay --process-again")
     if response["has_more"]:
-        print_line(f"! only the oldest {MAX_DELIVERIES:,} are taken by one command; the selection has more")
+        print_line(f"! only the oldest {MAX_DELIVERIES:,} are taken by one command. The selection has more")
     if response["not_kept"]:
         print_line(f"! {_describe_unstored(response['not_kept'])}")
     print_other_nodes(response["others"], "the same command")

@@ -91,7 +91,7 @@ def parse_through(request: Mapping[str, Any]) -> str:
     if through not in ("now", "sent", KEEPING_EDITS) and not through.startswith("plan:"):
         raise BadRequest(f"--through {through:.60}: write plan:HASH, now or sent")
     if request.get("changed") and through == "sent":
-        raise BadRequest("--changed compares with a new plan; write --through now or plan:HASH")
+        raise BadRequest("--changed compares with a new plan, not with what was sent. Write --through now or plan:HASH")
     return through
 
 
@@ -213,5 +213,5 @@ def _describe_mark(row: DeliveryDifference) -> str:
     if row.is_overtaken:
         return f"arrives out of order: {row.note}"
     if row.cause in (Cause.OVERTAKEN, Cause.MAYBE_OVERTAKEN):
-        return f"is left out, because {row.note}; --overwrite sends it"
+        return f"is left out, because {row.note}. --overwrite sends it"
     return "has an outdated value: left out" if row.replaced else "may overwrite a newer value: left out"

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 def send_again(file: Path | None, name: str, which: Mapping[str, Any], options: ReplayOptions, as_json: bool) -> None:
     """Sends the one delivery that an id or a key names, with `route` and `target` of `which`."""
     if any(value for option, value in which.items() if option not in ("route", "target")):
-        raise CommandError("with an ID or a key, only --route and --target select", 2)
+        raise CommandError("with an ID or a key, only --route and --target can narrow the selection", 2)
     config, _ = find_bus(file)
     chosen = _choose(config, name, which["route"], which["target"])
     fields = {"id": chosen, "through": options.through, "dry": options.diff, "reason": options.why}
@@ -71,8 +71,8 @@ def _choose(config: BusConfig, name: str, route: str | None, target: str | None)
     chosen = name if name in found else next(iter(found))
     count = rows.get(chosen[:36])
     if count and name != chosen[:36]:
-        hint = f"to send them all: esb messages replay {chosen}"
-        raise CommandError(f"nothing was sent: it was found in a part of {count} rows; {hint}", 2)
+        hint = f"To send them all: esb messages replay {chosen}"
+        raise CommandError(f"nothing was sent: it was found in a part of {count} rows. {hint}", 2)
     return chosen
 
 
@@ -202,7 +202,7 @@ def replan_waiting(target: str, through: str, diff: bool, why: str, file: Path |
     from esb.features.replay.planned_commands import run_replay
 
     if through == "sent":
-        raise CommandError("--through sent: waiting deliveries were not sent yet; write now or plan:HASH", 2)
+        raise CommandError("--through sent: waiting deliveries were not sent yet. Write now or plan:HASH", 2)
     request = {"kind": "waiting", "target": target}
     run_replay(file, request, ReplayOptions(through, diff, why), as_json, f"esb waiting replay {target}")
 

@@ -56,7 +56,9 @@ from esb.features.tables.trial import open_version
 from esb.groups import batched, group_pairs
 
 HeldItems = list[tuple[HeldQueue, DeadLetter]]
-OLD_ROWS_UNFIT: Final = "the rows before this change no longer fit the configuration; ask an operator"
+OLD_ROWS_UNFIT: Final = (
+    "the rows before this change no longer fit the configuration, so messages cannot be compared. Ask an operator"
+)
 
 
 def dependent_routes(table: Table) -> set[str]:
@@ -174,7 +176,7 @@ async def _without_resent(
         files = [(letter, resent[letter.id]) for _, letter in items if letter.id in kept]
         await control.access.commit(partial(save_reasons, kept=files))
     reasons = [
-        f"not released: {text}; compare them, and send it if needed with esb held release {name}"
+        f"not released: {text}. Compare the two files, and send it if needed with esb held release {name}"
         for name, text in kept.items()
     ]
     reasons += [item.warning for item in resent.values() if not item.holds]

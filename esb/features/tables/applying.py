@@ -56,7 +56,7 @@ def _write_checked(table: Table, draft: Draft, content: DraftRows) -> bytes:
     Raises TableConflict, BadRequest and DecodeError.
     """
     for conflict in find_blocking(table, draft, content):
-        raise TableConflict(f"{conflict['text']}; the review shows both changes")
+        raise TableConflict(f"{conflict['text']}. Review the draft, and merge the two changes")
     for error in check_cells(table, content.rows):
         raise BadRequest(f"row {error['number']}, {error['column']}: {error['text']}")
     if not any(draft.counts.values()) and not draft.replaces_file:
@@ -77,7 +77,7 @@ async def submit_draft(control: ControlBus, request: SubmitRequest) -> Outcome:
     if not reason:
         raise BadRequest("a change of a table needs a reason")
     if at is not None and at <= control.current_time:
-        raise BadRequest("that time is over; leave it out to apply the change now")
+        raise BadRequest("that time is in the past. Leave it out to apply the change now")
     draft = draft.reopened().with_author(actor_of(request))
     draft = replace(
         draft,
@@ -178,7 +178,7 @@ async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
     """
     bus = control.require_bus()
     if (asked := await exchange(control)).alone:
-        raise Busy("the broker is down, so the other nodes cannot get the change; try again later")
+        raise Busy("the broker is down, so the other nodes cannot get the change. Try again later")
     await notice_deployments(control)
     async with bus.parts[ChangeState].files_lock:
         table, _ = await open_draft(control, {}, draft.id, draft.revision)
@@ -191,7 +191,7 @@ async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
             _build_change, table, draft, content, max(bus.clock.now(), last + uniform(0.001, 0.01))
         )
         if bus.cluster.node.is_clustered and len(contents) > MAX_OFFER_BYTES:
-            raise BadRequest(f"{table.name} is too large to be sent to other nodes; change its file on each of them")
+            raise BadRequest(f"{table.name} is too large to be sent to other nodes. Change its file on each of them")
         await apply_change(bus, change, contents)
         report_trouble(bus, table.name, "")
     known = [answer["newest"].get(table.name, 0.0) for answer in asked.answers.values() if "newest" in answer]
@@ -200,11 +200,15 @@ async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
     for name, response in others.answers.items():
         notes += [f"{name}: {text}" for text in response["notes"]]
         warnings += [f"{name}: {text}" for text in response["warnings"]]
-    warnings += [f"{name} has not confirmed the change; it gets it when it responds again" for name in others.missing]
+    warnings += [
+        f"{name} has not confirmed the change. It gets the change when it responds again" for name in others.missing
+    ]
     warnings += [health.reason for name, health in bus.services.healths.items() if name == f"table.{table.name}"]
     warnings += await describe_overtaken(control, table.name)
     if (await control.query(history.read_newest))[table.name].replaces:
-        notes.append("the folder is read-only: the change is in the store, and esb tables export writes the file")
+        notes.append(
+            "the folder is read-only, so the change is only in the store. To write the file: esb tables export"
+        )
     return {
         "state": "applied",
         "table": table.name,

@@ -141,14 +141,14 @@ class _RowCheck:
         if self._is_unique:
             first = self._seen.setdefault(same, number)
             if first != number:
-                yield self._key[0], f'"{", ".join(key):.60}" is already in row {first}; keep one of the two rows'
+                yield self._key[0], f'"{", ".join(key):.60}" is already in row {first}. Keep one of the two rows'
 
     def _check_values(self, row: Mapping[str, str]) -> Iterator[Fault]:
         delimiter = self._table.file.delimiter
         conditions = self._use.options.get("when", ())
         for column in conditions:
             if row[column] == UNKNOWN_CELL:
-                yield column, "the message's value cannot be shown; write a condition, or empty the cell for any value"
+                yield column, "the message's value cannot be shown. Write a condition, or empty the cell for any value"
                 continue
             try:
                 parse_condition(row[column], self._table.parse_number)
@@ -156,7 +156,7 @@ class _RowCheck:
                 examples = (
                     f"DE, DE | AT, ! DE, (starts with) 50, >= 100 < 500, > 12{self._mark or '.'}50 or >= 2026-12-31"
                 )
-                yield column, f'"{row[column]:.60}" is not a condition that a value can meet; write {examples}'
+                yield column, f'"{row[column]:.60}" is not a condition that a value can meet. Examples: {examples}'
         for column, kind in self._use.options.get("types", {}).items():
             try:
                 cell_value("" if column in conditions else row[column], kind, self._mark, delimiter)
@@ -177,7 +177,7 @@ class _RowCheck:
         if name and name not in maps:
             yield "map", f'there is no map "{name:.60}"; {suggest_word(name[:60], maps) if maps else "leave it empty"}'
         if names and row.get("drop"):
-            yield "drop", "a row either has a target or drops the message; empty one of the two cells"
+            yield "drop", "a row either has a target or drops the message. Empty one of the two cells"
         elif not names and not row.get("drop"):
             yield ("to", "choose a target") if "to" in row else ("drop", "write why the message is dropped")
         if "on" not in self._use.options and not row.get("name"):
@@ -189,11 +189,11 @@ class _RowCheck:
 
 def _check_days(days: str, remark: str) -> Iterator[Fault]:
     if not (days or remark.startswith("#")) or not _is_line(days) or split_closed_days(days)[1]:
-        yield "days", f'"{days:.60}" is not a date; write {_ABOUT["holidays"]["days"]}'
+        yield "days", f'"{days:.60}" is not a date. Write {_ABOUT["holidays"]["days"]}'
         return
     line = f"{days} {remark}"
     if not _is_line(line) or split_closed_days(line)[0] != days:
-        yield "remark", "a remark is one line without dates"
+        yield "remark", "a remark must be one line without dates"
 
 
 def _is_line(text: str) -> bool:

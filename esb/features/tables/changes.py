@@ -72,7 +72,7 @@ class TableConflict(EsbError):
 async def read_definition(bus: Bus, config_hash: str) -> bytes:
     definition = await bus.store.read(engine_queries.definition, config_hash)
     if definition is None:
-        raise StoreError(f"the store lacks the configuration {config_hash[:12]}; restart the bus")
+        raise StoreError(f"the store lacks the configuration {config_hash[:12]}. Restart the bus")
     return definition
 
 
@@ -93,7 +93,7 @@ async def load_changed(bus: Bus, name: str, content: bytes, folder: Path) -> tup
     def load(definition: bytes) -> tuple[Config, list[Problem]]:
         texts = locations.restore_config(definition, folder).texts
         if compute_hashes(running.file, folder, texts, registry)[0] != running.hash:
-            raise ConfigError("files beside an included file have changed on disk; an admin must apply them first")
+            raise ConfigError("files beside an included file have changed on disk. An admin must apply them first")
         (folder / LOOKUPS_FOLDER / name).write_bytes(content)
         return load_with_warnings(running.file, registry, texts, folder)
 
@@ -126,7 +126,7 @@ async def apply_change(bus: Bus, change: TableChange, contents: bytes) -> None:
     _, content = await asyncio.to_thread(unpack_contents, contents)
     version = version_of(await read_table_file(bus, change.name, running.hash))
     if version not in (change.before, change.after):
-        raise TableConflict(f"{change.name} was changed meanwhile; review the draft again")
+        raise TableConflict(f"{change.name} was changed meanwhile. Review the draft again")
     if version == change.after:
         async with bus.change_lock:
             return await _commit(bus, running, running, change, contents)
@@ -155,9 +155,9 @@ def _prune_snapshots(newest: Path, running: Config) -> None:
 async def _commit(bus: Bus, running: Config, config: Config, change: TableChange, contents: bytes) -> None:
     """Makes a change durable: saves it as pending, writes the table's file, and records it in the journal."""
     if bus.config is not running:
-        raise TableConflict("the configuration was changed at the same time; try again")
+        raise TableConflict("the configuration was changed at the same time. Try again")
     if config is not running and bus.parts[CanarySlot].is_running:
-        raise TableConflict("another configuration is on trial; an admin must promote or undo it first")
+        raise TableConflict("another configuration is on trial as a canary. An admin must promote or undo it first")
     notice = await asyncio.to_thread(bus.parts[ChangeState].files_notice.text_for, config.file)
     plan = config_history.actual_plan(running, config)
     moved = bus.outbound.moved_targets
@@ -217,7 +217,7 @@ def write_table(config: Config, change: TableChange, contents: bytes) -> list[st
         found = read_disk(config, change.name)
         is_written = read_disk(config, change.name, keeps_edits=False) == content
         if not is_written and version_of(found) not in (change.before, change.disk, change.after):
-            raise TableConflict(f"the file {change.name} was changed on disk meanwhile; review the draft again")
+            raise TableConflict(f"the file {change.name} was changed on disk meanwhile. Review the draft again")
         replaces = _write_or_store(config, change.name, content)
         # A node that has missed changes begins with an earlier version.
         record_change(config, change, found if version_of(found) == change.before else before, content)
@@ -282,7 +282,7 @@ async def check_stored(bus: Bus) -> None:
             if version == change.after:
                 await forget_stored(bus, change)
             elif version not in change.replaces:
-                trouble = f"{name} was replaced on disk before its last change was exported: see the table's history"
+                trouble = f"{name} was replaced on disk before its last change was exported. See the table's history"
         report_trouble(bus, f"file.{name}", trouble)
 
 

@@ -82,7 +82,7 @@ def _name_draft(file: Path | None, draft: str, revision: int | None) -> dict[str
         for item in table["drafts"]:
             if item["id"] == draft:
                 return {"draft": draft, "revision": item["revision"] if revision is None else revision}
-    raise CommandError(f'there is no draft "{draft}"; esb tables lists them', 1)
+    raise CommandError(f'there is no draft "{draft}". To list the drafts: esb tables', 1)
 
 
 def _report_edit(edited: Edited, as_json: bool) -> None:
@@ -119,7 +119,7 @@ def _save(content: bytes, path: Path) -> str:
         path.parent.mkdir(parents=True, exist_ok=True)
         write_whole(path.resolve(), content)
     except OSError as error:
-        raise CommandError(f"{path} cannot be written: {error.strerror}; name another place", 1) from error
+        raise CommandError(f"{path} cannot be written: {error.strerror}. Name another path", 1) from error
     return str(path)
 
 
@@ -130,7 +130,7 @@ def _save(content: bytes, path: Path) -> str:
 def download(path: Path, file: Path | None, as_json: bool, **fields: Any) -> None:
     """Write a table for a spreadsheet: as a workbook if PATH ends with .xlsx, else as CSV."""
     if path.exists():
-        raise CommandError(f"{path} exists; remove it, or name another file", 1)
+        raise CommandError(f"{path} exists. Remove it, or name another file", 1)
     found: Download = _call(
         file, "GET", "/tables/download", format="xlsx" if path.suffix.lower() == ".xlsx" else "csv", **fields
     )
@@ -172,7 +172,10 @@ def export(folder: Path | None, file: Path | None, as_json: bool) -> None:
     for name, table in _read_unexported(file, config).items():
         path = (folder or config.folder) / LOOKUPS_FOLDER / name
         if path.is_file() and version_of(path.read_bytes()) not in (*table.replaces, version_of(table.content)):
-            raise CommandError(f"{path} has another change; export into an empty folder, and compare the files", 1)
+            raise CommandError(
+                f"{path} has another change. Export into an empty folder, and compare the files",
+                1,
+            )
         written.append(_save(table.content, path))
     print_response({"files": written}, as_json, print_paths)
     if not written:
@@ -188,7 +191,10 @@ def _parse_edit(cells: Sequence[str], row: int | None, before: int | None, op: s
     given = {name: value for name, value in fields.items() if value}
     needed = {"set": {"row", "cells"}, "remove": {"row"}, "move": {"row"}}.get(op, {"cells"})
     if given.keys() - ({"before"} if op in ("insert", "move") else set()) != needed:
-        raise click.UsageError("give COLUMN=TEXT alone, with --row N or with --add; or --row N with --remove or --move")
+        raise click.UsageError(
+            "these options describe no single edit. To set cells, give COLUMN=TEXT alone, with --row N or with --add. "
+            "To remove or move a row, give --row N with --remove or --move"
+        )
     return {"op": op, **given}
 
 
@@ -328,7 +334,7 @@ def merge(draft: str, revision: int | None, prefer: str | None, file: Path | Non
 
 @_subcommand("history plants.csv")
 @click.argument("table")
-@click.option("--limit", type=click.IntRange(1), help="The most changes.")
+@click.option("--limit", type=click.IntRange(1), help="The maximum number of changes to list.")
 def history(file: Path | None, as_json: bool, **fields: Any) -> None:
     """List the changes of a table, with who edited and who approved."""
     response: TableHistory = _call(file, "GET", "/tables/history", **fields)

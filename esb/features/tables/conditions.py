@@ -80,7 +80,7 @@ def warn_of_unreachable(table: Table, rows: Sequence[Row]) -> list[CellProblem]:
             "row": rows[number - 1][0],
             "number": number,
             "column": table.columns[min(table.key)],
-            "text": f"{describe_unreachable(above)}; move it above row {above}, or remove it",
+            "text": f"{describe_unreachable(above)}. Move it above row {above}, or remove it",
         }
         for number, above in first.items()
         if all(number in other for other in others)
@@ -94,7 +94,7 @@ def find_matching_rows(table: Table, rows: Sequence[Row], typed: Mapping[str, st
         raise BadRequest(f"{table.name} has no conditions")
     unknown = typed.keys() - running.when.keys()
     if unknown:
-        raise BadRequest(f"there is no condition {min(unknown)!r:.40}; the conditions are {', '.join(running.when)}")
+        raise BadRequest(f"there is no condition {min(unknown)!r:.40}. The conditions are {', '.join(running.when)}")
     rules = tuple(_read_rules(table, table.use, rows))
     readable = {rule.number for rule in rules}
     for number, (_, cells) in enumerate(rows, 1):
@@ -116,7 +116,7 @@ def find_matching_rows(table: Table, rows: Sequence[Row], typed: Mapping[str, st
 def _require_values(decision: Decision, values: Sequence[Decimal | str]) -> None:
     for at in find_needed_columns(decision):
         if values[at] == "":
-            raise BadRequest(f"type a value for {list(decision.when)[at]}; without one, this route may choose no row")
+            raise BadRequest(f"type a value for {list(decision.when)[at]}. Without one, this route may choose no row")
 
 
 def _read_typed(table: Table, decision: Decision, column: str, text: str) -> Decimal | str:

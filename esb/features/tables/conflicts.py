@@ -27,7 +27,7 @@ def read_version(table: Table, content: bytes) -> list[Cells]:
     except DecodeError as error:
         raise TableConflict(f"an admin must correct the file {table.name}: {error}") from None
     if list(file.columns) != table.columns:
-        raise TableConflict(f"that version of {table.name} has other columns; only an admin can apply it")
+        raise TableConflict(f"that version of {table.name} has other columns. Only an admin can apply it")
     return [record.cells for record in file.rows]
 
 
@@ -72,7 +72,8 @@ async def describe_overtaken(control: ControlBus, name: str = "") -> list[str]:
     drafts = [item for item in await read_drafts(control) if item.state == "scheduled" and name in ("", item.table)]
     tables = await read_catalog(control) if drafts else {}
     return [
-        f"draft {item.id} of {item.table} will fail at its time: merge it with the newer rows, and schedule it again"
+        f"draft {item.id} of {item.table} will fail at its time, because the table has changed. "
+        "Merge it with the newer rows, and schedule it again"
         for item in drafts
         if item.table in tables and item.base != tables[item.table].version
     ]

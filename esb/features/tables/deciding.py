@@ -44,7 +44,7 @@ def _build_rows(table: Table, decision: Decision) -> tuple[DraftRows, str]:
     if known is None or not known.undecided:
         raise BadRequest(f"no deployed file of {table.name} waits for a decision")
     if read_disk(table.config, table.name) != table.content:
-        raise TableConflict(f"the file {table.name} has changes on disk that are not applied; apply them first")
+        raise TableConflict(f"the file {table.name} has changes on disk that are not applied. Apply them first")
     running = [cells for _, cells in table.rows]
     if decision == "restore":
         return based_on(table, running, known.restore(table).rows), f"restores {known.undecided}"
@@ -61,7 +61,7 @@ async def _decide(control: ControlBus, request: DecisionRequest, decision: Decis
         content, summary = await asyncio.to_thread(_build_rows, table, decision)
         for other in await read_drafts(control):
             if other.table == table.name and other.decision and other.state != "open":
-                raise TableConflict(f"draft {other.id} has a decision already; approve or discard it")
+                raise TableConflict(f"draft {other.id} already restores or accepts this file. Approve or discard it")
         draft = replace(await new_draft(control, table), decision=decision)
         await save_rows(control, request, table, draft, content)
     reason = ": ".join(filter(None, (summary, request.get("reason", "").strip())))

@@ -161,7 +161,7 @@ async def _add_to_history(
 def _describe(known: OpenEdits) -> str:
     if known.file == known.running:
         return f"the deployed file took back {known.undecided}"
-    return f"the deployed file lacks {known.undecided}; the edited rows stay in force"
+    return f"the deployed file lacks {known.undecided}. The edited rows stay in force"
 
 
 async def read_undecided(control: ControlBus) -> dict[str, str]:
@@ -189,7 +189,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
             "component": f"deployment.{name}",
             "state": "degraded",
             "title": f"A deployment lacks edits of {name}",
-            "reason": f"{text}; restore the edits, or accept the file (esb tables restore, esb tables accept)",
+            "reason": f"{text}. Restore the edits (esb tables restore), or accept the file (esb tables accept)",
             "command": shlex.join(["esb", "tables", "history", name]),
         }
         for name, text in (await read_undecided(control)).items()

@@ -25,7 +25,7 @@ from esb.features.tables.rights import may_approve, open_table
 from esb.features.tables.table import Row, Table, search_texts
 from esb.message.csv.column_names import spell_columns
 
-_OUTDATED: Final = "the draft was changed meanwhile, or its revision was not named; look at it again"
+_OUTDATED: Final = "the draft was changed meanwhile, or its revision was not named. Review it again"
 
 
 Upload = Literal["", "current", "merged", "outdated", "unknown"]
@@ -106,7 +106,7 @@ async def open_draft(
     """
     draft = next((item for item in await read_drafts(control) if item.id == id), None)
     if draft is None:
-        raise NotFound(f"there is no draft {id!r:.40}; it may have been applied or discarded")
+        raise NotFound(f"there is no draft {id!r:.40}. It may have been applied or discarded")
     table = await open_table(control, caller, draft.table)
     if revision is not None and revision != draft.revision:
         raise TableConflict(_OUTDATED)

@@ -139,7 +139,7 @@ async def add_row(visit: Visit) -> web.Response:
     edited = await visit.post(Edited, "/tables/edit", table=table["name"], **basis, edits=[edit])
     text = "Fill in the new row. Its messages are released when the change is applied."
     if any(column["is_condition"] for column in found["columns"]):
-        text += " The row matches only these exact values; empty a condition to match any value."
+        text += " The row matches only these exact values. Empty a condition to match any value."
     notice = Notice("info", text)
     return visit.redirect(table_url(visit, "edit", draft=edited["draft"]["id"], only="changed") + "#fill", notice)
 

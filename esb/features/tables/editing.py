@@ -150,7 +150,7 @@ class RowEditor:
         columns, cells = self._table.columns, self._spelled(cells)
         for name, text in cells.items():
             if name not in columns:
-                raise BadRequest(f"there is no column {name!r:.40}; the columns are {', '.join(columns)}")
+                raise BadRequest(f"there is no column {name!r:.40}. The columns are {', '.join(columns)}")
             if len(text) > MAX_CELL_CHARACTERS or "\0" in text:
                 raise BadRequest(f"{name}: a cell has at most {MAX_CELL_CHARACTERS:,} characters, and no NUL")
         return [cells.get(name, old[at] if old else "") for at, name in enumerate(columns)]
@@ -187,7 +187,7 @@ async def edit_table(control: ControlBus, request: EditRequest) -> Edited:
             content = await read_rows(control, table, draft)
             draft = replace(draft, decision="")
         elif request.get("version") not in (None, "", table.version):
-            raise TableConflict(f"{table.name} was changed meanwhile; look at it again")
+            raise TableConflict(f"{table.name} was changed meanwhile. Load it again, and repeat your edit")
         else:
             draft = await new_draft(control, table)
             content = DraftRows(table.columns, table.rows, table.rows, len(table.rows) + 1)
@@ -241,14 +241,14 @@ def _edit_rows(table: Table, content: DraftRows, request: EditRequest) -> tuple[
 
 async def new_draft(control: ControlBus, table: Table) -> Draft:
     if sum(item.table == table.name for item in await read_drafts(control)) >= MAX_DRAFTS:
-        raise BadRequest(f"{table.name} has {MAX_DRAFTS} drafts; apply or discard one first")
+        raise BadRequest(f"{table.name} has {MAX_DRAFTS} drafts, which is the limit. Apply or discard one first")
     return Draft(id=secrets.token_hex(6), table=table.name, base=table.version, counts=count_changes([]))
 
 
 async def save_rows(control: ControlBus, caller: OnBehalf, table: Table, draft: Draft, content: DraftRows) -> Edited:
     """Checks and saves the rows of a draft. This ends the draft's submission and approval."""
     if len(content.rows) > MAX_ROWS:
-        raise BadRequest(f"a draft has at most {MAX_ROWS:,} rows; change a larger table in its file")
+        raise BadRequest(f"a draft has at most {MAX_ROWS:,} rows. Change a larger table in its file")
     errors = await asyncio.to_thread(check_cells, table, content.rows)
     changes = await asyncio.to_thread(compare_rows, table, content.base, content.rows)
     note = "" if draft.state == "open" else f"{actor_of(caller)} changed it after it was {draft.state}"
@@ -276,7 +276,9 @@ def _merge(table: Table, content: DraftRows, other: bytes, prefer: str | None) -
     theirs = read_version(table, other)
     rows, clashes = merge_rows(table, content.base, content.rows, theirs, prefer_draft=prefer == "draft")
     if clashes and prefer is None:
-        raise TableConflict(f'both sides have changed the row "{clashes[0]["key"]:.60}"; say which side wins')
+        raise TableConflict(
+            f'the draft and another change have both changed the row "{clashes[0]["key"]:.60}". Say which side wins'
+        )
     return based_on(table, [cells for _, cells in table.rows], rows)
 
 

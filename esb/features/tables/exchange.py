@@ -146,7 +146,7 @@ async def _adopt(control: ControlBus, offer: Offer) -> bool:
         if table.version not in {version for item in offer.changes for version in (item.before, item.after)}:
             if not own or own[0].after != table.version:
                 raise TableConflict(
-                    "this member runs another version of the file; copy the right one here and apply it"
+                    "this node or worker runs another version of the file. Copy the right version here and apply it"
                 )
             if own[0].id not in {item.id for item in offer.changes}:
                 trouble = f"a later change on another node has replaced the one by {', '.join(own[0].authors)}"

@@ -57,8 +57,8 @@ def rewrite_table(own: CsvFile, rows: Sequence[Sequence[str]]) -> bytes:
     written = read_table(own.name, data, own.form, own.decimal_mark, own.columns)
     for number, row, record in zip_longest(numbered, filled, written.rows):
         if record is None or row != record.cells:
-            cause = "the file cannot hold it as it is; does it have merged cells?"
-            cause = "it repeats the names of the columns; remove it" if row == list(own.columns) else cause
+            cause = "the file cannot hold it as it is. Check the file for merged cells"
+            cause = "it repeats the names of the columns. Remove it" if row == list(own.columns) else cause
             raise DecodeError(f"row {number or len(rows) + 1}: {cause}", code="M210")
     return data
 

@@ -50,11 +50,11 @@ def with_marks_of_table(table: Table, upload: CsvFile, rows: list[Cells]) -> lis
             found = UNCLEAR_NUMBER.search(cells[at])
             if found:
                 place = f"row {number}, {table.columns[at]}"
-                advice = f"write it without a mark for thousands, and a fraction as 1{own}25 or 1{own}2500"
+                advice = f"Write it without a mark for thousands, and a fraction as 1{own}25 or 1{own}2500"
                 message = (
                     f"{place}: {found[0]} is not clear, since the file may have another decimal mark than the table"
                 )
-                raise DecodeError(f"{message}; {advice}", code="M210")
+                raise DecodeError(f"{message}. {advice}", code="M210")
     return _changed(rows, numbers, lambda text: _convert(table, text, mark)) if mark else rows
 
 

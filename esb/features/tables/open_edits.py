@@ -270,7 +270,7 @@ def describe_taken_back(before: Config, after: Config) -> Iterator[str]:
         known = read_edits(data, name) or OpenEdits()
         changes = name_changes(known.restore(_read_file(after, name, content)).missing)
         if changes and after.snapshot_folder is None and _is_strict(after, name):
-            yield f"{name} lacks {changes}; the edited rows stay in force until somebody decides"
+            yield f"{name} lacks {changes}. The edited rows stay in force until you restore them or accept the file"
         elif changes:
             yield f"{name} takes back {changes}"
     yield from _describe_unused(before, used)

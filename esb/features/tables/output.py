@@ -196,7 +196,7 @@ def _print_delivered_counts(response: ChangedList) -> None:
     if response["not_compared"]:
         print_line(f"! deliveries that could not be compared: {response['not_compared']}")
     if response["cut"]:
-        print_line("! only the newest deliveries were compared; --until selects older ones")
+        print_line("! only the newest deliveries were compared. --until selects older ones")
 
 
 def print_resent(found: ChangedList, response: ReplayStarted) -> None:

@@ -40,7 +40,7 @@ from esb.features.tables.views import describe_tables
 
 MAX_WARNINGS: Final = 100
 _AGE_OF_UPLOAD: Final = {
-    "merged": "the table was changed since this download; the draft has only the changes made in the workbook",
+    "merged": "the table was changed since this download. The draft has only the changes made in the workbook",
     "outdated": "the workbook is of an older version that is no longer stored, and takes back every change since then",
 }
 MAX_NAMED: Final = 20

@@ -49,7 +49,7 @@ def _lost_zeros(table: Table, changes: Sequence[RowChange]) -> Iterator[CellProb
             pairs.append((table.columns[table.key[0]], removed[item["key"]], item["key"]))
         for name, was, now in pairs:
             if was != now and "." not in was and _LEADING_ZEROS.sub("", was) == now:
-                yield _at(table, item, name, f"{was:.60} has lost its leading zeros; format the column as text")
+                yield _at(table, item, name, f"{was:.60} has lost its leading zeros. Format the column as text")
 
 
 def _unclear_numbers(table: Table, base: Sequence[Row], changes: Sequence[RowChange]) -> Iterator[CellProblem]:

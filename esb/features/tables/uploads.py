@@ -18,7 +18,7 @@ from esb.plugin.option_types import Encoding
 MAX_ROWS: Final = 200_000
 MAX_TITLE_LINES: Final = 10
 _EXCEL_ENCODING: Final = "windows-1252"
-_SAVE_AGAIN: Final = 'save it as "CSV UTF-8" or as a workbook (.xlsx)'
+_SAVE_AGAIN: Final = 'Save it as "CSV UTF-8" or as a workbook (.xlsx)'
 _WORKBOOK_MARK: Final = b"PK\x03\x04"
 
 
@@ -28,7 +28,7 @@ def open_upload(data: bytes, own: CsvFile) -> CsvFile:
         _read_workbook(data, own) if data.startswith(_WORKBOOK_MARK) else _read_text(_without_title(data, own), own)
     )
     if len(upload.rows) > MAX_ROWS:
-        raise DecodeError(f"a draft has at most {MAX_ROWS:,} rows; change a larger table in its file", code="M215")
+        raise DecodeError(f"a draft has at most {MAX_ROWS:,} rows. Change a larger table in its file", code="M215")
     return upload
 
 
@@ -100,7 +100,7 @@ def _read_text(data: bytes, own: CsvFile) -> CsvFile:
         except DecodeError as error:
             if error.code != "M213":
                 raise
-    raise DecodeError(f"the letters of the file cannot be read with certainty: {_SAVE_AGAIN}", code="M213")
+    raise DecodeError(f"the encoding of the file is not clear. {_SAVE_AGAIN}", code="M213")
 
 
 def _match_columns(given: Sequence[str], wanted: Sequence[str]) -> list[int]:
@@ -116,7 +116,7 @@ def _match_columns(given: Sequence[str], wanted: Sequence[str]) -> list[int]:
     if missing or unknown:
         faults = [f"lacks {_quote(missing)}"] if missing else []
         faults += [f"has {_quote(unknown)}, which the table does not have"] if unknown else []
-        message = f"the first row {' and '.join(faults)}; it must name the columns {_quote(wanted)}"
+        message = f"the first row {' and '.join(faults)}. It must name the columns {_quote(wanted)}"
         raise DecodeError(message, code="M218")
     return places
 

@@ -210,7 +210,7 @@ class Desk:
         """Raises DraftOutdated if saving would replace a table that was not opened, or has changed since."""
         for name in (name for name in names if (self._file.parent / LOOKUPS_FOLDER / name).exists()):
             if name not in request["versions"]:
-                raise DraftOutdated(f"{LOOKUPS_FOLDER}/{name} already exists; give the new table another name")
+                raise DraftOutdated(f"{LOOKUPS_FOLDER}/{name} already exists. Give the new table another name")
             _check_version(request, name, self._read_tables([name]).get(name))
 
     async def _run(self, action: Action, texts: Mapping[str, FileText], request: Mapping[str, Any]) -> Any:
@@ -250,7 +250,7 @@ def _check_work(request: Mapping[str, Any], texts: Mapping[str, FileText]) -> No
 
 def _check_version(request: SaveRequest, name: str, text: str | None) -> None:
     if text is None or request["versions"].get(name) != version_of(text.encode()):
-        raise DraftOutdated(f"{name} has changed on disk, and is not overwritten; reload the page")
+        raise DraftOutdated(f"{name} has changed on disk, and is not overwritten. Reload the page")
 
 
 def _name_tests(text: str, route: str, files: Iterable[str]) -> str:
@@ -275,6 +275,6 @@ def _merge(request: SaveRequest, text: str) -> tuple[str, str]:
     outside = {item.key for item in split_sections(text) if item.key}.difference(request["sections"])
     for key in (item.key for item in split_sections(excerpt) if item.key in outside):
         header = f"[[{key}]]" if f"[[{key}]]" in text else f"[{key}]"
-        raise BadRequest(f"{request['file']} already has {header}, which is not shown here; edit it in the file")
+        raise BadRequest(f"{request['file']} already has {header}, which is not shown here. Edit it in the file")
     route = choose_route(request["route"], excerpt)
     return route, merge_excerpt(text, request["sections"], with_line_ends(excerpt, text))

@@ -58,7 +58,7 @@ class TrialProcess:
                 raise TrialStopped(f"the sample took more than {TIMEOUT_S:.0f} s, and was stopped") from None
             except (asyncio.IncompleteReadError, OSError):
                 await self._stop()
-                raise TrialStopped("the process that tries the sample has ended; see the log") from None
+                raise TrialStopped("the process that tries the sample has ended unexpectedly. See the log") from None
             except asyncio.CancelledError:  # the next job would get the result of this one
                 await self._stop()
                 raise

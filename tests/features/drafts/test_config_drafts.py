@@ -190,7 +190,9 @@ async def test_an_approval_counts_only_for_what_was_seen(api: Api, tmp_path: Pat
     assert (await api("apply", "olga", 409, **first | second))["code"] == "S570"
     (tmp_path / "lookups").mkdir()
     (tmp_path / "lookups/new.csv").write_text("a\n")
-    assert "change on disk waits" in (await api("apply", "olga", 409, **await api.planned(second)))["title"]
+    assert (
+        "change on disk is not applied yet" in (await api("apply", "olga", 409, **await api.planned(second)))["title"]
+    )
 
 
 async def test_fields_stay_values(api: Api) -> None:

@@ -109,4 +109,4 @@ async def test_a_replay_names_the_deliveries_that_were_not_kept(tmp_path, monkey
 
     assert "25 deliveries of these hours were not kept" in await asyncio.to_thread(replay, "erp")
     for words in (["crm"], ["erp", "--since", later]):
-        assert "there is nothing to replay; --process-again" in await asyncio.to_thread(replay, *words)
+        assert "there is nothing to replay. --process-again" in await asyncio.to_thread(replay, *words)

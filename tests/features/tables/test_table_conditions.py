@@ -161,7 +161,7 @@ async def test_one_changed_condition_is_undone_alone_and_clashes_with_a_later_ch
 async def test_an_edit_prints_the_row_that_never_matches_with_its_cure(tmp_path, capsys):
     async with open_depots(tmp_path) as tables:
         print_edited(await edit(tables, {"op": "move", "row": 1}))
-    assert "row 1 matches the same messages first; move it above row 1" in capsys.readouterr().err
+    assert "row 1 matches the same messages first. Move it above row 1" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(("hidden", "for_viewer"), [("iban", 200), ("zip", 403), ("note", 403)])

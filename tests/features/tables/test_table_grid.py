@@ -176,7 +176,7 @@ async def test_a_depot_is_added_and_an_area_is_moved_tried_and_undone(browser: B
         await take_screenshots(tab, "depots-parked")
         await press(tab, "Correct")
         await expect(tab.get_by_label("postcode, row 3")).to_have_accessible_description(re.compile("cannot be shown"))
-        await expect(tab.locator("#notice")).to_contain_text("empty a condition")
+        await expect(tab.locator("#notice")).to_contain_text("Empty a condition")
         await take_screenshots(tab, "depots-new-row")
         await tab.keyboard.type("69000-69999")
         await tab.get_by_label("Choose to").focus()

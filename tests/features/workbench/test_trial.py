@@ -254,7 +254,7 @@ async def test_a_sample_is_sent_once_and_one_over_the_limit_is_refused(monkeypat
     assert await run(samples=[{**sample(), "id": "first"}]) == await run(samples=[{"id": "first"}])
     assert job.MAX_SAMPLE_BYTES == samples.MAX_SAMPLE_BYTES
     monkeypatch.setattr(job, "MAX_SAMPLE_BYTES", 100)
-    assert "a sample may have 100; use a part" in (await run())["refusal"]
+    assert "a sample may have 100. Use a part" in (await run())["refusal"]
 
 
 @pytest.mark.parametrize(

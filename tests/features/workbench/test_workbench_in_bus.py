@@ -263,7 +263,7 @@ class TestInOneProcess:
         request = edited(opened, ARTICLE, field, samples=[sample()])
         assert "hidden value" in str((await call(bus, "try", request))["notes"])
         request["versions"] = opened["versions"]
-        assert "add the wanted result" in (await call(bus, "save", request, status=400))["title"]
+        assert "Add the wanted result" in (await call(bus, "save", request, status=400))["title"]
 
     @pytest.mark.slow
     @pytest.mark.parametrize("was_there", [False, True])

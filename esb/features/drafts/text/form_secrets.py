@@ -33,7 +33,9 @@ def check_secret_names(spec: TemplateSpec, given: Mapping[str, Any]) -> Iterator
             parts = (origins[found.start() : found.end()] for found in REFERENCE.finditer(real))
             choosing.update(*(part for part in parts if not _BEGUN_BY_TEMPLATE.match(part)))
     for name in (name for name, mark in marks.items() if mark in choosing):
-        yield Problem("C951", "this field cannot name a secret or a connection", "only the template does", place=name)
+        yield Problem(
+            "C951", "this field cannot name a secret or a connection", "only the template may name one", place=name
+        )
 
 
 def _mask(value: Any, mark: str) -> Any:

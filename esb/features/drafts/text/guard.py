@@ -234,14 +234,14 @@ class Allowance:
         if (claim.kind, claim.name, claim.user, claim.use) in self._same:
             return None
         if claim.kind in _NOUNS:
-            hint = f'the file on disk can allow it: [bus] drafts_allow = ["{claim.kind}"]'
+            hint = f'to allow it, write in the file on disk: [bus] drafts_allow = ["{claim.kind}"]'
             problem = Problem("C951", f"a draft cannot name or change {_NOUNS[claim.kind]} {claim.name}", hint)
             return None if claim.kind in self._words else problem
         path = Path(claim.name)
         is_named = (claim.kind, claim.name, claim.user) in self._named
         shown = path.relative_to(self._folder) if path.is_relative_to(self._folder) else path
         if not is_named and not any(path.is_relative_to(root) for root in self._roots):
-            hint = 'the file on disk can allow a folder: [bus] drafts_allow = ["/FOLDER"]'
+            hint = 'to allow a folder, write in the file on disk: [bus] drafts_allow = ["/FOLDER"]'
             return Problem("C951", f"a draft cannot name {shown}, which is outside the configuration's folder", hint)
         if claim.kind == "writes" and self._is_protected(path):
             message = f'a draft cannot change files in "{shown}", where configuration, code or the store may be'

@@ -82,9 +82,9 @@ def run_again(
         _write_list(wrong, _read_preview(config, {**fields, "only": "wrong"}, None))
     print_with_next({**preview, "next": hint, "replay": run}, as_json, lambda _: print_progress(run) if run else None)
     if run is not None and (run["phase"] != "done" or run["note"]):
-        raise CommandError(f"not everything was sent; to continue: {command}", 1)
+        raise CommandError(f"not everything was sent. To continue: {command}", 1)
     if gaps_of(preview).get("absent") and not options.diff:
-        raise CommandError("a worker or node has not answered: repeat the command when it is back", 1)
+        raise CommandError("a worker or node has not answered. Repeat the command when it is back", 1)
     if declines:
         raise CommandError(declines, 1)
 
@@ -116,7 +116,7 @@ def _read_selection(config: BusConfig, which: Mapping[str, Any]) -> dict[str, An
     found: MessageList = call_api(config, "GET", "/messages", fields, local=False)
     ids = [message["id"] for message in found["messages"]]
     if len(ids) > MAX_KEYED:
-        raise CommandError(f"more than {MAX_KEYED} messages have this key: add --since, or select their route", 2)
+        raise CommandError(f"more than {MAX_KEYED} messages have this key. Add --since, or select their route", 2)
     return {**selection, "ids": ids or [name], "row_key": name}
 
 
@@ -165,14 +165,14 @@ def _print_preview(preview: AgainPreview, is_listed: bool, has_examples: bool) -
     for item in findings:
         print_lines(_format_finding(item))
     if len(findings) == MAX_SHOWN:
-        print_line(f"... these are the first {MAX_SHOWN}; --json shows more")
+        print_line(f"... these are the first {MAX_SHOWN}. --json shows more")
     print_line(f"{counted(preview['compared'], 'message')} compared")
-    hint = "" if is_listed else "; for a list, add --wrong-list FILE.csv"
+    hint = "" if is_listed else ". For a list, add --wrong-list FILE.csv"
     sums = [
         (preview["different"], "{} different at {}"),
         (preview["missing"], "{} missing at {}"),
         (preview["withdrawn"], "{} to withdraw from the wrong target {}"),
-        (preview["outdated"], "{} skipped for a newer value at {}; --overwrite sends them"),
+        (preview["outdated"], "{} skipped for a newer value at {}. --overwrite sends them"),
         (preview["overtaken"], "! {} would arrive at {} after a later message with the same key"),
         (preview["wrong"], "! {} wrongly at {}, which esb cannot take back" + hint),
         (preview["left_out"], "! {} left out: {}"),
@@ -182,7 +182,7 @@ def _print_preview(preview: AgainPreview, is_listed: bool, has_examples: bool) -
         print_line("nothing to send")
     elif preview["ready"] > 1:
         age = format_age(preview["findings"][0]["accepted"])
-        print_line(f"the first of these arrived {age}; --since leaves out earlier messages that were right then")
+        print_line(f"the first of these arrived {age}. To leave out earlier messages that were right then, add --since")
 
 
 def _format_finding(item: Finding) -> list[str]:

@@ -110,7 +110,7 @@ def _explains_all(preview: AgainPreview, cause: CauseJson) -> bool:
 def describe_declined(choices: Sequence[CauseJson]) -> str:
     """Says how to send the repeats that `strict` leaves out without a choice; "" if there are none."""
     flags = " or ".join(f"--cause {cause['name']}" for cause in choices if cause["strict_repeats"])
-    return f"strict has left out what would arrive a second time; to send it, add {flags}" if flags else ""
+    return f"strict has left out what would arrive a second time. To send it, add {flags}" if flags else ""
 
 
 def describe_effects(cause: CauseJson) -> str:

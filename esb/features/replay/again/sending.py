@@ -104,7 +104,7 @@ class ProcessingAgain(ReplayJob):
         return item
 
     def _describe_end(self) -> str:
-        return f"{len(self._missed)} have changed during the run: process them again" if self._missed else ""
+        return f"{len(self._missed)} have changed during the run. Process them again" if self._missed else ""
 
     async def _send_batch(self, items: Sequence[Selected]) -> list[str]:
         if self._bus.config.hash != self._search.config.hash:

@@ -129,4 +129,4 @@ class DocumentCache:
 
 
 def describe_oversize(name: str, size: int) -> str:
-    return f"{name or 'the sample'} has {size:,} bytes, and a sample may have {MAX_SAMPLE_BYTES:,}; use a part of it"
+    return f"{name or 'the sample'} has {size:,} bytes, and a sample may have {MAX_SAMPLE_BYTES:,}. Use a part of it"

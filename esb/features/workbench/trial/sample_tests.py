@@ -41,7 +41,7 @@ async def make_tests(job: Job, registry: Registry) -> dict[str, bytes]:
     loaded = load_work(job, registry)
     folder = Path(job.main_file).parent
     if loaded.config is None or any(item["severity"] == "error" for item in loaded.faults):
-        raise BadRequest("the text has errors; correct them first")
+        raise BadRequest("the text has errors. Correct them first")
     files: dict[str, bytes] = {}
     async with open_trial(loaded.config, choose_route(job.work.route, job.work.text), registry) as trial:
         for sample in job.work.samples:
@@ -88,13 +88,15 @@ def _read_expectation(
     files = {}
     for target, result in results.items():
         if target not in given and (lacks_values or trial.services.secrets.known_values()):
-            raise BadRequest(f"the result for {target} depends on a secret; add the wanted result first")
+            raise BadRequest(f"the result for {target} depends on a secret. Add the wanted result first")
         if target not in again or result.body != again[target].body:
-            raise BadRequest(f"the result for {target} differs each time, as with now or message.id; no file can match")
+            raise BadRequest(
+                f"the result for {target} differs each time, as with now or message.id. It cannot be a test"
+            )
         files[target] = (f".{result.format.name or 'txt'}", given[target].content if target in given else result.body)
     counts = {target: result.count for target, result in results.items()}
     if max(counts.values()) > 1:
-        raise BadRequest(f"{sample.name} gives several deliveries to one target; keep a sample that gives one")
+        raise BadRequest(f"{sample.name} gives several deliveries to one target. A test needs a sample that gives one")
     return files, {"delivered": counts}
 
 

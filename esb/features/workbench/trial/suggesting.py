@@ -157,7 +157,7 @@ async def _suggest(job: Job, registry: Registry, schema: Schema | None) -> Sugge
     target = Given([one for _, one in pairs], schema)
     targets = {item.name for item in sections if item.kind == "target"}
     if schema and len(targets) != 1:
-        raise BadRequest("a schema needs a route with one target in this text; write accepts in the target yourself")
+        raise BadRequest('a schema needs a route with one target in this text. Set "accepts" in the target yourself')
     suggestion = await asyncio.to_thread(
         suggest_route,
         names[0] if names else route,
@@ -218,7 +218,7 @@ def _read_steps(sections: Sequence[Section], route: str, targets: Sequence[str])
     try:
         values = syntax.parse("".join(item.text for item in sections if item.kind in ("route", "target")), "")
     except ConfigError:
-        raise BadRequest("the route or a target has an error; correct it first") from None
+        raise BadRequest("the route or a target has an error. Correct it first") from None
     own = values.get("route", {}).get(route)
     if not isinstance(own, Mapping) or "use" in own:
         raise BadRequest(f"a suggestion needs [route.{route}] with its own steps in this text")

@@ -28,7 +28,7 @@ async def vary_samples(job: Job, registry: Registry) -> Varied:
     loaded = load_work(job, registry)
     samples = job.work.samples
     if loaded.config is None or any(item["severity"] == "error" for item in loaded.faults):
-        return {"summary": "The text has errors; correct them first.", "variants": []}
+        return {"summary": "The text has errors. Correct them first.", "variants": []}
     given = [Given(sample.content, sample.headers, sample.name) for sample in samples]
     tests = [Given(base64.b64decode(test["data"]), test["headers"], test["name"]) for test in list_samples(job)]
     async with open_trial(loaded.config, choose_route(job.work.route, job.work.text), registry) as trial:
