@@ -38,7 +38,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
                     "component": f"replay.{run.name}",
                     "state": "degraded",
                     "title": f"Replay {run.name} was interrupted",
-                    "reason": f"to finish it: {advice}; to leave the rest unsent: esb replays stop {run.name}",
+                    "reason": f"to finish it: {advice}. To leave the rest unsent: esb replays stop {run.name}",
                     "command": f"esb replays show {run.name}",
                 }
             )

@@ -128,7 +128,7 @@ def test_a_comparison_warns_that_a_correction_would_be_replaced(shop: Shop, tmp_
     corrected = tmp_path / "corrected.json"
     corrected.write_text('{"id":9,"currency":"CHF"}')
     shop.json("dead", "edit", name, str(corrected))
-    assert "would be replaced: 1;" in shop.call("dead", "replay", name, "--diff").output
+    assert "would be replaced: 1." in shop.call("dead", "replay", name, "--diff").output
     assert "would be replaced" not in shop.call("dead", "replay", name, "--through", "sent", "--diff").output
     assert shop.json("dead", "replay", name, "--through", "sent")["replayed"] == 1
 

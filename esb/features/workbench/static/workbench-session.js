@@ -141,7 +141,7 @@ export class Session {
     });
     const answer = await response.json().catch(() => ({}));
     if (response.ok) return answer;
-    const text = response.status === 401 ? "Your session has ended. Sign in again; your work stays in this browser." : answer.detail ?? answer.title;
+    const text = response.status === 401 ? "Your session has ended. Sign in again. Your work stays in this browser." : answer.detail ?? answer.title;
     throw new Error(text ?? `The server answers with ${response.status}.`);
   }
 
