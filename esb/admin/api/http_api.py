@@ -283,7 +283,7 @@ async def parse_request(endpoint: Endpoint, request: web.Request) -> Mapping[str
         if not isinstance(body, dict):
             raise BadRequest("the body is not a JSON object")
         if extra := set(body) - {item.name for item in endpoint.parameters if item.place == "body"}:
-            raise BadRequest(f"the body has unknown fields: {', '.join(sorted(map(repr, extra)))[:80]}")
+            raise BadRequest(f"unknown: {', '.join(sorted(map(repr, extra)))[:80]}")
     places: dict[str, Mapping[str, Any]] = {
         "path": request.match_info,
         "query": _parse_query(endpoint, request),
