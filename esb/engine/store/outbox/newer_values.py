@@ -257,7 +257,8 @@ class NewerValues:
         if target.is_unordered and delivery.state != "delivered":
             return Outdated(id=finding.id, newer=finding.newer, doubt=ANY_ORDER, is_weak=True)
         if is_new and _find_late_route(db, delivery.message):  # a list may have other rows that nothing has replaced
-            return finding._replace(is_weak=bool(finding.doubt) or not finding.is_needless)
+            may_be_wanted = bool(finding.doubt) or not finding.is_needless
+            return finding._replace(is_weak=may_be_wanted or is_request(delivery.nr))
         if not finding.doubt or finding.is_weak:
             return finding
         if is_request(delivery.nr):

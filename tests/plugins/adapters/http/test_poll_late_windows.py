@@ -14,6 +14,7 @@ import pytest
 from support.http_peer import Peer, answer, peer
 from support.waiting import until
 
+from esb import Reply
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.outdated_watch import OutdatedWatch
 from esb.admin.monitoring.health import list_problems
@@ -33,7 +34,7 @@ target.log = {{ sql = "sqlite:///shop.db", table = "log" }}
 [target.stock]
 TARGET
 [route.r]
-to = ["stock", "log"]
+to = RECIPIENTS
 ROUTE
 [route.r.from]
 poll = "GET URL?QUERY"
@@ -86,9 +87,9 @@ class Shop:
         writer.write(answer(200, json.dumps(page), content_type="application/json", Connection="close"))
 
     @asynccontextmanager
-    async def running(self, target: str, route: str, source: str) -> AsyncIterator[None]:
+    async def running(self, target: str, route: str, source: str, to: str = "stock log") -> AsyncIterator[None]:
         text = CONFIG.replace("TARGET", target).replace("ROUTE", route).replace("URL", self.there.url()) + source
-        text = text.replace("QUERY", self.query)
+        text = text.replace("QUERY", self.query).replace("RECIPIENTS", json.dumps(to.split()))
         registry = load_plugins()
         config = load(write_config(self.folder, text, {}), registry)
         async with open_config_harness(config, registry, self.folder, clock=self.clock, sources=True) as self.bus:
@@ -169,6 +170,19 @@ async def test_a_message_that_has_waited_for_its_turn_keeps_its_age(shop: Shop) 
         await shop.repeat(1)
         assert "after newer ones" in await shop.problems(), "the order counts for the target without keys too"
     assert dict(shop.received["stock"]) == {"nut": 3, "bolt": 2}
+
+
+ENRICH = 'do = [{ read = "json" }, { enrich = "stock", with = "{body}", into = "local.stock" }]'
+
+
+async def test_an_outdated_write_of_a_step_is_reported_and_holds_no_late_message(shop: Shop) -> None:
+    """Holding the request holds the whole message, which the log needs in any case."""
+    async with shop.running(PUT, ENRICH, ITEMS, to="log"):
+        shop.bus.targets["stock"].answer(*[Reply(body=b"{}", media_type="application/json")] * 9)
+        await shop.pass_a_window()
+        await shop.repeat(1)
+        assert "newer" in await shop.problems()
+    assert sorted(shop.received["log"]) == [("bolt", 1), ("bolt", 2), ("nut", 1), ("nut", 2), ("nut", 3)]
 
 
 async def test_a_repeat_without_an_end_sends_all_items_and_says_that_they_are_late(shop: Shop) -> None:
