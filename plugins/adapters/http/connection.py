@@ -24,23 +24,6 @@ _EMPTY_ROOT: Final = re.compile(rb"[^<>]*/>")
 
 MAX_HEAD_BYTES: Final = 65_536
 """Maximum size of the status line and headers of a response."""
-_HEADER_ONLY_FIELDS: Final = frozenset(
-    {
-        "connection",
-        "content-encoding",
-        "content-length",
-        "content-range",
-        "content-type",
-        "date",
-        "keep-alive",
-        "location",
-        "retry-after",
-        "set-cookie",
-        "transfer-encoding",
-        "www-authenticate",
-    }
-)
-"""Fields that decide how a response is handled, and so mean nothing in its trailer (RFC 9110, 6.5.1)."""
 _SUCCESS: Final = re.compile(rb"HTTP/\d(?:\.\d)? +2\d\d\b")
 
 
@@ -92,7 +75,7 @@ def shows_its_end(body: bytes) -> bool:
 class Response(Struct, frozen=True):
     """The response of a server. The names of its headers are in lower case.
 
-    `headers` also has the fields that are only in the trailer, unless they decide how the response is handled."""
+    `headers` also has the fields that are only in the trailer."""
 
     status: int
     headers: dict[str, str]
@@ -385,7 +368,7 @@ class ClientConnection(asyncio.Protocol):
             raise ValueError("the headers are too long")
         key = name.decode("latin-1").lower()
         text = value.decode("latin-1")
-        if self._status and (key in self._headers or key in _HEADER_ONLY_FIELDS):
+        if self._status and key in self._headers:
             return
         fields = self._trailers if self._status else self._headers
         fields[key] = f"{fields[key]}, {text}" if key in fields else text

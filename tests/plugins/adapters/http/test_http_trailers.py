@@ -13,17 +13,13 @@ from esb_plugins.adapters.http.serving.server import ConnectionLimits, Server
 from support.waiting import until
 
 CHUNKED = {"transfer-encoding": "chunked"}
-DECIDING_FIELDS = [
-    "Content-Type: text/html",
-    "Content-Encoding: gzip",
-    "Content-Range: bytes 0-1/9",
-    "Date: Mon, 01 Jan 2024 00:00:00 GMT",
-    "Keep-Alive: timeout=0",
-    "Location: /elsewhere",
-    "Retry-After: 3600",
-    "Set-Cookie: session=other",
-    "WWW-Authenticate: NTLM",
-]
+LATE_FIELDS = {
+    "content-type": "application/json",
+    "content-range": "items 0-1/9",
+    "location": "/orders/7",
+    "retry-after": "60",
+    "set-cookie": "session=next",
+}
 
 
 def chunked(headers: list[str], trailers: list[str], start: str = "HTTP/1.1 200 OK") -> bytes:
@@ -53,10 +49,9 @@ async def test_a_trailer_neither_replaces_nor_extends_a_header(name: str) -> Non
     assert "second" not in response.cookies
 
 
-@pytest.mark.parametrize("field", DECIDING_FIELDS)
-async def test_a_trailer_does_not_decide_how_the_response_is_handled(field: str) -> None:
-    [response] = await receive(chunked([], [field]))
-    assert response == Response(200, CHUNKED, b"{}")
+async def test_a_server_may_send_in_the_trailer_what_it_knows_only_at_the_end() -> None:
+    [response] = await receive(chunked([], [f"{name}: {value}" for name, value in LATE_FIELDS.items()]))
+    assert response == Response(200, CHUNKED | LATE_FIELDS, b"{}", cookies=("session=next",))
 
 
 async def test_other_fields_that_are_only_in_the_trailer_can_be_read_like_headers() -> None:
