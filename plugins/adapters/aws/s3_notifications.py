@@ -279,7 +279,8 @@ class NotifiedSource:
                 await self._context.clock.sleep(options.settled - age_s)
         with ExitStack() as spools:
             file = RemoteFile.of(dirname(path), entry)
-            fetched = await Download(file, spools, self._context, options).fetch(session, self._root, file.key.hex())
+            download = Download(file, spools, self._context, options)
+            fetched = await download.fetch(session, self._root, lambda sha256: file.key.hex())
             fetched = replace(fetched, message=replace(fetched.message, urgent=is_urgent))
             await Handover(options, self._context, self._disposal, problems).store(session, [fetched], accept)
         self._stored.extend({path, unquote_plus(path)})

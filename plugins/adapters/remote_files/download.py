@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import tempfile
+from collections.abc import Callable
 from contextlib import ExitStack
 from datetime import UTC, datetime
 from pathlib import Path
@@ -57,10 +58,11 @@ class Download:
         self._content = bytearray()
         self._spool: IO[bytes] | None = None
 
-    async def fetch(self, session: Session, root: str, identity: str) -> Fetched:
+    async def fetch(self, session: Session, root: str, identify: Callable[[str], str]) -> Fetched:
         """Downloads the whole file, and returns it with its message.
 
-        `identity` begins the source ID. Raises Refused when the file is shorter than listed.
+        `identify` gets the digest of the content, and returns the first part of the source ID. Raises Refused when the
+        file is shorter than listed.
         """
         file = self._file
         await session.download(file.path, self._add)
@@ -82,7 +84,7 @@ class Download:
             body=bytes(self._content) if self._spool is None else Path(self._spool.name),
             about=about,
             headers={"x-file-name": name, "x-file-sha256": sha256},
-            source_id=f"{identity}/{name}/{sha256}",
+            source_id=f"{identify(sha256)}/{name}/{sha256}",
             can_reject=self._can_reject,
         )
         return Fetched(file, message, name, self._size, sha256)

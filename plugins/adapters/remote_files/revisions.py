@@ -2,7 +2,8 @@
 
 The source ID of a file is made of its path, size, time and content. So the store would take the return of an earlier
 state for a repeat. Such a file gets a revision in its ID. A file that is newer than all earlier ones at its path needs
-none, and has the same ID with any store.
+none, and has the same ID with any store. Neither does a file that has the content of the last one, so a time that
+alternates, as between two mirrors, brings no further message.
 """
 
 from __future__ import annotations
@@ -18,21 +19,23 @@ MAX_MISSING_PATHS: Final = 10_000
 
 class LastRead(Struct, frozen=True, array_like=True):
     """The file that was read last at a path. No file that was read there has a later time than `newest`. `revision` is
-    in its ID unless it is 0, and `last_revision` is the highest one that the path has had."""
+    in its ID unless it is 0, and `last_revision` is the highest one that the path has had. `content` is the beginning
+    of its digest, or empty if that is unknown."""
 
     key: bytes
     newest: float
     revision: int = 0
     last_revision: int = 0
+    content: bytes = b""
 
-    def followed_by(self, key: bytes, mtime: float) -> LastRead:
-        """Returns the record after a file with this key and time is read."""
+    def followed_by(self, key: bytes, mtime: float, content: bytes) -> LastRead:
+        """Returns the record after a file with this key, time and content is read."""
         if key == self.key:
             return self
-        if mtime > self.newest:
-            return LastRead(key, mtime, last_revision=self.last_revision)
+        if mtime > self.newest or content == self.content:
+            return LastRead(key, max(mtime, self.newest), last_revision=self.last_revision, content=content)
         revision = self.last_revision + 1
-        return LastRead(key, self.newest, revision=revision, last_revision=revision)
+        return LastRead(key, self.newest, revision=revision, last_revision=revision, content=content)
 
 
 class Revisions(Struct, array_like=True):

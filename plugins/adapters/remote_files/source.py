@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, nullcontext, suppress
+from functools import partial
 from itertools import chain
 from posixpath import basename, join
 from typing import Final
@@ -465,7 +466,7 @@ class RemoteSource:
     async def _download(self, session: Session, file: RemoteFile, spools: ExitStack) -> Fetched:
         download = Download(file, spools, self._context, self._options)
         try:
-            fetched = await download.fetch(session, self._root, self._identify(file))
+            fetched = await download.fetch(session, self._root, partial(self._identify, file))
         except OSError as error:
             self._breaks[file] += 1
             if isinstance(error, TooLarge):
@@ -475,12 +476,12 @@ class RemoteSource:
         self._breaks.pop(file, None)
         return fetched
 
-    def _identify(self, file: RemoteFile) -> str:
+    def _identify(self, file: RemoteFile, sha256: str) -> str:
         """Returns the first part of a file's source ID. Two files without a time that have the same name and content
         differ in the time since which they are listed."""
         if file.claim:
             return file.claim
-        identity = self._handover.stored.identify(file)
+        identity = self._handover.stored.identify(file, sha256)
         return identity if file.has_state else f"{identity}-{self._since[file]}"
 
     async def _without_changing(self, session: Session, batch: list[Fetched]) -> list[Fetched]:

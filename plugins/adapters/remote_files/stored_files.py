@@ -23,6 +23,7 @@ from esb import Clock
 MAX_KNOWN_FOLDERS: Final = 20
 _STATE_BYTES: Final = KEY_BYTES // 2
 _PATH_BYTES: Final = 8
+_CONTENT_BYTES: Final = 8
 
 
 class StoredFiles:
@@ -98,17 +99,17 @@ class StoredFiles:
     def has(self, file: RemoteFile, sha256: str = "") -> bool:
         return self._key(file, sha256) in self._keys
 
-    def identify(self, file: RemoteFile) -> str:
+    def identify(self, file: RemoteFile, sha256: str) -> str:
         """Returns the first part of a file's source ID."""
         key = self._state_key(file)
-        revision = self._record_after(file).revision if file.has_state else 0
+        revision = self._record_after(file, sha256).revision if file.has_state else 0
         return f"{key.hex()}.{revision}" if revision else key.hex()
 
     def add(self, file: RemoteFile, sha256: str, *, is_saved: bool) -> None:
         """Notes a stored file. With `is_saved` its message had the checkpoint."""
         self._keys = self._others(file)
         self._keys.add(self._key(file, sha256))
-        self._record(file, self._revisions)
+        self._record(file, sha256, self._revisions)
         self._possibly_replaced = max(self._possibly_replaced - 1, 0)
         self._is_saved = is_saved
 
@@ -122,7 +123,7 @@ class StoredFiles:
     def checkpoint_with(self, file: RemoteFile, sha256: str) -> bytes:
         """Returns the checkpoint as it will be once this file is stored. Changes nothing."""
         revisions = self._revisions.copy()
-        self._record(file, revisions)
+        self._record(file, sha256, revisions)
         return encode_checkpoint([*self._others(file), self._key(file, sha256)], Appendix(self._folders, revisions))
 
     def _note_first_listing(self) -> None:
@@ -163,23 +164,25 @@ class StoredFiles:
             self._revisions.release_missing(set(map(self._path_digest, self._listed)))
         self._keys = present
 
-    def _record(self, file: RemoteFile, revisions: Revisions) -> None:
+    def _record(self, file: RemoteFile, sha256: str, revisions: Revisions) -> None:
         if file.has_state:
-            revisions.put(self._path_digest(file), self._record_after(file), is_replaced=self._possibly_replaced > 0)
+            record = self._record_after(file, sha256)
+            revisions.put(self._path_digest(file), record, is_replaced=self._possibly_replaced > 0)
             revisions.trim()
 
-    def _record_after(self, file: RemoteFile) -> LastRead:
+    def _record_after(self, file: RemoteFile, sha256: str) -> LastRead:
         """Returns the record that the path of a file has when this file is read."""
         key = self._state_key(file)
         last = self._revisions.find(self._path_digest(file))
-        return self._first_record(key, file) if last is None else last.followed_by(key, file.mtime)
+        content = bytes.fromhex(sha256)[:_CONTENT_BYTES]
+        return self._first_record(key, file, content) if last is None else last.followed_by(key, file.mtime, content)
 
-    def _first_record(self, key: bytes, file: RemoteFile) -> LastRead:
+    def _first_record(self, key: bytes, file: RemoteFile, content: bytes = b"") -> LastRead:
         """Returns the revision record for a path that has none. Its time is now at the earliest.
 
         Files that are forgotten may have been read at this path until now.
         """
-        return LastRead(key, newest=max(file.mtime, self._clock.now()))
+        return LastRead(key, newest=max(file.mtime, self._clock.now()), content=content)
 
     def _others(self, file: RemoteFile) -> set[bytes]:
         """Returns all keys, except that of an earlier content of this file if the file has no time."""

@@ -246,6 +246,18 @@ async def test_a_file_that_is_put_back_is_read_again_also_after_a_restart(share:
         await share.expect("ABABAB")
 
 
+@pytest.mark.parametrize("kind", ["file"])
+async def test_a_file_whose_time_alternates_is_read_once_for_each_time(share: Share) -> None:
+    """Two mirrors behind one address have the same file with different times."""
+    await share.put("in/prices", "A")
+    async with share.reading(share.address("in")):
+        await share.expect("A")
+        for mirror in "BABA":
+            os.utime(share.top / "in/prices", (TIMES[mirror], TIMES[mirror]))
+            await until_called(RemoteSource, "_poll", 3)
+            await share.expect("AA")
+
+
 @pytest.mark.parametrize("kind", cases(in_ci=("file",)))
 async def test_the_upgrade_reads_no_file_again(share: Share, release_0_9: Path) -> None:
     """0.9.0 ignores a file that is put back, and is killed before its last checkpoint. Then the spelling changes."""
