@@ -40,7 +40,7 @@ class _LockedFolder:
 
     def __init__(self, parent: Path) -> None:
         self.path = Path(tempfile.mkdtemp(prefix=PREFIX, dir=parent))
-        descriptor = _open_lock(self.path)
+        descriptor = _open_lock(self.path, os.O_CREAT)
         weakref.finalize(self, _release, self.path, descriptor, os.getpid())
         with suppress(OSError):  # on a file system without locks no other process gets one either
             fcntl.flock(descriptor, fcntl.LOCK_EX)
@@ -71,7 +71,7 @@ def temporary_folder(*, for_socket: bool = False) -> Path:
         with _FOLDERS_LOCK:
             while parent not in _FOLDERS or not _FOLDERS[parent].touch():
                 _remove_abandoned_in(parent)
-                _create_in(parent)
+                _FOLDERS[parent] = _LockedFolder(parent)
             return _FOLDERS[parent].path
     except OSError as error:
         raise NoTemporaryFolder(f"{parent}: {error.strerror}") from error
@@ -94,18 +94,9 @@ def _find_parent() -> Path:
         raise NoTemporaryFolder(f"{os.environ.get('TMPDIR') or SHORT_PARENT} is missing, read-only or full") from error
 
 
-def _create_in(parent: Path) -> None:
-    """Creates the folder of this process, unless another process removes it before it has its lock."""
-    try:
-        _FOLDERS[parent] = _LockedFolder(parent)
-    except FileNotFoundError as error:
-        if Path(error.filename).name != LOCK_NAME:
-            raise
-
-
-def _open_lock(folder: Path) -> int:
+def _open_lock(folder: Path, flags: int = 0) -> int:
     """Opens the lock file of a folder. The lock of a folder itself would not reach other machines on a share."""
-    return os.open(folder / LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+    return os.open(folder / LOCK_NAME, os.O_RDWR | os.O_NOFOLLOW | flags, 0o600)
 
 
 def _release(folder: Path, descriptor: int, owner: int) -> None:
@@ -123,7 +114,7 @@ def _remove_abandoned_in(parent: Path) -> None:
 
 def _remove_if_abandoned(path: Path) -> None:
     state = path.lstat()
-    if state.st_uid != os.geteuid() or not _has_temporary_name(path):
+    if not (_is_private(state) and _has_temporary_name(path)):
         return
     is_folder = stat.S_ISDIR(state.st_mode)
     if path.name.startswith(PREFIX):
@@ -136,13 +127,18 @@ def _remove_if_abandoned(path: Path) -> None:
             path.unlink()
 
 
+def _is_private(state: os.stat_result) -> bool:
+    """Whether only this user has rights to a file, as `tempfile` makes it. A user's own file can have the same name."""
+    return state.st_uid == os.geteuid() and not state.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
+
+
 def _has_temporary_name(path: Path) -> bool:
     """Returns whether `tempfile` has made this name from one of the prefixes. It adds eight characters."""
     return path.name[:-8] in (PREFIX, *UNLOCKED_PREFIXES)
 
 
 def _remove_with_lock(folder: Path) -> None:
-    """Removes a folder. Raises BlockingIOError while its process lives."""
+    """Removes a folder. Raises OSError while its process lives, or if it has no lock and so is not a folder of esb."""
     descriptor = _open_lock(folder)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -60,15 +60,28 @@ def test_old_files_of_earlier_versions_are_removed_but_no_other_files(parent):
     old = ["esb-pgp-12345678", "esb-unpacked-12345678"]
     others = ["esb-pgp-keys", "esb-tmp-mine", "esb-backup"]
     for name in (*old, *others):
-        (parent / name).mkdir()
+        (parent / name).mkdir(0o700)
         os.utime(parent / name, (0, 0))
-    (parent / "esb-download-12345678").touch()
+    (parent / "esb-download-12345678").touch(0o600)
     os.utime(parent / "esb-download-12345678", (0, 0))
-    (parent / "esb-pgp-in_use_1").mkdir()
+    (parent / "esb-pgp-in_use_1").mkdir(0o700)
     (parent / "esb-tmp-12345678").symlink_to("esb-backup")
     remove_abandoned_folders()
     assert {path.name for path in parent.iterdir()} == {*others, "esb-pgp-in_use_1", "esb-tmp-12345678"}
     assert list((parent / "esb-backup").iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("name", "mode"), [("esb-tmp-incoming", 0o755), ("esb-tmp-incoming", 0o700), ("esb-run-20260101", 0o755)]
+)
+def test_a_folder_of_the_user_stays_although_its_name_fits(parent, name, mode):
+    folder = parent / name
+    folder.mkdir()
+    folder.chmod(mode)
+    (folder / "order.xml").touch()
+    os.utime(folder, (0, 0))
+    remove_abandoned_folders()
+    assert list(folder.iterdir()) == [folder / "order.xml"]
 
 
 def test_the_folder_is_private_and_in_tmpdir_and_returns_after_a_cleaner_has_removed_it(parent):
