@@ -82,6 +82,19 @@ def test_a_folder_that_only_the_bus_sees_is_a_problem_and_gets_no_backup(tmp_pat
         assert "only the bus can see" in read_failure(tmp_path / "var")
 
 
+@pytest.mark.parametrize(
+    ("strict", "listed", "other"), [("false", "information", "problems"), ("true", "problems", "information")]
+)
+def test_a_source_in_a_private_folder_is_a_problem_only_with_strict(tmp_path, strict, listed, other):
+    """A helper service that shares the folder with the bus may fill it."""
+    text = CONFIG.replace("private/export", "export").replace('memory = "orders"', 'file = "private"')
+    bus = CommandBus(tmp_path, f"{text}defaults.strict = {strict}\n")
+    with running_with_private_folder(bus):
+        status = bus.json("status")
+    assert [item["component"] for item in status[listed] if "S588" in item["command"]] == ["route.orders"]
+    assert "S588" not in str(status.get(other))
+
+
 def test_a_backup_on_another_machine_succeeds_with_a_warning(tmp_path, monkeypatch):
     response = {"backup": "/elsewhere/monday", "bytes": 1, "deleted": [], "next": "esb status"}
     monkeypatch.setattr(backup_restore, "call_api", lambda *request: response)

@@ -10,20 +10,26 @@ from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.connections import list_adapters
-from esb.admin.serializers import ProblemJson
+from esb.admin.serializers import InformationJson, ProblemJson
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
+from esb.engine.ingress.source_runner import sources_of
 from esb.engine.mounts.private_mounts import MountView, read_bus_view, read_view
 from esb.plugin.declarations.reach import Reach
 from esb.redaction import printable
 
 
 class PrivatePath(Struct, frozen=True):
-    """A path that a component writes to, and the private mount point that contains it."""
+    """A path that a component writes to, and the private mount point that contains it.
+
+    A helper service may share the folder of a source, and a store may be meant to end with its bus. So only the path
+    of a target `is_problem`, unless `strict` is set.
+    """
 
     component: str
     path: Path
     point: Path
+    is_problem: bool
 
     @property
     def reason(self) -> str:
@@ -40,8 +46,15 @@ def find_private_paths(config: Config, view: MountView) -> list[PrivatePath]:
     for component, path in _list_written_paths(config):
         point = view.find_private(path)
         if point is not None and point != seen:
-            found.setdefault(component, PrivatePath(component, path, point))
+            found.setdefault(component, PrivatePath(component, path, point, _is_problem(config, component)))
     return list(found.values())
+
+
+def _is_problem(config: Config, component: str) -> bool:
+    if component == "store":
+        return any(map(config.is_strict, config.routes))
+    routes = {name: route for name, route, _ in sources_of(config)}
+    return component not in routes or routes[component].strict
 
 
 def _list_written_paths(config: Config) -> list[tuple[str, Path]]:
@@ -55,7 +68,26 @@ def _list_written_paths(config: Config) -> list[tuple[str, Path]]:
 
 
 async def private_folder_problems(control: ControlBus) -> list[ProblemJson]:
-    """Returns a problem for each private path of a running bus. The bus stays ready."""
+    """Returns the private paths of a running bus that are problems. The bus stays ready."""
+    return [
+        {
+            "component": entry["component"],
+            "state": "degraded",
+            "code": "S588",
+            "title": entry["title"],
+            "reason": entry["reason"],
+            "command": entry["command"],
+        }
+        for entry in await _list_entries(control, are_problems=True)
+    ]
+
+
+async def private_folder_information(control: ControlBus) -> list[InformationJson]:
+    """Returns the private paths of a running bus that may be intended."""
+    return await _list_entries(control, are_problems=False)
+
+
+async def _list_entries(control: ControlBus, *, are_problems: bool) -> list[InformationJson]:
     if control.bus is None:
         return []
     config = control.config
@@ -63,13 +95,12 @@ async def private_folder_problems(control: ControlBus) -> list[ProblemJson]:
     return [
         {
             "component": item.component,
-            "state": "degraded",
-            "code": "S588",
             "title": f"The files of {_describe_component(config, item.component)} are lost at the next stop",
             "reason": item.reason,
             "command": "esb docs S588",
         }
         for item in found
+        if item.is_problem == are_problems
     ]
 
 
