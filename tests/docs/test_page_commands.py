@@ -115,7 +115,9 @@ def test_the_page_of_maps(reader: Reader) -> None:
     walk(DOCS / "reference" / "maps.md", reader, {})
 
 
-@pytest.mark.parametrize("name", ["dates.md", "passwords.md", "map-from-samples.md", "routing-tables.md"])
+@pytest.mark.parametrize(
+    "name", ["call-an-api.md", "dates.md", "passwords.md", "map-from-samples.md", "routing-tables.md"]
+)
 def test_a_page_that_needs_no_bus(reader: Reader, name: str) -> None:
     walk(DOCS / "tasks" / name, reader, {})
 

@@ -8,7 +8,13 @@ from pathlib import Path
 
 import pytest
 from support.paths import ROOT
-from support.questions import EVERYDAY_QUESTIONS, FIRST_DAY_QUESTIONS, NEWCOMER_QUESTIONS, OTHER_QUESTIONS
+from support.questions import (
+    EVERYDAY_QUESTIONS,
+    FIRST_DAY_QUESTIONS,
+    NEWCOMER_QUESTIONS,
+    OTHER_QUESTIONS,
+    SECOND_WEEK_QUESTIONS,
+)
 from support.small_configs import registry
 
 from esb.cli import COMMANDS
@@ -34,7 +40,13 @@ def write_manual(folder: Path, pages: dict[str, str]) -> Path:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("questions", "first", "least"),
-    [(EVERYDAY_QUESTIONS, 3, 12), (OTHER_QUESTIONS, 3, 27), (NEWCOMER_QUESTIONS, 2, 94), (FIRST_DAY_QUESTIONS, 1, 28)],
+    [
+        (EVERYDAY_QUESTIONS, 3, 12),
+        (OTHER_QUESTIONS, 3, 27),
+        (NEWCOMER_QUESTIONS, 2, 94),
+        (FIRST_DAY_QUESTIONS, 1, 28),
+        (SECOND_WEEK_QUESTIONS, 2, 29),
+    ],
 )
 @pytest.mark.soak(ci_step=3)
 def test_one_of_the_first_hits_answers_a_question(questions: dict[str, str], first: int, least: int) -> None:
@@ -169,6 +181,7 @@ def test_the_text_of_a_section_has_no_markup_and_a_comment_in_code_is_no_heading
 @pytest.mark.parametrize(
     ("question", "answer"),
     [
+        ("call an API and use the response", "call-an-api.md"),
         ("stop one channel", "troubleshooting.md#stop-one"),
         ("name the output file after the input file", "files.md#name-the"),
         ("who changed this", "audit.md#who-changed"),
