@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from shipping.container import Container
+from shipping.shell import replace_in
 from shipping.signing import SEND_PAYMENT, format_signing_route, make_private_key
 from support.waiting import block_until
 
@@ -61,5 +62,7 @@ def test_no_private_key_survives_a_killed_container(tmp_path: Path) -> None:
 
 def test_without_a_temporary_folder_the_error_says_so(tmp_path: Path) -> None:
     container = start_signing(tmp_path, has_tmp=False)
-    container.shell.repeat("docker logs esb 2>&1 | grep 'S587.*temporary'")
+    container.shell.repeat("docker exec esb esb messages | grep 'no folder for temporary files'")
+
+    replace_in(tmp_path / "shop/routes.toml", "/payments", "/transfers")
     assert "S587" in container.shell.fail("docker exec esb esb plan")

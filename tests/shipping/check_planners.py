@@ -28,6 +28,8 @@ from = {{ http = "POST /large" }}
 do = [{{ read = "xml", arrays = ["Order.Line[*]"] }}, {{ map = "total" }}, {{ write = "json" }}]
 to = ["totals"]
 """
+FORCE_PLANNERS = "_ESB_FORCE_PLANNERS=2"
+"""On a busy machine the bus would not get the half core from which it starts planners by itself."""
 FIND_PLANNERS = "pgrep --full '[p]lanner_pool'"
 
 
@@ -59,15 +61,17 @@ def check_load(esb: Callable[[str], str], totals: Path) -> None:
         planner = Shell().run(FIND_PLANNERS).split()[0]
         Shell().run(f"kill -KILL {planner}")
         sent_before = len(responses)
-        block_until(lambda: len(responses) > sent_before + 10 * SENDERS)
-    block_until(lambda: len(list(totals.glob("*.json"))) == len(responses), seconds=WAIT_TIMEOUT_S)
+        block_until(lambda: len(responses) > sent_before + 10 * SENDERS, pause=0.5)
+    block_until(lambda: len(list(totals.glob("*.json"))) == len(responses), seconds=WAIT_TIMEOUT_S, pause=0.5)
     assert {file.read_text() for file in totals.glob("*.json")} == {'{"total":999000}'}
     esb("account")
 
 
 def test_planners_work_under_the_unit(service: Service) -> None:
     service.configure(ROUTE.format(folder="/srv/esb/totals"))
-    service.set_up()
+    service.install()
+    service.override(f"Environment={FORCE_PLANNERS}")
+    service.shell.run("systemctl start esb")
     check_load(service.esb, Path("/srv/esb/totals"))
     assert service.read_property("NRestarts") == "0"
     service.shell.run("systemctl stop esb")
@@ -78,7 +82,7 @@ def test_planners_work_under_the_unit(service: Service) -> None:
 @pytest.mark.usefixtures("empty_machine")
 def test_planners_work_in_a_read_only_container(tmp_path: Path) -> None:
     container = Container(tmp_path, ROUTE.format(folder="/bus/var/totals"))
-    container.start(more_options="--cap-drop ALL --security-opt no-new-privileges:true")
+    container.start(more_options=f"--env {FORCE_PLANNERS} --cap-drop ALL --security-opt no-new-privileges:true")
     volume = container.shell.run("docker volume inspect --format '{{.Mountpoint}}' esb-data").strip()
     check_load(container.esb, Path(volume, "totals"))
     assert container.list_zombies() == []

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from shipping.service import ARCHIVE, Service
+from shipping.service import ARCHIVE, OUT, Service
 from shipping.shell import replace_in
 from support.waiting import block_until
 
@@ -25,9 +25,10 @@ def test_the_start_returns_when_the_bus_accepts_and_the_status_counts_problems(s
         service.override(f"ExecStart=\nExecStart=/opt/esb/bin/esb run --workers {workers} -f /etc/esb/routes.toml")
     service.shell.run("systemctl start esb")
     service.order(1)
+    service.wait_for_order(1)
     wait_for_status(service, "1 route (orders), 0 problems")
 
-    service.esb("pause target out --why test")
+    service.shell.run(f"chmod a-w {OUT}")
     service.order(2)
     wait_for_status(service, "1 route (orders), 1 problem")
     assert "1 problem" in service.shell.run("systemctl status esb --lines 0")
@@ -49,7 +50,7 @@ def test_a_wrong_configuration_fails_the_start_and_the_unit(service: Service) ->
     service.shell.fail("systemctl start esb")
     assert "esb.service" in service.shell.run("systemctl --failed")
     assert service.read_property("NRestarts") == "0"
-    assert "target.wrong" in service.read_journal("--priority err")
+    assert "E203" in service.read_journal("--priority err")
 
 
 def test_a_secret_that_comes_late_is_waited_for(service: Service) -> None:
@@ -84,7 +85,7 @@ def test_a_reload_applies_right_files_and_fails_for_wrong_files(service: Service
     service.configure(UNKNOWN_KEY)
     service.copy_project()
     service.shell.fail("systemctl reload esb")
-    assert "target.wrong" in service.read_journal("--priority err")
+    assert "E203" in service.read_journal("--priority err --identifier esb")
     service.order(3)
     service.wait_for_order(3, ARCHIVE)
     assert service.read_property("MainPID") == process
@@ -103,7 +104,7 @@ def test_warnings_have_their_priority_in_the_journal(service: Service) -> None:
     service.set_up()
     service.order(1)
     warnings = block_until(lambda: service.read_journal("--priority warning"), pause=1)
-    assert "/usr/out" in warnings
+    assert "Read-only file system" in warnings
     assert "is running" not in warnings
     assert "is running" in service.read_journal("--priority info..info")
     assert not Path("/usr/out").exists()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 from shipping.programs import build_program
@@ -30,6 +31,8 @@ class Service:
 
     def create_project(self) -> None:
         self.shell.run("/opt/esb/bin/esb init shop")
+        # `esb init` takes another port while connections of the last check are closing.
+        self.routes.write_text(re.sub(r"127\.0\.0\.1:8[01]\d\d", "127.0.0.1:8080", self.routes.read_text()))
         replace_in(self.routes, "[bus]", '[bus]\ndata = "/var/lib/esb"')
         replace_in(self.routes, 'file = "out"', f'file = "{OUT}"')
         self.configure(ARCHIVE_TARGET)
