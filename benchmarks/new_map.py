@@ -10,13 +10,13 @@ import sys
 import time
 from collections.abc import Callable
 
-from esb.features.new_map.suggestion import Sample, suggest_maps
+from esb.features.new_map.suggestion import SampleDocument, suggest_maps
 from esb.plugin.registry import load_plugins
 
 SIZES = (500_000, 5_000_000)
 BAR = 2.0
 
-Pair = tuple[Sample, Sample]
+Pair = tuple[SampleDocument, SampleDocument]
 
 
 def order(lines: int) -> Pair:
@@ -33,7 +33,7 @@ def order(lines: int) -> Pair:
     ]
     result = {"id": "PO-4711", "lines": wanted, "total": sum(row[2] * row[3] for row in rows) / 100}
     document = f'<Order no="PO-4711">{source}</Order>'
-    return Sample(document.encode(), "xml"), Sample(json.dumps(result).encode(), "json")
+    return SampleDocument(document.encode(), "xml"), SampleDocument(json.dumps(result).encode(), "json")
 
 
 def groups(orders: int) -> Pair:
@@ -43,7 +43,7 @@ def groups(orders: int) -> Pair:
         lines = [{"sku": f"BX-{at * 7 + line}", "quantity": at % 89 + line} for line in range(at % 4 + 1)]
         source += [f"A-{at},Customer {at % 500},{one['sku']},Hexagon bolt M8,{one['quantity']}\n" for one in lines]
         wanted.append({"order": f"A-{at}", "customer": f"Customer {at % 500}", "lines": lines})
-    return Sample("".join(source).encode(), "csv"), Sample(json.dumps(wanted).encode(), "json")
+    return SampleDocument("".join(source).encode(), "csv"), SampleDocument(json.dumps(wanted).encode(), "json")
 
 
 def measure(make_pair: Callable[[int], Pair], size: int) -> tuple[int, float]:

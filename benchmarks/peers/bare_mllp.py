@@ -65,7 +65,7 @@ class Bus:
         self._sent: list[tuple[int]] = []
         self._ready: deque[Message] = deque()
         self._behind: dict[str, deque[Message]] = {}
-        self._under_way: dict[Connection, Message] = {}
+        self._in_flight: dict[Connection, Message] = {}
         for row in db.execute("SELECT id, patient, made, received FROM message WHERE NOT is_sent ORDER BY id"):
             self._enqueue(Message(*row))
 
@@ -83,7 +83,7 @@ class Bus:
     def on_acknowledgement(self, connection: Connection, body: bytes) -> None:
         if b"\rMSA|AA|" not in body:
             raise SystemExit(f"the receiver refuses a message: {body!r}")
-        message = self._under_way.pop(connection)
+        message = self._in_flight.pop(connection)
         self._sent.append((message.id,))
         self.idle.append(connection)
         if later := self._behind[message.patient]:
@@ -95,7 +95,7 @@ class Bus:
     def send_ready(self) -> None:
         while self.idle and self._ready:
             connection = self.idle.pop()
-            self._under_way[connection] = message = self._ready.popleft()
+            self._in_flight[connection] = message = self._ready.popleft()
             connection.send(message.made)
 
     def _commit(self) -> None:

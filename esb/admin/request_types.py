@@ -62,7 +62,7 @@ class ActionWithReason(TypedDict):
     reason: str
 
 
-class OnBehalf(TypedDict, total=False):
+class ActingUser(TypedDict, total=False):
     """A request that names the acting user, so that its handler can check the user's rights.
 
     All three fields are overwritten for a user who has signed in. Without `user`, the caller is the owner of the socket
@@ -171,7 +171,7 @@ class PastedMessage(TypedDict):
     name: NotRequired[str]
 
 
-class PlaygroundRequest(PastedMessage, Withholding, OnBehalf):
+class PlaygroundRequest(PastedMessage, Withholding, ActingUser):
     pass
 
 

@@ -18,7 +18,7 @@ from esb.admin.store.backup import back_up_open
 from esb.admin.store.journal_offline import commit_offline, open_as_migrated
 from esb.engine.store.outbox.engine_queries import body_sha256
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.reader import Reader, open_reader
+from esb.engine.store.reader import StoreReader, open_reader
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.store import Store
 from esb.errors import BodyDamaged
@@ -104,7 +104,7 @@ def open_read_access(data: Path, seconds: float = 30.0) -> Iterator[StoreAccess]
         yield _access_by(reader, data)
 
 
-def _access_by(reader: Reader, data: Path) -> StoreAccess:
+def _access_by(reader: StoreReader, data: Path) -> StoreAccess:
     async def query(call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
         return reader.query(call, *arguments, **options)
 

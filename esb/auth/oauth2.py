@@ -44,7 +44,7 @@ class AccessToken(Struct, frozen=True):
     renew_at: float
 
 
-class Grant(Struct, frozen=True):
+class TokenGrant(Struct, frozen=True):
     """The present refresh token, and the access tokens by endpoint, client and scope. Workers share the access tokens,
     because some providers end one when they give the next."""
 
@@ -60,10 +60,10 @@ class GrantFile:
     def __init__(self, folder: Path, configured: str, consent: str = "") -> None:
         self._configured = configured
         self._path = folder / f"{hashlib.sha256((configured or consent).encode()).hexdigest()[:32]}.json"
-        self._unsaved: Grant | None = None
+        self._unsaved: TokenGrant | None = None
 
     @asynccontextmanager
-    async def locked(self, *, replaces: bool = False) -> AsyncIterator[Grant]:
+    async def locked(self, *, replaces: bool = False) -> AsyncIterator[TokenGrant]:
         """Yields the grant, and keeps other processes out: a refresh token may be valid for one use only. The file is
         not read by a caller that `replaces` it. Raises Unavailable."""
         try:
@@ -74,30 +74,30 @@ class GrantFile:
                     await asyncio.sleep(LOCK_POLL_S)
                 if self._unsaved is not None:
                     await self.save(self._unsaved)
-                yield Grant("") if replaces else self._read()
+                yield TokenGrant("") if replaces else self._read()
         except OSError as error:
             raise Unavailable(
                 f"the refresh token cannot be kept in {self._path}: {error.strerror}", code="D880"
             ) from error
 
-    async def save(self, grant: Grant) -> None:
+    async def save(self, grant: TokenGrant) -> None:
         """Writes the grant, within `locked`. After a failure it stays in memory, and the next use writes it."""
         self._unsaved = grant
         await asyncio.to_thread(self._write, grant)
         self._unsaved = None
 
-    def _read(self) -> Grant:
+    def _read(self) -> TokenGrant:
         try:
-            return msgspec.json.decode(read_sealed(self._path), type=Grant)
+            return msgspec.json.decode(read_sealed(self._path), type=TokenGrant)
         except FileNotFoundError:
-            return Grant(self._configured)
+            return TokenGrant(self._configured)
         except StoreError as error:
             raise Unavailable(f"the refresh token cannot be read: {error}", code="D880") from error
         except msgspec.DecodeError as error:
             advice = "Put a new refresh token into the secret" if self._configured else "Run `esb consent` again"
             raise Unavailable(f"{self._path} is damaged. {advice}", code="D880") from error
 
-    def _write(self, grant: Grant) -> None:
+    def _write(self, grant: TokenGrant) -> None:
         part = self._path.with_suffix(".part")
         with open(part, "wb", opener=_open_private) as file:
             file.write(seal_for(self._path, msgspec.json.encode(grant)))
@@ -167,7 +167,7 @@ class Tokens:
             if not isinstance(token, str) or not token:
                 advice = 'Add offline_access to scope, or "?access_type=offline&prompt=consent" to authorize'
                 raise Unauthorized(f"the provider gave no refresh token. {advice}", code="D522")
-            await file.save(Grant(token))
+            await file.save(TokenGrant(token))
 
     def _end_renewal(self, renewal: asyncio.Task[str]) -> None:
         self._renewals.discard(renewal)
@@ -219,7 +219,7 @@ class Tokens:
             try:
                 tokens[purpose] = _read_token(fields, requested_at)
             finally:
-                await file.save(Grant(str(fields.get("refresh_token") or grant.refresh_token), tokens))
+                await file.save(TokenGrant(str(fields.get("refresh_token") or grant.refresh_token), tokens))
             return tokens[purpose]
 
     async def _ask(self, post: PostForm, grant: Mapping[str, str]) -> Mapping[str, Any]:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 MAX_CANDIDATES = 5
 
 
-class Names(Struct, frozen=True):
+class NamesById(Struct, frozen=True):
     """The names of messages by their ids."""
 
     known: Mapping[str, str] = {}
@@ -38,7 +38,7 @@ class Names(Struct, frozen=True):
         return f"{name} ({id})" if (name := self.known.get(id[:36])) else id
 
 
-def read_names(file: Path | BusConfig | None, ids: Iterable[str], *, always: bool = False) -> Names:
+def read_names(file: Path | BusConfig | None, ids: Iterable[str], *, always: bool = False) -> NamesById:
     """Asks the bus for the names of messages, which are made of their business keys.
 
     For output to a pipe it asks only with `always`. A failure leaves the IDs without names, because the command has its
@@ -49,7 +49,7 @@ def read_names(file: Path | BusConfig | None, ids: Iterable[str], *, always: boo
         if always or is_interactive():
             for batch in batch_ids(ids):
                 known |= cast("MessageNames", call_api(file, "GET", "/names", {"ids": batch}))["names"]
-    return Names(known)
+    return NamesById(known)
 
 
 def typed_file() -> Path | None:

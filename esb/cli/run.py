@@ -43,7 +43,7 @@ from esb.cli.terminal import print_fault
 from esb.config.file_paths import LOCAL_ADMIN, data_folder, find_config
 from esb.config.locations import read_last_good, rejection_reason, save_last_good
 from esb.config.model import Config
-from esb.config.rules import Verdict, check_rules, find_rules
+from esb.config.rules import RuleVerdict, check_rules, find_rules
 from esb.config.tools.describe import describe_inputs
 from esb.engine import process_memory
 from esb.engine.bus import Bus, open_bus
@@ -300,7 +300,7 @@ def _select_by_rules(config: Config, registry: Registry) -> tuple[Config, Regist
         elif last_good[0].stable_hash == config.stable_hash:
             continue
         else:
-            errors = Verdict(rules.check_change(config, last_good[0], time.time())).errors
+            errors = RuleVerdict(rules.check_change(config, last_good[0], time.time())).errors
         if errors:
             error = ConfigError(errors)
             if last_good is not None:

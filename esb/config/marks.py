@@ -18,7 +18,7 @@ _STRING_OR_COMMENT: Final = re.compile(
 _MARK: Final = re.compile(rf"#\s*(GUESS|GAP) (\S.*?)(?:: ((?:{ALSO_FITS}(.*?))|.*?))?\s*")
 
 
-class Mark(Struct, frozen=True):
+class MapMark(Struct, frozen=True):
     """A `# GUESS` or `# GAP` comment on a field of an unfinished map.
 
     A GUESS has a rule that the samples do not prove, a GAP has no rule. `path` is that of the field in the wanted
@@ -39,7 +39,7 @@ class Mark(Struct, frozen=True):
         return printable(f"# {self.kind} {self.path}: {self.reason}")
 
 
-def read_marks(text: str) -> list[Mark]:
+def read_marks(text: str) -> list[MapMark]:
     """The marks in the comments of a TOML text, which need not be valid. Words in a string are no mark."""
     marks = []
     line = 1
@@ -49,5 +49,5 @@ def read_marks(text: str) -> list[Mark]:
             line, counted_to = line + text.count("\n", counted_to, token.start()), token.start()
             column = token.start() - text.rfind("\n", 0, token.start())
             kind: MarkKind = "GAP" if found[1] == "GAP" else "GUESS"
-            marks.append(Mark(kind, found[2], found[3] or "", line, column, found[4] or ""))
+            marks.append(MapMark(kind, found[2], found[3] or "", line, column, found[4] or ""))
     return marks

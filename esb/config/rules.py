@@ -14,7 +14,7 @@ class RulesBroken(ConfigError):
     """A valid configuration does not pass the rules."""
 
 
-class Verdict(NamedTuple):
+class RuleVerdict(NamedTuple):
     """The errors and warnings of the rules, and the breaches that waivers cover."""
 
     problems: Sequence[Problem] = ()
@@ -29,7 +29,7 @@ class Rules(NamedTuple):
     """The rules of one file beside the configuration. Rules that only warn need no file, and have "" as its name."""
 
     file_name: str
-    check: Callable[[Config, float], Verdict]
+    check: Callable[[Config, float], RuleVerdict]
     """Returns the verdict at a time."""
     list_worsened: Callable[[Config, Config], Sequence[Problem]] = lambda config, before: ()
     """Returns the problems that count against a change although the second, earlier configuration has them too."""
@@ -54,10 +54,10 @@ def find_rules(config: Config) -> list[Rules]:
     return call_hook(esb_check, config=config)
 
 
-def check_rules(config: Config, now: float) -> Verdict:
+def check_rules(config: Config, now: float) -> RuleVerdict:
     """The verdict of all rules at a time."""
     found = [rules.check(config, now) for rules in find_rules(config)]
-    return Verdict([item for one in found for item in one.problems], [item for one in found for item in one.waived])
+    return RuleVerdict([item for one in found for item in one.problems], [item for one in found for item in one.waived])
 
 
 def require_rules(config: Config, before: Config | None, now: float) -> list[Problem]:
@@ -67,6 +67,6 @@ def require_rules(config: Config, before: Config | None, now: float) -> list[Pro
         problems = list(check_rules(config, now).problems)
     else:
         problems = [item for rules in find_rules(config) for item in rules.check_change(config, before, now)]
-    if errors := Verdict(problems).errors:
+    if errors := RuleVerdict(problems).errors:
         raise RulesBroken(errors)
     return problems

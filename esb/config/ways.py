@@ -27,7 +27,7 @@ OUTSIDE_TO: Final = BY_STEPS + BY_TARGETS
 Targets = Mapping[str, TargetSpec | None]
 
 
-class Way(NamedTuple):
+class RecipientPath(NamedTuple):
     """The path of a message to one item of a `to`. `before` are the steps up to its target, and `steps` include those
     of the target.
     """
@@ -58,17 +58,17 @@ def with_inner_steps(steps: Iterable[AnyStep]) -> Iterator[AnyStep]:
             yield from with_inner_steps(inner)
 
 
-def ways_of(route: RouteSpec, targets: Targets) -> Iterator[Way]:
+def ways_of(route: RouteSpec, targets: Targets) -> Iterator[RecipientPath]:
     """Yields each recipient of a route with the steps on the path to it: first the recipients of every message, then
     those of the cases.
     """
     for of_case, recipients in route.branches:
         for to in recipients:
             before = (*route.do, *of_case, *to.do)
-            yield Way(to, before, before + _steps_of_target(to.name, targets))
+            yield RecipientPath(to, before, before + _steps_of_target(to.name, targets))
 
 
-def ways_aside(route: RouteSpec, targets: Targets) -> Iterator[Way]:
+def ways_aside(route: RouteSpec, targets: Targets) -> Iterator[RecipientPath]:
     """Yields each target that gets a copy or a request from a step, with the steps on the path to it, as if it were an
     item of a `to`. The path of a request begins at its step.
     """
@@ -82,7 +82,7 @@ def ways_aside(route: RouteSpec, targets: Targets) -> Iterator[Way]:
 
 def _ways_from(
     steps: Sequence[StepSpec], earlier: tuple[StepSpec, ...], targets: Targets, passed: tuple[str, ...] = ()
-) -> Iterator[Way]:
+) -> Iterator[RecipientPath]:
     for step in steps:
         for inner in step.inner:
             yield from _ways_from(inner, earlier, targets, passed)
@@ -90,7 +90,7 @@ def _ways_from(
             if name in targets and name not in passed:
                 before = earlier if link == "copy" else ()
                 of_target = _steps_of_target(name, targets)
-                yield Way(RecipientSpec(place=step.place, target=name), before, before + of_target)
+                yield RecipientPath(RecipientSpec(place=step.place, target=name), before, before + of_target)
                 yield from _ways_from(of_target, before, targets, (*passed, name))
         earlier += (step,)
 

@@ -384,9 +384,9 @@ def _compare_failures(before: Sequence[ReplanResult], after: ReplanResult, names
     fresh = Counter(key for key, _ in new) - Counter(key for key, _ in old)
     for end, item in {_end_of(item): item for key, item in reversed(new) if key in fresh}.items():
         yield PlanDifference("fails", str(end), f"fail and {end.describe()}", partial(_describe_failure, item))
-    if mended := Counter(key[0] for key, _ in old) - Counter(key[0] for key, _ in new):
+    if corrected := Counter(key[0] for key, _ in old) - Counter(key[0] for key, _ in new):
         now = _destination(after, names)
-        was = next(_end_of(item) for key, item in old if key[0] in mended)
+        was = next(_end_of(item) for key, item in old if key[0] in corrected)
         yield PlanDifference("passes", f"{now}, was {was}", f"no longer fail, and {now.describe()}")
 
 

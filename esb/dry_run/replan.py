@@ -14,7 +14,7 @@ from esb.clock import Clock
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.specs.routes import RouteSpec
-from esb.dry_run.replayed_requests import Output, RecordedReplies, output_of, replay_requests
+from esb.dry_run.replayed_requests import RecordedReplies, SideOutput, output_of, replay_requests
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.guesses.guess_places import MadeGuess, add_origin
 from esb.engine.routing.plan_context import DecisionLog, PlanListener
@@ -71,7 +71,7 @@ class ReplanResult(Struct, frozen=True):
     missed_rows: Sequence[MissedRow] = ()
     unread: OpenMessage | None = None
     guesses: Sequence[MadeGuess] = ()
-    outputs: tuple[Output, ...] = ()
+    outputs: tuple[SideOutput, ...] = ()
     keys: tuple[object, ...] = ()
     group: str | None = None
     made: str = ""

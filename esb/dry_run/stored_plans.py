@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from esb.dry_run.differences import FAILED_STATES
 from esb.dry_run.replan import Replanner, ReplanResult, with_successors
-from esb.dry_run.replayed_requests import Output, reply_output
+from esb.dry_run.replayed_requests import SideOutput, reply_output
 from esb.dry_run.successors import is_successor
 from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS
 from esb.engine.staged.resume import decisions_of, read_body
@@ -49,7 +49,7 @@ is the last of these parts."""
 
 Pair = tuple[ReplanResult | None, ReplanResult | None]
 """The stored plan of a message and its new plan. None: that side does not make the message."""
-Outputs = tuple[Output, ...]
+Outputs = tuple[SideOutput, ...]
 
 
 class StoredPlans:
@@ -225,7 +225,7 @@ class StoredPlans:
         outputs = () if new is None else new.outputs
         if row.made == "event":
             event = NewDelivery(target=row.route, order_key=row.source.get("key"), headers=row.headers)
-            return (Output("event", event, b""),), outputs
+            return (SideOutput("event", event, b""),), outputs
         requests = [item for item in sent if is_request(item.nr)]
         old = [self._request_of(item) for item in requests if item.state != "superseded"]
         made = {(item.kind, item.delivery.target) for item in old}
@@ -240,10 +240,10 @@ class StoredPlans:
         with_headers = {item.delivery.target for item in old if item.delivery.headers is not None}
         return (*_distinct(old, with_headers), *old_reply), (*_distinct(asked, with_headers), *new_reply)
 
-    def _request_of(self, item: Any) -> Output:
+    def _request_of(self, item: Any) -> SideOutput:
         own = (delivery := _delivery_of(item)).headers
         request = replace(delivery, headers=own and {**own, UNDOES_HEADER: ""})
-        return Output("undo" if UNDOES_HEADER in (own or ()) else "request", request, self._read_content(item))
+        return SideOutput("undo" if UNDOES_HEADER in (own or ()) else "request", request, self._read_content(item))
 
     def _pair_replies(self, row: OpenMessage, new: ReplanResult | None) -> tuple[Outputs, Outputs]:
         """Returns the stored and the new reply to the sender. The reply of a called route is left out, because it shows
@@ -303,7 +303,7 @@ def _delivery_of(item: Any) -> NewDelivery:
     )
 
 
-def _distinct(requests: Iterable[Output], with_headers: Collection[str]) -> Iterable[Output]:
+def _distinct(requests: Iterable[SideOutput], with_headers: Collection[str]) -> Iterable[SideOutput]:
     """Removes repeated requests, since the store has each repeat as a further request.
 
     A request keeps only its address and its body. It also keeps its headers if its target is in `with_headers`.

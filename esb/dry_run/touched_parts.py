@@ -75,7 +75,7 @@ _SETTING_SECTIONS: Final = {
 }
 
 
-class Part(Struct, frozen=True):
+class TouchedPart(Struct, frozen=True):
     """A part of the configuration that a change touches, such as a step or a target.
 
     A plan of the new configuration reaches it with the mark `new`, and a plan of the old one with `old`. `within` names
@@ -120,7 +120,7 @@ class TouchedParts:
         left = {name: part for name, part in reversed(self._parts.items()) if name not in reached}
         return [f"{name}: {part.why}" for name, part in left.items() if part.within not in left]
 
-    def _of_routes(self) -> Iterator[Part]:
+    def _of_routes(self) -> Iterator[TouchedPart]:
         before = self._before
         after = self._after
         is_global = before.format != after.format or not _BUS_IN_PLANS.isdisjoint(_differing(before.bus, after.bus))
@@ -130,25 +130,25 @@ class TouchedParts:
             parts = list(self._of_route(label, old or RouteSpec(name=name, place=new.place), new))
             keys = set() if old is None else set(_differing(old, new))
             if parts or is_global or old is None or keys & _COMPARED or self._uses_changed(new.once):
-                yield Part(label, new=("route", name))
+                yield TouchedPart(label, new=("route", name))
             yield from parts
             for key in sorted(keys & {"bad", "unmatched", *(["missing"] if new.cases else [])}):
-                yield Part(f"{label}, {key}", new=("route", name, key), within=label)
+                yield TouchedPart(f"{label}, {key}", new=("route", name, key), within=label)
             settings = (keys - _COMPARED) | self._using_changed(new, ("sources", "keys", "order_by"))
             yield from _setting(label, (_KEYS.get(key, key) for key in settings))
         for name in sorted(before.routes.keys() - after.routes.keys()):
-            yield Part(f"route {after.names.shown('route', name)}", "it is removed")
+            yield TouchedPart(f"route {after.names.shown('route', name)}", "it is removed")
 
-    def _of_route(self, label: str, old: RouteSpec, new: RouteSpec) -> Iterator[Part]:
+    def _of_route(self, label: str, old: RouteSpec, new: RouteSpec) -> Iterator[TouchedPart]:
         yield from self._of_steps(label, new.name, _steps_of(old), _steps_of(new))
         cases = [("case", case.name) for side in self._touched(old.cases, new.cases) for case in side]
         recipients = [("to", to.name) for side in self._touched(old.recipients, new.recipients) for to in side]
         for word, name in (*cases, *recipients):
             mark = ("route", new.name, word, name)
             shown = self._after.names.shown("target", name) if word == "to" else name
-            yield Part(f"{label}, {word} {shown}", new=mark, old=mark, within=label)
+            yield TouchedPart(f"{label}, {word} {shown}", new=mark, old=mark, within=label)
 
-    def _of_targets(self) -> Iterator[Part]:
+    def _of_targets(self) -> Iterator[TouchedPart]:
         used = {place for route in self._after.routes.values() for place in used_places(self._after, route)}
         for name, new in self._after.targets.items():
             written = self._after.names.shown("target", name)
@@ -161,27 +161,29 @@ class TouchedParts:
                 parts or keys & {*_COMPARED, *_ORDER, "template"} or self._uses_changed((new.options, new.order_by))
             )
             if is_planned and ("target", written) in used:
-                yield from (Part(label, new=("target", name)), *parts)
+                yield from (TouchedPart(label, new=("target", name)), *parts)
             others = self._using_changed(new, ("batch", "ask_first"))
             others |= self._using_changed(new.options, _expression_options(new))
             yield from _setting(label, (keys - _COMPARED - _ORDER - {"template"}) | others)
 
-    def _of_steps(self, owner: str, route: str, old: Sequence[StepSpec], new: Sequence[StepSpec]) -> Iterator[Part]:
+    def _of_steps(
+        self, owner: str, route: str, old: Sequence[StepSpec], new: Sequence[StepSpec]
+    ) -> Iterator[TouchedPart]:
         fresh, gone = self._touched(old, new)
         for step in fresh:
             name = _name_of_step(owner, step)
             yield (
-                Part(name, _STATEFUL, within=owner)
+                TouchedPart(name, _STATEFUL, within=owner)
                 if step.component.stateful
-                else Part(name, new=step.place, within=owner)
+                else TouchedPart(name, new=step.place, within=owner)
             )
             for callee in step.callees:
                 shown = self._after.names.shown("target", callee)
-                yield Part(f"{name}, the request to {shown}", new=("route", route, "to", callee), within=name)
+                yield TouchedPart(f"{name}, the request to {shown}", new=("route", route, "to", callee), within=name)
         for step in gone:
-            yield Part(_name_of_step(owner, step), old=step.place, within=owner)
+            yield TouchedPart(_name_of_step(owner, step), old=step.place, within=owner)
         if old and _times(old) != _times(new):
-            yield Part(f"{owner}, the times of its requests", _SETTING)
+            yield TouchedPart(f"{owner}, the times of its requests", _SETTING)
 
     def _touched(self, old: Sequence[T], new: Sequence[T]) -> tuple[list[T], list[T]]:
         """Compares two lists of steps, cases or recipients.
@@ -272,25 +274,25 @@ def _target_keys(old: TargetSpec, new: TargetSpec) -> set[str]:
     return keys
 
 
-def _of_settings(before: Config, after: Config) -> Iterator[Part]:
+def _of_settings(before: Config, after: Config) -> Iterator[TouchedPart]:
     yield from _setting("bus", set(_differing(before.bus, after.bus)) - _BUS_IN_PLANS - {*NO_RESTART})
     for section, word in _SETTING_SECTIONS.items():
         old = getattr(before, section)
         new = getattr(after, section)
         for name in (name for name in new if name in old and _content(old[name]) != _content(new[name])):
-            yield Part(f"{word} {name}", _SETTING)
+            yield TouchedPart(f"{word} {name}", _SETTING)
 
 
-def _setting(owner: str, keys: Iterable[str]) -> Iterator[Part]:
+def _setting(owner: str, keys: Iterable[str]) -> Iterator[TouchedPart]:
     if names := sorted(set(keys)):
-        yield Part(f"{owner} ({', '.join(names)})", _SETTING)
+        yield TouchedPart(f"{owner} ({', '.join(names)})", _SETTING)
 
 
-def _of_files(config: Config, names: Mapping[str, str]) -> Iterator[Part]:
+def _of_files(config: Config, names: Mapping[str, str]) -> Iterator[TouchedPart]:
     steps = [*(_steps_of(route) for route in config.routes.values()), *(item.do for item in config.targets.values())]
     for file, name in names.items():
         if not _names(steps, _pattern([re.escape(name)])):
-            yield Part(f"file {file}", _UNNAMED)
+            yield TouchedPart(f"file {file}", _UNNAMED)
 
 
 def _is_table(file: str) -> bool:

@@ -24,7 +24,7 @@ from esb.engine.delivery.target_limits import TargetLimits
 from esb.engine.ingress.forwarding import Forwarding
 from esb.engine.ingress.other_stores import NoOtherStores, OtherStores
 from esb.engine.ingress.source_runner import SourceState
-from esb.engine.peers import Notice, Peers
+from esb.engine.peers import GroupNotice, Peers
 from esb.engine.register.matching import Register
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.staged.aggregation_state import Arrival
@@ -52,7 +52,7 @@ class Workers(Protocol):
         """Returns the numbers of the stores that are left from a run without workers, or with more workers."""
 
 
-class Node(Protocol):
+class ClusterNode(Protocol):
     """The transport of deliveries from the outbox to the lanes: direct, or through a broker if `is_clustered`."""
 
     is_clustered: bool
@@ -121,7 +121,7 @@ class Cluster(Struct, frozen=True, kw_only=True):
     """The parts of a bus that have another implementation when it runs as several workers or nodes."""
 
     workers: Workers
-    node: Node
+    node: ClusterNode
     membership: Peers
     placement: Placement
     limits: TargetLimits
@@ -149,6 +149,6 @@ class ClusterContext(Struct, frozen=True, kw_only=True):
     pending_replies: PendingReplies
     replies: Mapping[str, ReplySpec]
     enqueue: Callable[[Sequence[StoredDelivery]], None]
-    on_notice: Callable[[Notice], None]
+    on_notice: Callable[[GroupNotice], None]
     staged: asyncio.Event
     """Set when messages that waited for another node may continue."""

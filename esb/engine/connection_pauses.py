@@ -16,7 +16,7 @@ from esb.engine.delivery.connection_switch import ConnectionPause
 from esb.engine.delivery.flow_control import BY_TIME
 from esb.engine.delivery.lane import Lane
 from esb.engine.ingress.source_runner import SourceState
-from esb.engine.peers import CONNECTION_PREFIX, Notice
+from esb.engine.peers import CONNECTION_PREFIX, GroupNotice
 from esb.engine.store.pause_table import past_pauses
 from esb.engine.store.store import Store
 
@@ -75,7 +75,7 @@ class ConnectionPauses:
         kept = {name: lane for name, lane in self._lanes.items() if name in config.targets}
         self._switch_uses({**kept, **new_lanes})
 
-    def apply_notice(self, notice: Notice) -> None:
+    def apply_notice(self, notice: GroupNotice) -> None:
         """Applies and saves a pause or a resume of a connection that another worker or node has announced.
 
         It also does so for a connection that this process gets only with a later configuration.

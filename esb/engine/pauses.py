@@ -16,7 +16,7 @@ from esb.engine.connection_pauses import ConnectionPauses
 from esb.engine.delivery.flow_control import BY_TIME, Pause
 from esb.engine.delivery.lane import Lane
 from esb.engine.ingress.source_runner import SourceState
-from esb.engine.peers import Notice, PauseStore
+from esb.engine.peers import GroupNotice, PauseStore
 from esb.engine.register.saved_positions import LEFT_BEHIND
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store import restored_copy
@@ -75,7 +75,7 @@ class Pauses:
         self.clock_problem = ""
         self.connections = ConnectionPauses(config, store, services.clock, lanes, sources)
         self.store: PauseStore = store.pauses
-        self.find_notice: Callable[[str, str], Notice | None] = lambda scope, name: None
+        self.find_notice: Callable[[str, str], GroupNotice | None] = lambda scope, name: None
         self.is_resumed_in_group: Callable[[str, str], bool] = lambda scope, name: False
         self.accept_moves: Callable[[str, str], None] = lambda scope, name: None
 
@@ -135,7 +135,7 @@ class Pauses:
             self._restored.add((stored.scope, stored.name))
             self._services.health("restore", "degraded", f"{stored.reason}. {_UNTIL_RESUMED}")
 
-    def _pause_lane(self, lane: Lane, stored: StoredPause | Notice, since: float | None = BEFORE_ALL) -> None:
+    def _pause_lane(self, lane: Lane, stored: StoredPause | GroupNotice, since: float | None = BEFORE_ALL) -> None:
         """Pauses a lane. The time of a pause before a restart is not known, so that no delivery that waited may expire
         by its age."""
         policy = self._config.retry[lane.spec.retry]
@@ -295,7 +295,7 @@ class Pauses:
             self._suspend_expiry()
         return write
 
-    def apply_notice(self, notice: Notice) -> None:
+    def apply_notice(self, notice: GroupNotice) -> None:
         """Applies a pause or its end from another member, without sending it on. Pauses of a restore stay. Pauses of
         the configuration stay unless they were ended after this start. A probe does not end a pause by an operator."""
         if notice.scope == "connection":
@@ -347,7 +347,7 @@ class Pauses:
             return self._lanes[name].flow.pause is not None
         return any(state.paused for state in self._sources if state.route.name == name)
 
-    def _pause_by_notice(self, notice: Notice) -> None:
+    def _pause_by_notice(self, notice: GroupNotice) -> None:
         """Saves and applies a pause that another worker or node has announced."""
         self._store.pauses.set_pause(
             notice.scope, notice.name, reason=notice.reason, until=notice.until, by=notice.by, cause=notice.cause

@@ -25,7 +25,7 @@ CONNECTION_PREFIX = "connection."
 """Begins the name in a notice about a connection. An older node would take the bare name for that of a route."""
 
 
-class Notice(Struct, frozen=True, array_like=True):
+class GroupNotice(Struct, frozen=True, array_like=True):
     """An action at one node that applies to the whole group: a "target" or a "route" is paused (`on`) or resumed, a
     "node" is removed from the group. The newer of two notices on the same object applies; the bus itself (`automatic`)
     never reverses an operator's action. Times are seconds since the epoch."""
@@ -94,7 +94,7 @@ class Peers(PauseStore, Protocol):
     handle_request: RequestHandler
     message_handlers: dict[str, Callable[[bytes], Awaitable[None]]]
     """Receive the broadcasts of one kind each."""
-    notice_handlers: dict[str, Callable[[Notice], None]]
+    notice_handlers: dict[str, Callable[[GroupNotice], None]]
     """Receive the notices of one scope each."""
 
     @property
@@ -104,7 +104,7 @@ class Peers(PauseStore, Protocol):
     def name_of(self, node: str) -> str:
         """The display name of the member with this id."""
 
-    def active_notice(self, scope: str, name: str) -> Notice | None:
+    def active_notice(self, scope: str, name: str) -> GroupNotice | None:
         """The notice that is in force for an object, or None."""
 
     def is_resumed(self, scope: str, name: str) -> bool:

@@ -15,7 +15,7 @@ from esb.config.model import Config
 from esb.config.specs.targets import TargetSpec
 from esb.engine.cluster import Cluster, ClusterContext, Workers
 from esb.engine.delivery.grouping import Grouping
-from esb.engine.delivery.lane import Lane, Question
+from esb.engine.delivery.lane import ArrivalCheck, Lane
 from esb.engine.delivery.lane_context import KeepAnswer, LaneContext
 from esb.engine.delivery.sender import SendWrapper
 from esb.engine.ingress.acceptor import Acceptor
@@ -86,7 +86,7 @@ class Slots(Struct, kw_only=True):
     """Each stands around the attempts of a lane, which is then not pipelined."""
     wrap_sender: Callable[[TargetSpec, BusServices], SendWrapper] = SendWrapper
     """Makes the object that completes the deliveries of a lane just before they are sent."""
-    ask_first: Callable[[Lane, Mapping[str, Lane], BusServices, LaneContext], Question] | None = None
+    ask_first: Callable[[Lane, Mapping[str, Lane], BusServices, LaneContext], ArrivalCheck] | None = None
     """Makes the question of a lane whose target has `ask_first`. It gets all lanes of the bus too."""
     keep_answer: KeepAnswer = lambda row, state, receipt, reason: None
     """Chooses the answers of targets that go with their outcome, also to the node that has the message."""

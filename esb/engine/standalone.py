@@ -15,7 +15,7 @@ from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.delivery.target_limits import LocalLimits
 from esb.engine.ingress.forwarding import NoForwarding
 from esb.engine.ingress.source_runner import SourceState
-from esb.engine.peers import NodeReplies, Notice, RequestHandler, read_node_name, refuse_request
+from esb.engine.peers import GroupNotice, NodeReplies, RequestHandler, read_node_name, refuse_request
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.slots import Setup
 from esb.engine.store.outbox import handed_over
@@ -132,7 +132,7 @@ class NoPeers:
         self.local_name = read_node_name()
         self.handle_request: RequestHandler = refuse_request
         self.message_handlers: dict[str, Callable[[bytes], Awaitable[None]]] = {}
-        self.notice_handlers: dict[str, Callable[[Notice], None]] = {}
+        self.notice_handlers: dict[str, Callable[[GroupNotice], None]] = {}
         self.set_pause = store.pauses.set_pause
         self.clear_pause = store.pauses.clear_pause
         self._store = store
@@ -143,7 +143,7 @@ class NoPeers:
     def is_resumed(self, scope: str, name: str) -> bool:
         return False
 
-    def active_notice(self, scope: str, name: str) -> Notice | None:
+    def active_notice(self, scope: str, name: str) -> GroupNotice | None:
         return None
 
     async def load(self, *, only_workers: bool = False) -> None:

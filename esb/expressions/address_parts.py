@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.errors import ExpressionError
-from esb.expressions.program import Program, TemplateProgram
+from esb.expressions.program import ExpressionProgram, TemplateProgram
 from esb.message.config_format import ConfigFormat
 
 ADDRESS_OPTIONS: Final = {"queue": True, "topic": True, "routing_key": False, "subtopic": False}
@@ -26,7 +26,7 @@ class AddressPart(Struct, frozen=True):
     `is_certain`, format 1 lets the part be empty.
     """
 
-    programs: tuple[Program, ...]
+    programs: tuple[ExpressionProgram, ...]
     place: str
     is_certain: bool
     template: str
@@ -54,7 +54,7 @@ def address_parts(option: str, template: TemplateProgram, quote: str | None) -> 
     for run, before, after in zip(runs, ["", *texts], [*texts[1:], ""], strict=False):
         if is_url and ("?" in before or "#" in before):
             return
-        programs = tuple(segment for segment in run if isinstance(segment, Program))
+        programs = tuple(segment for segment in run if isinstance(segment, ExpressionProgram))
         if programs and not before[-1:].isalnum() and not after[:1].isalnum():
             is_certain = before.endswith("/") if is_url else ADDRESS_OPTIONS[option]
             yield AddressPart(programs, "the host or path of a URL" if is_url else option, is_certain, template.text)

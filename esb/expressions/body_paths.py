@@ -6,14 +6,14 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from esb.expressions.body_reads import Keys
-from esb.expressions.program import Program
+from esb.expressions.program import ExpressionProgram
 from esb.expressions.syntax.syntax_tree import Call, Constant, Index, Macro, Name, Select, children
 
 PRESENCE: Final = ""
 """The last name of a path of which `has` only asks whether it exists."""
 
 
-def body_paths(program: Program, format: str, codec_module: str) -> frozenset[Keys]:
+def body_paths(program: ExpressionProgram, format: str, codec_module: str) -> frozenset[Keys]:
     """Returns the paths of constant field names by which an expression reads the body.
 
     `body.a.b[0].c` has the path a, b, and `FORMAT(body, "literal")` its literal. The empty path is the whole

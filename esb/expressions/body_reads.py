@@ -31,7 +31,7 @@ ANY_KEY: Final = "\0"
 """Stands for every name in a path."""
 
 
-class Origin(NamedTuple):
+class BodyOrigin(NamedTuple):
     """The field of the body that a value comes from. The value is the field at `path`, or holds that field under the
     keys `within`.
     """
@@ -40,11 +40,11 @@ class Origin(NamedTuple):
     within: Keys = ()
 
 
-Value = frozenset[Origin]
+Value = frozenset[BodyOrigin]
 """The fields that a value may be. A computed value has none."""
 Variables = Mapping[str, Value]
 COMPUTED: Final[Value] = frozenset()
-BODY: Final[Variables] = {"body": frozenset({Origin(())})}
+BODY: Final[Variables] = {"body": frozenset({BodyOrigin(())})}
 
 _MAX_ORIGINS: Final = 32
 """A value that may be more fields is not followed: each computed index doubles their number."""
@@ -110,8 +110,8 @@ class ReadCollector:
         """Records that the field `name` of `owner` is read, and returns the origins of that field."""
         paths = [(*origin.path, name) for origin in owner if not origin.within]
         self._add("name", paths)
-        held = (Origin(path, within[1:]) for path, within in owner if within[:1] in ((name,), (ANY_KEY,)))
-        return frozenset((*map(Origin, paths), *held))
+        held = (BodyOrigin(path, within[1:]) for path, within in owner if within[:1] in ((name,), (ANY_KEY,)))
+        return frozenset((*map(BodyOrigin, paths), *held))
 
     def follow(self, node: Any, variables: Variables) -> Value:
         """Returns the fields that the value of an expression may be. The caller decides how they are used."""
@@ -267,8 +267,8 @@ class ReadCollector:
 
 def held_under(key: str, value: Value) -> Value:
     """Returns the origins of a map that holds `value` under `key`."""
-    return frozenset(Origin(path, (key, *within)) for path, within in value)
+    return frozenset(BodyOrigin(path, (key, *within)) for path, within in value)
 
 
 def _any_field(owner: Value) -> Value:
-    return frozenset(Origin(path, within[1:]) if within else Origin((*path, ANY_KEY)) for path, within in owner)
+    return frozenset(BodyOrigin(path, within[1:]) if within else BodyOrigin((*path, ANY_KEY)) for path, within in owner)

@@ -15,7 +15,7 @@ from esb.expressions.evaluation_trace import LeafResult, leaves_of
 from esb.expressions.generation.value_codegen import needs_value, rule_of
 from esb.expressions.missing_fields import check_missing, refuse_misspelt
 from esb.expressions.no_value import require_compared
-from esb.expressions.program import Program
+from esb.expressions.program import ExpressionProgram
 from esb.expressions.spellings import with_mark_of_scope, zone_of_scope
 from esb.expressions.syntax.syntax_tree import Call, Constant, ListLiteral, Logic, is_new, is_same_expression, path_of
 from esb.expressions.tree_access import refuse_repeated
@@ -32,7 +32,7 @@ _MAX_CACHED_CHOICES: Final = 1000
 """Choices of one list that are cached."""
 
 
-class Choice(Struct, frozen=True, eq=False):
+class CaseResult(Struct, frozen=True, eq=False):
     """The result of a case list: the true cases, and the cases that were false because a field was missing.
 
     `leaves` has a bit for each leaf that was true, for `Cases.decided`. A `usual` choice is the same object each time.
@@ -56,7 +56,9 @@ class LiteralLookup:
     expression, and `cases_by_literal` has the cases that are true for each literal.
     """
 
-    def __init__(self, cases: Sequence[int], program: Program, cases_by_literal: Mapping[Any, tuple[int, ...]]) -> None:
+    def __init__(
+        self, cases: Sequence[int], program: ExpressionProgram, cases_by_literal: Mapping[Any, tuple[int, ...]]
+    ) -> None:
         self.cases = cases
         self.program = program
         self.cases_by_literal = cases_by_literal
@@ -106,7 +108,7 @@ class SingleCase(Struct, frozen=True):
     """A case that is evaluated by itself. `first_bit` is the number of its first leaf bit, if it has several leaves."""
 
     cases: tuple[int, ...]
-    program: Program | None
+    program: ExpressionProgram | None
     first_bit: int | None = None
 
     def is_true(self, value: Any) -> bool:
@@ -123,13 +125,13 @@ class Cases:
     """A compiled case list. Pure. A thousand comparisons with literals cost as much as ten. A list that
     `is_strict` chooses nothing once a case has compared a field without a value."""
 
-    def __init__(self, programs: Sequence[Program | None], *, is_strict: bool = False) -> None:
+    def __init__(self, programs: Sequence[ExpressionProgram | None], *, is_strict: bool = False) -> None:
         self.programs = tuple(programs)
         self.is_strict = is_strict
         self._may_be_empty = frozenset(_compared_with_empty(self.programs) if is_strict else ())
         self._first_bits = _first_leaf_bits(self.programs)
         self._plan = tuple(_plan_steps(self.programs, self._first_bits, is_strict=is_strict))
-        self._choices: dict[tuple[tuple[int, ...], int], Choice] = {}
+        self._choices: dict[tuple[tuple[int, ...], int], CaseResult] = {}
 
     def prepare(self) -> None:
         """Generates the functions that `choose` and `matching` need."""
@@ -137,17 +139,17 @@ class Cases:
             if step.program is not None:
                 step.program.prepare()
 
-    def choose(self, scope: Mapping[str, Any]) -> Choice:
+    def choose(self, scope: Mapping[str, Any]) -> CaseResult:
         """Finds the first true case. A missing field makes a case false. Any other failure raises ExpressionError,
         whose attribute `case` is the index."""
         return self._choose(scope, every=False)
 
-    def matching(self, scope: Mapping[str, Any]) -> Choice:
+    def matching(self, scope: Mapping[str, Any]) -> CaseResult:
         """Finds every true case, in order. An `otherwise` is true only if no case before it is. Raises as `choose`
         does."""
         return self._choose(scope, every=True)
 
-    def _choose(self, scope: Mapping[str, Any], *, every: bool) -> Choice:
+    def _choose(self, scope: Mapping[str, Any], *, every: bool) -> CaseResult:
         true: tuple[int, ...] = ()
         missing: list[tuple[int, MissingField]] = []
         leaves = 0
@@ -170,7 +172,7 @@ class Cases:
             except MissingField as error:
                 missing += [(index, error) for index in step.cases]
                 if self._stops_at(step, error, scope):
-                    return Choice((), tuple(missing), leaves, lacks=error.place or "a field")
+                    return CaseResult((), tuple(missing), leaves, lacks=error.place or "a field")
                 continue
             except ExpressionError as error:
                 error.case = step.cases[0]
@@ -180,7 +182,7 @@ class Cases:
                 if not every:
                     break
         if missing:
-            return Choice(true, tuple(missing), leaves)
+            return CaseResult(true, tuple(missing), leaves)
         return self._choices.get((true, leaves)) or self._new_choice(true, leaves)
 
     def _stops_at(self, step: LiteralLookup | SingleCase, missing: MissingField, scope: Mapping[str, Any]) -> bool:
@@ -194,9 +196,9 @@ class Cases:
             check_missing(missing, scope, step.program.tree)
         return self.is_strict and missing.code == MissingField.code and missing.place not in self._may_be_empty
 
-    def _new_choice(self, cases: tuple[int, ...], leaves: int) -> Choice:
-        """Builds a `Choice`, and caches it if fewer than `_MAX_CACHED_CHOICES` are cached."""
-        choice = Choice(cases, (), leaves, len(self._choices) < _MAX_CACHED_CHOICES)
+    def _new_choice(self, cases: tuple[int, ...], leaves: int) -> CaseResult:
+        """Builds a `CaseResult`, and caches it if fewer than `_MAX_CACHED_CHOICES` are cached."""
+        choice = CaseResult(cases, (), leaves, len(self._choices) < _MAX_CACHED_CHOICES)
         if choice.usual:
             self._choices[cases, leaves] = choice
         return choice
@@ -212,7 +214,7 @@ class Cases:
         return (LeafResult(program.text, held),) if bit is None else program.deciding_leaves(leaves >> bit)
 
 
-def _compared_with_empty(programs: Sequence[Program | None]) -> Iterator[str]:
+def _compared_with_empty(programs: Sequence[ExpressionProgram | None]) -> Iterator[str]:
     """The fields that have a case of their own for no value, such as the row of a table with an empty key."""
     for program in filter(None, programs):
         found = _literal_comparison(program.tree) if is_new(program.tree) else None
@@ -220,7 +222,7 @@ def _compared_with_empty(programs: Sequence[Program | None]) -> Iterator[str]:
             yield from (program.text[found[0].start : found[0].end], *program.fields)
 
 
-def _first_leaf_bits(programs: Sequence[Program | None]) -> tuple[int | None, ...]:
+def _first_leaf_bits(programs: Sequence[ExpressionProgram | None]) -> tuple[int | None, ...]:
     """The number of the first leaf bit of each case. None for a case with one leaf, whose result is the
     leaf's result."""
     first_bits: list[int | None] = []
@@ -235,7 +237,7 @@ def _first_leaf_bits(programs: Sequence[Program | None]) -> tuple[int | None, ..
 
 
 def _plan_steps(
-    programs: Sequence[Program | None], bits: Sequence[int | None], *, is_strict: bool
+    programs: Sequence[ExpressionProgram | None], bits: Sequence[int | None], *, is_strict: bool
 ) -> list[SingleCase | LiteralLookup]:
     """Groups the cases into single cases and literal lookups, in order."""
     compared = [None if program is None else literal_comparison(program.tree) for program in programs]
@@ -261,7 +263,7 @@ def _plan_steps(
     return plan
 
 
-def _literal_lookup(programs: Sequence[Program | None], compared: Sequence[Any], start: int) -> LiteralLookup:
+def _literal_lookup(programs: Sequence[ExpressionProgram | None], compared: Sequence[Any], start: int) -> LiteralLookup:
     pairs = ((value, index) for index, (_, values) in enumerate(compared, start) for value in dict.fromkeys(values))
     cases_by_literal = {value: tuple(cases) for value, cases in group_pairs(pairs).items()}
     program = programs[start]

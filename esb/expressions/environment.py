@@ -18,11 +18,11 @@ from esb.expressions.library.calendar_functions import CalendarFunctions, Holida
 from esb.expressions.library.date_functions import DateFunctions
 from esb.expressions.library.functions import STANDARD, Function, key_functions, plugin_functions
 from esb.expressions.library.time_functions import GETTERS
-from esb.expressions.program import Program, TemplateProgram
+from esb.expressions.program import ExpressionProgram, TemplateProgram
 from esb.expressions.secret_references import BRACED_REFERENCE
 from esb.expressions.syntax.lexer import syntax_error
 from esb.expressions.syntax.parser import parse, parse_placeholder
-from esb.expressions.syntax.syntax_tree import Call, Constant, ExpressionProblems, Finding, Node
+from esb.expressions.syntax.syntax_tree import Call, Constant, ExpressionFinding, ExpressionProblems, Node
 from esb.message.config_format import ConfigFormat
 from esb.message.masking import Mask
 from esb.message.part_names import NO_NAMES, Names
@@ -97,7 +97,7 @@ class ExpressionGroup(Protocol):
     """Expressions that one generated function evaluates together, such as a case list or a map."""
 
     @property
-    def programs(self) -> Sequence[Program | None]: ...
+    def programs(self) -> Sequence[ExpressionProgram | None]: ...
 
     def prepare(self) -> object: ...
 
@@ -140,13 +140,13 @@ class Environment:
         self._container = container
         self._mask = mask
         self._reports_findings = checked
-        self._programs: dict[str, Program] = {}
-        self._named_programs: dict[tuple[str, frozenset[tuple[str, str]]], Program] = {}
+        self._programs: dict[str, ExpressionProgram] = {}
+        self._named_programs: dict[tuple[str, frozenset[tuple[str, str]]], ExpressionProgram] = {}
         self._comparisons: dict[str, Call] = {}
         self._templates: dict[str, TemplateProgram] = {}
         self._groups: list[ExpressionGroup] = []
 
-    def compile(self, text: str, named: Mapping[str, str] = {}) -> Program:
+    def compile(self, text: str, named: Mapping[str, str] = {}) -> ExpressionProgram:
         """Compiles an expression. `named` has the types of further variables, such as the named values of a map. Raises
         ExpressionProblems with every finding."""
         if named and any(name in text for name in named):
@@ -155,21 +155,21 @@ class Environment:
         if program is None:
             _check_length(text)
             tree, warnings = self._build_tree(text)
-            program = self._programs[text] = Program(text, tree, self.functions, self.budget, mask=self._mask)
+            program = self._programs[text] = ExpressionProgram(text, tree, self.functions, self.budget, mask=self._mask)
             program.warnings = warnings
         return program
 
-    def _compile_with(self, text: str, named: Mapping[str, str]) -> Program:
+    def _compile_with(self, text: str, named: Mapping[str, str]) -> ExpressionProgram:
         key = (text, frozenset(named.items()))
         if key not in self._named_programs:
             _check_length(text)
             tree, findings = self._check_types(text, parse(text), named)
             _raise_errors(text, findings)
-            self._named_programs[key] = Program(text, tree, self.functions, self.budget, mask=self._mask)
+            self._named_programs[key] = ExpressionProgram(text, tree, self.functions, self.budget, mask=self._mask)
             self._named_programs[key].warnings = findings
         return self._named_programs[key]
 
-    def _build_tree(self, text: str) -> tuple[Any, tuple[Finding, ...]]:
+    def _build_tree(self, text: str) -> tuple[Any, tuple[ExpressionFinding, ...]]:
         """Returns the tree and its warnings. The rows of a routing table differ only in their last literal, so the rest
         is parsed once and shared."""
         row = _TABLE_ROW.fullmatch(text)
@@ -187,7 +187,9 @@ class Environment:
                     self._comparisons[row[1]] = tree
         return tree, findings
 
-    def _check_types(self, text: str, tree: Any, named: Mapping[str, str] = {}) -> tuple[Any, tuple[Finding, ...]]:
+    def _check_types(
+        self, text: str, tree: Any, named: Mapping[str, str] = {}
+    ) -> tuple[Any, tuple[ExpressionFinding, ...]]:
         checker = TypeChecker(text, self.functions, self.variables, _VARIABLE_TYPES, self._container, self.format)
         checker.review = self._times.review
         checker.add_named_values(named)
@@ -204,9 +206,9 @@ class Environment:
             template = self._templates[text] = TemplateProgram(text, self._compile_segments(text))
         return template
 
-    def _compile_segments(self, text: str) -> tuple[str | Program, ...]:
-        segments: list[str | Program] = []
-        findings: list[Finding] = []
+    def _compile_segments(self, text: str) -> tuple[str | ExpressionProgram, ...]:
+        segments: list[str | ExpressionProgram] = []
+        findings: list[ExpressionFinding] = []
         literal = ""
         place = 0
         while place < len(text):
@@ -231,13 +233,13 @@ class Environment:
         _raise_errors(text, findings)
         return (*segments, literal) if literal or not segments else tuple(segments)
 
-    def _compile_placeholder(self, text: str, start: int, end: int, tree: Any) -> Program:
+    def _compile_placeholder(self, text: str, start: int, end: int, tree: Any) -> ExpressionProgram:
         """Compiles one placeholder. Its run-time errors show its own text, with offsets in that."""
         inner = text[start:end]
         try:
             return self.compile(inner)
         except ExpressionProblems:
-            return Program(text, tree, self.functions, self.budget, start, mask=self._mask)
+            return ExpressionProgram(text, tree, self.functions, self.budget, start, mask=self._mask)
 
     def compile_cases(self, texts: Sequence[str | None], *, is_strict: bool = False) -> Cases:
         """Compiles a case list; None is `otherwise`. Raises ExpressionProblems for the first case with findings."""
@@ -274,7 +276,7 @@ class Environment:
                 program.prepare()
 
 
-def _raise_errors(text: str, findings: Sequence[Finding]) -> None:
+def _raise_errors(text: str, findings: Sequence[ExpressionFinding]) -> None:
     if errors := tuple(finding for finding in findings if finding.severity == "error"):
         raise ExpressionProblems(text, errors)
 

@@ -19,7 +19,7 @@ from esb.expressions.list_advice import ListAdvice
 from esb.expressions.no_value import NoValue
 from esb.expressions.operators import InexactMismatch, TypeMismatch, UnreadableValue
 from esb.expressions.repetitions import several_messages
-from esb.expressions.running_part import Line
+from esb.expressions.running_part import GeneratedLine
 from esb.expressions.syntax.syntax_tree import Call, Index, Macro, Name, Select, Selector, children
 from esb.expressions.tree_access import KeyAbsent, NotBool, is_bare_element
 from esb.expressions.values import NUMBERS, describe_value
@@ -110,7 +110,7 @@ class ErrorMapper:
     def __init__(
         self,
         text: str,
-        lines: Sequence[Line],
+        lines: Sequence[GeneratedLine],
         namespace: Mapping[str, Any],
         tree: Any,
         functions: Mapping[str, Function],
@@ -192,9 +192,9 @@ class ErrorMapper:
     def _error(self, message: str, offset: int, code: str = "M250", place: str = "") -> ExpressionError:
         return ExpressionError(message, code=code, text=self._text, offset=offset, place=place)
 
-    def _failed_line(self, trace: TracebackType | None) -> tuple[Line, FrameType | None]:
+    def _failed_line(self, trace: TracebackType | None) -> tuple[GeneratedLine, FrameType | None]:
         """Returns the innermost line of this expression in the traceback, and its frame."""
-        line = Line("")
+        line = GeneratedLine("")
         frame = None
         while trace is not None:
             if id(trace.tb_frame.f_globals) == self._namespace_id and self._lines[trace.tb_lineno - 1].node is not None:

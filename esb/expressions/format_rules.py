@@ -22,7 +22,7 @@ _SECOND_BUDGET: Final = 100_000
 """The steps for the rule of format 2. They are not taken from the budget of the expression."""
 
 
-class Rule(Struct, frozen=True, eq=False):
+class ConfigFormatRule(Struct, frozen=True, eq=False):
     """Picks the behaviour of configuration format 1 or 2 for one place of an expression, and records where they differ.
     `place` is the text of that place.
     """

@@ -11,7 +11,7 @@ from msgspec import Struct
 from esb.errors import MessageError, MissingField
 from esb.expressions.escaping import placeholder_text, require_value
 from esb.expressions.library.key_functions import defaults_in, has_default, note_empty_keys
-from esb.expressions.program import Program, TemplateProgram, root_of
+from esb.expressions.program import ExpressionProgram, TemplateProgram, root_of
 from esb.expressions.spellings import mark_of_scope
 from esb.expressions.syntax.syntax_tree import ListLiteral
 from esb.expressions.values import Optional
@@ -71,7 +71,7 @@ def former_text(key: object) -> str | None:
     return key.former if isinstance(key, RespelledKey) else None
 
 
-def value_or_null(program: Program, scope: Mapping[str, Any]) -> Any:
+def value_or_null(program: ExpressionProgram, scope: Mapping[str, Any]) -> Any:
     """The value of an expression, with null for an absent field, also in a list that is written out."""
     try:
         value = program.evaluate(scope)
@@ -142,7 +142,7 @@ class KeyTemplate:
         """For each placeholder, whether the payload tells its `1.1` from `1.10`. It does not for a header."""
         return [set(map(root_of, program.fields)) <= {"body", "parent"} for program in self._programs]
 
-    def _with_stored_name(self, program: Program, value: Any, scope: Mapping[str, Any]) -> Any:
+    def _with_stored_name(self, program: ExpressionProgram, value: Any, scope: Mapping[str, Any]) -> Any:
         """Replaces the name of a route or a source in a placeholder's value by its stored name. So a key with
         `{message.route}` stays the same when that route is renamed.
         """

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from esb.errors import ExpressionError
 from esb.expressions.generation.repetition_codegen import Names, item_origin, known_origins, spelling
-from esb.expressions.generation.value_codegen import Compiler, rule_of
+from esb.expressions.generation.value_codegen import ValueCompiler, rule_of
 from esb.expressions.library.date_functions import day_of_number
 from esb.expressions.selectors import is_plural
 from esb.expressions.syntax.syntax_tree import Index, Macro, Name, Select
@@ -95,7 +95,7 @@ def check_seconds(scope: Any, value: Any) -> None:
         note_guess("timestamp() takes digits that spell a date for seconds since 1970", remedy, is_notice=True)
 
 
-def compile_as_seconds(compiler: Compiler, node: Any, name: str) -> str:
+def compile_as_seconds(compiler: ValueCompiler, node: Any, name: str) -> str:
     """Adds `check_seconds` for the argument of a call of `timestamp()`. Returns the name."""
     if node.arguments[0].type not in ("timestamp", "day"):
         # most texts are RFC 3339
@@ -104,7 +104,7 @@ def compile_as_seconds(compiler: Compiler, node: Any, name: str) -> str:
     return name
 
 
-def compile_as_string(compiler: Compiler, node: Any, name: str) -> str:
+def compile_as_string(compiler: ValueCompiler, node: Any, name: str) -> str:
     """Adds `check_lost_letters` for the argument of `string()`, which asks for the digits of a number, but cannot bring
     back those that a shape has removed. Returns the name."""
     if is_field(node):
@@ -113,7 +113,7 @@ def compile_as_string(compiler: Compiler, node: Any, name: str) -> str:
     return name
 
 
-def compile_as_text(compiler: Compiler, node: Any, name: str, maker_of_ids: str = "") -> str:
+def compile_as_text(compiler: ValueCompiler, node: Any, name: str, maker_of_ids: str = "") -> str:
     """Adds `check_digits` for the value `name` of a part that is used as a text, or as texts. Returns the name."""
     if is_field(node):
         names = item_origin(node, known_origins(compiler))

@@ -21,7 +21,7 @@ from esb.expressions.number_texts import check_digits, is_field
 from esb.expressions.running_part import PARTS_NAME, LineParts
 from esb.expressions.selectors import MATCHES, all_matches, is_selection
 from esb.expressions.syntax.syntax_tree import (
-    Finding,
+    ExpressionFinding,
     Index,
     Macro,
     Name,
@@ -51,7 +51,7 @@ class TemplateProgram:
 
     __slots__ = ("constant", "segments", "text")
 
-    def __init__(self, text: str, segments: tuple[str | Program, ...]) -> None:
+    def __init__(self, text: str, segments: tuple[str | ExpressionProgram, ...]) -> None:
         self.text: Final = text
         self.segments: Final = segments
         literals = [segment for segment in segments if isinstance(segment, str)]
@@ -67,7 +67,7 @@ class TemplateProgram:
             return self.constant
         if len(self.segments) == 1 and quote is None:
             program = self.segments[0]
-            assert isinstance(program, Program)
+            assert isinstance(program, ExpressionProgram)
             return require_value(program.evaluate(scope), program.text, program.offset)
         texts = [
             segment if isinstance(segment, str) else segment.text_value(scope, self.quote_of(segment, quote), self.text)
@@ -75,7 +75,7 @@ class TemplateProgram:
         ]
         return join_filled(texts, quote)
 
-    def quote_of(self, placeholder: Program, quote: str | None) -> str | None:
+    def quote_of(self, placeholder: ExpressionProgram, quote: str | None) -> str | None:
         """The quoting of one placeholder in a template with `quote`. It is the same in all its places."""
         if quote != "url":
             return quote
@@ -175,7 +175,7 @@ def build_function(
     return errors, load_function(source, namespace)
 
 
-class Program:
+class ExpressionProgram:
     """A compiled expression. Pure: the same scope gives the same value. The scope and its trees are never copied."""
 
     __slots__ = (
@@ -214,7 +214,7 @@ class Program:
         self.tree: Final = tree
         self.type: Final[str] = tree.type
         self.offset = offset
-        self.warnings: tuple[Finding, ...] = ()
+        self.warnings: tuple[ExpressionFinding, ...] = ()
         self._functions = functions
         self._budget = budget
         self._mask = mask
@@ -224,9 +224,9 @@ class Program:
         self._is_condition = is_condition
         self._is_strict = False
         self._changing: frozenset[str] = frozenset()
-        self._for_items: Program | None = None
+        self._for_items: ExpressionProgram | None = None
         self._run: EvaluateFunction | None = None
-        self._parts: dict[int, Program] = {}
+        self._parts: dict[int, ExpressionProgram] = {}
 
     @property
     def functions(self) -> Mapping[str, Function]:
@@ -305,20 +305,20 @@ class Program:
         except ExpressionError as error:
             raise self._hidden(error, scope) from None
 
-    def subprogram(self, node: Any) -> Program:
+    def subprogram(self, node: Any) -> ExpressionProgram:
         """A part of this expression as its own program."""
         found = self._parts.get(id(node))
         if found is None:
-            found = Program(self.text, node, self._functions, self._budget, node.start, mask=self._mask)
+            found = ExpressionProgram(self.text, node, self._functions, self._budget, node.start, mask=self._mask)
             self._parts[id(node)] = found
         return found
 
-    def as_condition(self, first_bit: int | None = None, *, is_strict: bool = False) -> Program:
+    def as_condition(self, first_bit: int | None = None, *, is_strict: bool = False) -> ExpressionProgram:
         """The same expression for a caller that must know when it is false only for lack of a value: it raises
         MissingField then. With `first_bit` it evaluates to a pair: its value, and a bit for each leaf that was true,
         numbered from there. `deciding_leaves` reads the bits. With `is_strict` tests such as `!=` raise too."""
         given = (self.text, self.tree, self._functions, self._budget, self.offset)
-        program = Program(*given, first_bit=first_bit, is_condition=True, mask=self._mask)
+        program = ExpressionProgram(*given, first_bit=first_bit, is_condition=True, mask=self._mask)
         program._is_strict = is_strict
         return program
 
@@ -336,20 +336,22 @@ class Program:
             check_missing(error, scope, self.tree)
             return False
 
-    def for_items(self) -> Program:
+    def for_items(self) -> ExpressionProgram:
         """The same expression for the scopes of many items. Parts that do not use the item are computed once."""
         if self._for_items is None:
-            self._for_items = Program(self.text, self.tree, self._functions, self._budget, self.offset, mask=self._mask)
+            self._for_items = ExpressionProgram(
+                self.text, self.tree, self._functions, self._budget, self.offset, mask=self._mask
+            )
             self._for_items._changing = ITEM_VARIABLES
         return self._for_items
 
-    def with_all_matches(self, choice: PathChoice | None = None) -> Program:
+    def with_all_matches(self, choice: PathChoice | None = None) -> ExpressionProgram:
         """Returns a program that gives the list of all matches, if this one is a path with selectors; else this
         program.
         """
         if not is_selection(self.tree):
             return self
-        return Program(
+        return ExpressionProgram(
             self.text, all_matches(self.tree, choice), self._functions, self._budget, self.offset, mask=self._mask
         )
 

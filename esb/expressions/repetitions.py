@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.errors import ExpressionError, with_hint
-from esb.expressions.format_rules import Rule
+from esb.expressions.format_rules import ConfigFormatRule
 from esb.expressions.missing_fields import check_missing
 from esb.expressions.values import Optional
 from esb.message.guesses import is_noting_guesses, note_guess
@@ -50,7 +50,7 @@ class ListUse(Struct, frozen=True, kw_only=True):
     only_copies: bool = False
     as_index: bool = False
     function: str = ""
-    rule: Rule | None = None
+    rule: ConfigFormatRule | None = None
     in_format_1: Callable[[Any, Any], Any] | None = None
 
 
@@ -137,7 +137,7 @@ def _asks_for_keys(value: Any, use: ListUse) -> bool:
     return has_children and (use.kind == "in" or (use.as_text and (use.kind == "pairs" or not use.fields)))
 
 
-def _without_items(scope: Any, value: Any, use: ListUse, rule: Rule) -> Any:
+def _without_items(scope: Any, value: Any, use: ListUse, rule: ConfigFormatRule) -> Any:
     """Returns the empty list for a field without a value, or "" for the size of a text. In format 1 an empty element is
     one item.
     """

@@ -16,7 +16,7 @@ PARTS_NAME: Final = "parts of the lines"
 """The key of `LineParts` among the globals of generated code. No variable of a module can have this name."""
 
 
-class Line(Struct, frozen=True):
+class GeneratedLine(Struct, frozen=True):
     """A line of generated Python. `node` is the part of the expression that may fail there, and `base` the first name
     in its chain of fields.
     """
@@ -36,7 +36,7 @@ class LineParts:
 
     __slots__ = ("_by_instruction", "_lines")
 
-    def __init__(self, lines: Sequence[Line]) -> None:
+    def __init__(self, lines: Sequence[GeneratedLine]) -> None:
         self._lines = lines
         self._by_instruction: dict[tuple[str, int], Any] = {}
         """Python searches the whole function for a line number, and each row of a file may ask."""

@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.manual.sections import INDEX, Section, split_sections, strip_markup
+from esb.manual.sections import INDEX, ManualSection, split_sections, strip_markup
 from esb.manual.stems import join_stems
 
 GLOSSARY: Final = "concepts/glossary.md"
@@ -38,7 +38,7 @@ _REMARK: Final = re.compile(r"\([^)]*\)|` (?:as|of) a [\w ]+")
 _GLOSSARY_ROW: Final = re.compile(r"^\| (?!our word|---)([^|]+)\|([^|]*)\|", re.MULTILINE)
 
 
-class Entry(Struct, frozen=True, dict=True):
+class IndexedSection(Struct, frozen=True, dict=True):
     """A section of the manual in the search index, with the word stems of its title, heading, keywords and text."""
 
     path: str
@@ -66,7 +66,7 @@ class Entry(Struct, frozen=True, dict=True):
 class Index(Struct, frozen=True):
     """The search index of the manual: all its sections, and the synonyms from the glossary."""
 
-    entries: list[Entry]
+    entries: list[IndexedSection]
     synonyms: Mapping[str, list[str]]
     """The stems of a usual word or phrase, and those of the manual's words for it."""
 
@@ -84,7 +84,7 @@ def build_index(manual: Path) -> Index:
         for label, target, rest in _LISTED_PAGE.findall(pages[path])
     }
     keywords = tomllib.loads(KEYWORDS.read_text("utf-8"))
-    entries: list[Entry] = []
+    entries: list[IndexedSection] = []
     for path, text in pages.items():
         entries += _list_entries(path, text, summary=summaries.get(path, ""), keywords=keywords.get(path, {}))
     return Index(entries, read_synonyms(pages.get(GLOSSARY, "")))
@@ -105,14 +105,14 @@ def _list_phrases(cell: str) -> list[str]:
     return [stems for phrase in cell.lower().split(",") if (stems := join_stems(phrase).strip())]
 
 
-def _list_entries(path: str, markdown: str, summary: str, keywords: Mapping[str, str]) -> Iterator[Entry]:
+def _list_entries(path: str, markdown: str, summary: str, keywords: Mapping[str, str]) -> Iterator[IndexedSection]:
     sections = split_sections(markdown)
     page = sections[0].title
     title_stems = join_stems(page)
     summary_stems = join_stems(summary)
     for section in sections:
         names = _find_names(path, section) if path.startswith("reference/") else {}
-        yield Entry(
+        yield IndexedSection(
             path=path,
             anchor=section.anchor,
             title=f"{page} › {section.title}" if section.level > 1 else page,
@@ -128,7 +128,7 @@ def _list_entries(path: str, markdown: str, summary: str, keywords: Mapping[str,
         )
 
 
-def _find_names(path: str, section: Section) -> dict[str, int]:
+def _find_names(path: str, section: ManualSection) -> dict[str, int]:
     """Returns the keys, functions, commands and codes that a section of the reference defines, each with its rank."""
     cells = " ".join(_FIRST_CELL.findall(section.markdown))
     functions = _FUNCTION.findall(section.markdown.partition("\n|")[2] if path == FUNCTIONS else cells)

@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import Struct
 
 from esb.groups import first_of_each
-from esb.manual.index import IN_HEADING, Entry, Index
+from esb.manual.index import IN_HEADING, Index, IndexedSection
 from esb.manual.sections import plain_text
 from esb.manual.stems import join_stems
 
@@ -58,7 +58,7 @@ SENTENCE_END: Final = r"\n|(?<=[a-z)]\.) (?=[A-Z]|esb)"
 class Hit(Struct, frozen=True):
     """A result of a search: the best section of a page, and the line of it to show."""
 
-    entry: Entry
+    entry: IndexedSection
     line: str
 
 
@@ -73,7 +73,7 @@ def search_manual(index: Index, text: str, max_hits: int = RANKING.max_hits) -> 
     return [Hit(entry, _find_line(entry, name, choices)) for entry in pages[:max_hits]]
 
 
-def _find_name(entries: Sequence[Entry], text: str) -> str:
+def _find_name(entries: Sequence[IndexedSection], text: str) -> str:
     """Returns the key, function, command or code that a query names, or "" if there is none.
 
     That is the whole query if the reference defines it, or else the first defined name in it.
@@ -96,7 +96,9 @@ def _list_choices(index: Index, words: Sequence[str]) -> list[list[str]]:
     return choices
 
 
-def _score_entries(entries: Sequence[Entry], words: Sequence[str], choices: Sequence[Sequence[str]]) -> list[float]:
+def _score_entries(
+    entries: Sequence[IndexedSection], words: Sequence[str], choices: Sequence[Sequence[str]]
+) -> list[float]:
     sizes = Counter(entry.path for entry in entries)
     scores = [0.0] * len(entries)
     for choice in choices:
@@ -109,11 +111,11 @@ def _score_entries(entries: Sequence[Entry], words: Sequence[str], choices: Sequ
     return [_weigh(entry, typed) * score for entry, score in zip(entries, scores, strict=True)]
 
 
-def _weigh(entry: Entry, typed: str) -> float:
+def _weigh(entry: IndexedSection, typed: str) -> float:
     return entry.weight * RANKING.whole_heading if entry.heading_stems == typed else entry.weight
 
 
-def _score_word(entries: Sequence[Entry], sizes: Counter[str], choice: Sequence[str]) -> dict[int, float]:
+def _score_word(entries: Sequence[IndexedSection], sizes: Counter[str], choice: Sequence[str]) -> dict[int, float]:
     """Scores the sections for one typed word and its synonyms. Returns the best score by the index of the section.
 
     A synonym is never worth more than the typed word, and it is worth less if the manual itself uses the typed word
@@ -129,7 +131,7 @@ def _score_word(entries: Sequence[Entry], sizes: Counter[str], choice: Sequence[
     return best
 
 
-def _measure(entries: Sequence[Entry], sizes: Counter[str], phrase: str) -> tuple[float, dict[int, float]]:
+def _measure(entries: Sequence[IndexedSection], sizes: Counter[str], phrase: str) -> tuple[float, dict[int, float]]:
     """The rarity of a phrase, and its strength from 0 to 1 in each section of the pages that contain it. `sizes` counts
     the sections of each page."""
     strengths = {n: _strength(entry, phrase) for n, entry in enumerate(entries) if phrase in entry.all_stems}
@@ -144,7 +146,7 @@ def _measure(entries: Sequence[Entry], sizes: Counter[str], phrase: str) -> tupl
     }
 
 
-def _strength(entry: Entry, phrase: str) -> float:
+def _strength(entry: IndexedSection, phrase: str) -> float:
     """Rates from 0 to 1 how strongly a section is about a phrase."""
     count = (
         entry.text_stems.count(phrase) / (RANKING.shortest + len(entry.text_stems) / RANKING.usual_length)
@@ -160,7 +162,9 @@ def _rarity(sections: int, found: int) -> float:
     return math.pow(math.log(1 + sections / (1 + found)), RANKING.rarity)
 
 
-def _place_definition(entries: Sequence[Entry], ranked: Sequence[Entry], name: str) -> list[Entry]:
+def _place_definition(
+    entries: Sequence[IndexedSection], ranked: Sequence[IndexedSection], name: str
+) -> list[IndexedSection]:
     """Keeps the best section of each page, and moves the section that defines `name` to the front.
 
     If the best hit is a task with this name in its heading, that hit stays first.
@@ -171,7 +175,7 @@ def _place_definition(entries: Sequence[Entry], ranked: Sequence[Entry], name: s
     return first_of_each([*task, best, *ranked] if best else ranked, lambda entry: entry.path)
 
 
-def _find_line(entry: Entry, name: str, choices: Sequence[Sequence[str]]) -> str:
+def _find_line(entry: IndexedSection, name: str, choices: Sequence[Sequence[str]]) -> str:
     """Selects the line of a section that its hit shows.
 
     That is the row that defines the name, the first sentence below the name's heading, or the sentence with the most

@@ -21,7 +21,7 @@ _WRAP: Final = re.compile(r"(\n```.*?\n```)|\n(?<!\n\n) *(?![\n |]|- |\d+\. )", 
 """A line break within a paragraph. The group is a block of code, which keeps its lines."""
 
 
-class Section(Struct, frozen=True):
+class ManualSection(Struct, frozen=True):
     """A heading, and the Markdown up to the next one."""
 
     level: int
@@ -32,14 +32,16 @@ class Section(Struct, frozen=True):
     markdown: str
 
 
-def split_sections(markdown: str) -> list[Section]:
+def split_sections(markdown: str) -> list[ManualSection]:
     """The sections of a page. The first has its title."""
     text = "\n" + markdown
     seen = Counter[str]()
     headings = [found for found in _FENCE_OR_HEADING.finditer(text) if found[2]]
     ends = [*(found.start() for found in headings[1:]), len(text)]
     return [
-        Section(len(found[2]), found[3], strip_markup(found[3]), next_anchor(found[3], seen), text[found.end() : end])
+        ManualSection(
+            len(found[2]), found[3], strip_markup(found[3]), next_anchor(found[3], seen), text[found.end() : end]
+        )
         for found, end in zip(headings, ends, strict=True)
     ]
 
@@ -51,7 +53,7 @@ def next_anchor(heading: str, seen: Counter[str]) -> str:
     return anchor if seen[anchor] == 1 else f"{anchor}-{seen[anchor] - 1}"
 
 
-def resolve_anchor(sections: Sequence[Section], anchor: str) -> str:
+def resolve_anchor(sections: Sequence[ManualSection], anchor: str) -> str:
     """Returns the present anchor of a heading that an old anchor refers to, or else `anchor` itself.
 
     A renamed heading keeps its links through a line `<a id="ANCHOR">` above it.

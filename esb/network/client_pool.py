@@ -15,7 +15,7 @@ from typing import Final, Generic, Literal, TypeVar
 
 from esb.errors import DeliveryError, MaybeSent, Rejected, Throttled, Unauthorized, Unavailable, describe
 from esb.message.message import Delivery
-from esb.network.pool_shares import Claim, Slot, Use
+from esb.network.pool_shares import PoolClient, Slot, SlotRequest
 from esb.network.pooled_client import PooledClient
 from esb.network.server_pool import UNSHARED, PoolServer, ServerPools
 from esb.plugin.context import Context
@@ -94,7 +94,7 @@ class ClientPool(Generic[Client]):
         self.__reset = reset
         self.__ping = ping
         self.__max_age = max(MAX_AGE_S, idle_timeout)
-        self.__use = Use(
+        self.__use = PoolClient(
             context=context,
             is_alive=is_alive,
             size=math.inf if size is None else size,
@@ -196,7 +196,7 @@ class ClientPool(Generic[Client]):
                 await held.enter_async_context(lock)
             yield
 
-    async def __wait(self, claim: Claim, deliveries: Sequence[Delivery], timer: asyncio.Timeout | None) -> Slot:
+    async def __wait(self, claim: SlotRequest, deliveries: Sequence[Delivery], timer: asyncio.Timeout | None) -> Slot:
         """Waits until the claim gets a slot. In a shared pool the timeouts stand still meanwhile."""
         try:
             with ExitStack() as pauses:
@@ -212,7 +212,7 @@ class ClientPool(Generic[Client]):
             self.__pool.withdraw(claim)
             raise
 
-    async def __wait_until_expiry(self, claim: Claim, deliveries: Sequence[Delivery]) -> None:
+    async def __wait_until_expiry(self, claim: SlotRequest, deliveries: Sequence[Delivery]) -> None:
         """Waits for the claim until the first delivery expires, and then raises NotAttempted.
 
         A delivery must not be sent after its caller has left.
@@ -223,7 +223,7 @@ class ClientPool(Generic[Client]):
             if not claim.granted.done():
                 raise NotAttempted(f"all connections to {self.__server.title} were in use, so nothing was sent")
 
-    async def __log_in(self, slot: Slot, claim: Claim) -> Loan[Client] | None:
+    async def __log_in(self, slot: Slot, claim: SlotRequest) -> Loan[Client] | None:
         """Opens a new client in the slot, and returns its loan.
 
         Returns None, for another try, if the login has failed but an open client can do the work or has made room.

@@ -17,7 +17,7 @@ SLOW_S: Final = 5.0
 """A loan that lasts longer is slow."""
 
 
-class Use(Struct, eq=False, kw_only=True):
+class PoolClient(Struct, eq=False, kw_only=True):
     """A source, target or lookup that borrows from a pool, with its settings and its recent loans.
 
     `ClientPool` explains the settings. `is_slow` and `returned_at` describe its last loan. `claims_of_poll` counts the
@@ -42,16 +42,16 @@ class Use(Struct, eq=False, kw_only=True):
 class Slot(Struct, eq=False):
     """A place in a pool for one client, which is None before the login. `use` had it last, until `idle_since`."""
 
-    use: Use
+    use: PoolClient
     client: PooledClient | None = None
     idle_since: float = 0.0
     opened_at: float = field(default_factory=time.monotonic)
 
 
-class Claim(Struct, eq=False, kw_only=True):
+class SlotRequest(Struct, eq=False, kw_only=True):
     """A request for a slot. `since` is the start of the wait, and later of the loan."""
 
-    use: Use
+    use: PoolClient
     is_urgent: bool
     is_long: bool
     granted: asyncio.Future[Slot]
@@ -66,18 +66,18 @@ class Shares:
     last tenth for callers. So a locked table leaves room for other work.
     """
 
-    def __init__(self, loans: Collection[Claim], limit: int, *, extra: int) -> None:
+    def __init__(self, loans: Collection[SlotRequest], limit: int, *, extra: int) -> None:
         self._limit = limit
         self._tasks = {loan.task for loan in loans}
         self._counted = [loan for loan in loans if not loan.use.is_reserved]
         self._subjects = {loan.use.subject for loan in self._counted if not loan.is_long}
         self._free = limit + extra - len(self._counted)
 
-    def exempts(self, claim: Claim) -> bool:
+    def exempts(self, claim: SlotRequest) -> bool:
         """Whether the claim may exceed the limit, because its task has a client already and might wait for itself."""
         return claim.task in self._tasks
 
-    def allows(self, claim: Claim) -> bool:
+    def allows(self, claim: SlotRequest) -> bool:
         limit = self._limit
         if self._free <= self._count_kept_from(claim):
             return False
@@ -88,7 +88,7 @@ class Shares:
             return sum(loan.use.is_slow and not loan.is_long for loan in self._counted) < half
         return True
 
-    def _count_kept_from(self, claim: Claim) -> int:
+    def _count_kept_from(self, claim: SlotRequest) -> int:
         """Returns how many slots this claim must leave free for other subjects and for urgent claims.
 
         Urgent claims that hold half of the pool get no further room.
@@ -102,7 +102,7 @@ class Shares:
         return for_callers
 
 
-def rank(claim: Claim, now: float) -> tuple[bool, int]:
+def rank(claim: SlotRequest, now: float) -> tuple[bool, int]:
     """Returns the sort key of a waiting claim: urgent and overdue claims come first, then the uses with fewer loans.
 
     A claim that has waited long ranks as an urgent one, because steady callers would otherwise starve it.

@@ -16,7 +16,7 @@ from typing import Final
 from msgspec import Struct
 
 from esb.errors import Unauthorized, Unavailable
-from esb.network.pool_shares import SLOW_S, Claim, Shares, Slot, Use, rank
+from esb.network.pool_shares import SLOW_S, PoolClient, Shares, Slot, SlotRequest, rank
 from esb.plugin.context import Services
 
 MAX_LOGINS: Final = 3
@@ -79,7 +79,7 @@ class ServerPools:
         for pool in self.pools.values():
             pool.update_limit()
 
-    def limit_of(self, server: PoolServer, uses: list[Use]) -> int:
+    def limit_of(self, server: PoolServer, uses: list[PoolClient]) -> int:
         """Returns a pool's limit in this worker: its share of the smallest `pool_size` of the uses, or of the
         default.
         """
@@ -88,7 +88,7 @@ class ServerPools:
             return max(min(stated) // self.workers, 1)
         return max(server.limit // self.workers, min(server.limit, MIN_DEFAULT_LIMIT), 1)
 
-    def is_outside_limit(self, use: Use, uses: list[Use]) -> bool:
+    def is_outside_limit(self, use: PoolClient, uses: list[PoolClient]) -> bool:
         """Whether the clients of a use are exempt from the limit of the pool.
 
         Reserved clients are. A use without a size has a client for each delivery. If its `concurrency` was raised, only
@@ -104,7 +104,7 @@ class ServerPools:
         pools: ServerPools = await services.shared(ServerPools, lambda: nullcontext(ServerPools()))
         return pools
 
-    def join(self, server: PoolServer, use: Use) -> ServerPool:
+    def join(self, server: PoolServer, use: PoolClient) -> ServerPool:
         """Adds a use to the pool of its server, which is created if needed, and returns the pool."""
         if server.key not in self.pools:
             self.pools[server.key] = ServerPool(server, self)
@@ -131,9 +131,9 @@ class ServerPool:
         self._pools = pools
         self._address = server.address or server.key
         self._limit = server.limit
-        self._uses: list[Use] = []
-        self._claims: list[Claim] = []
-        self._lent: dict[Slot, Claim] = {}
+        self._uses: list[PoolClient] = []
+        self._claims: list[SlotRequest] = []
+        self._lent: dict[Slot, SlotRequest] = {}
         self._idle: list[Slot] = []
         self._closing: set[Slot] = set()
         self._logins: set[Slot] = set()
@@ -144,11 +144,11 @@ class ServerPool:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
 
-    def add(self, use: Use) -> None:
+    def add(self, use: PoolClient) -> None:
         self._uses.append(use)
         self.update_limit()
 
-    async def remove(self, use: Use) -> None:
+    async def remove(self, use: PoolClient) -> None:
         """Takes a use out of the pool: fails its claims, closes the clients that it had last, and waits for their
         end.
         """
@@ -181,17 +181,17 @@ class ServerPool:
             full_uses=frozenset(claim.use.context.name for claim in self._claims if claim.use.loans >= claim.use.size),
         )
 
-    def claim(self, use: Use, *, is_urgent: bool, is_long: bool) -> Claim:
+    def claim(self, use: PoolClient, *, is_urgent: bool, is_long: bool) -> SlotRequest:
         """Asks for a slot. If that has no client, the caller logs in, and reports the end of the login."""
         granted = asyncio.get_running_loop().create_future()
-        claim = Claim(use=use, is_urgent=is_urgent, is_long=is_long, granted=granted)
+        claim = SlotRequest(use=use, is_urgent=is_urgent, is_long=is_long, granted=granted)
         has_paused = claim.since - use.returned_at > min((use.context.every or 0) / 2, POLL_PATIENCE_S)
         use.claims_of_poll = 1 if has_paused else use.claims_of_poll + 1
         self._claims.append(claim)
         self._grant([claim])
         return claim
 
-    def withdraw(self, claim: Claim) -> None:
+    def withdraw(self, claim: SlotRequest) -> None:
         """Ends a claim whose caller was cancelled, perhaps just after it has got its slot."""
         if claim in self._claims:
             self._claims.remove(claim)
@@ -232,7 +232,7 @@ class ServerPool:
                 self._fail(late, Unavailable(f"not connected within {seconds:.2g}s, so nothing was sent", code="D414"))
         self._end_login(slot)
 
-    def has_client_for(self, claim: Claim) -> bool:
+    def has_client_for(self, claim: SlotRequest) -> bool:
         """Whether the claim needs no login, because a client that it may take is idle or will soon come back."""
         returning = [
             slot
@@ -282,7 +282,7 @@ class ServerPool:
         self.close_idle(lambda slot: slot in surplus)
         self._serve()
 
-    def _fail(self, claims: list[Claim], error: Exception) -> None:
+    def _fail(self, claims: list[SlotRequest], error: Exception) -> None:
         for claim in claims:
             self._claims.remove(claim)
             if not claim.granted.done():
@@ -331,7 +331,7 @@ class ServerPool:
         now = time.monotonic()
         self._grant(sorted(self._claims, key=lambda claim: rank(claim, now)))
 
-    def _grant(self, claims: list[Claim]) -> None:
+    def _grant(self, claims: list[SlotRequest]) -> None:
         shares = None
         for claim in claims:
             if claim.granted.done() or claim.use.loans >= claim.use.size:
@@ -350,7 +350,7 @@ class ServerPool:
                 shares = None
                 claim.granted.set_result(slot)
 
-    def _find_slot(self, claim: Claim, *, is_exempt: bool) -> Slot | None:
+    def _find_slot(self, claim: SlotRequest, *, is_exempt: bool) -> Slot | None:
         """Returns an idle client for the claim, or an empty slot for a new login, or None if the claim must wait."""
         if not self._idle and not self._may_log_in():
             return None
@@ -391,7 +391,7 @@ class ServerPool:
     def _count_open(self) -> int:
         return sum(not slot.use.is_reserved for slot in (*self._lent, *self._idle))
 
-    def _take_idle(self, use: Use) -> Slot | None:
+    def _take_idle(self, use: PoolClient) -> Slot | None:
         """Takes the usable idle client that came back last, so that the others can expire. Closes dead ones that it
         meets.
         """
@@ -403,7 +403,7 @@ class ServerPool:
                 self._close(slot)
         return None
 
-    def _take_from_group(self, use: Use) -> Slot | None:
+    def _take_from_group(self, use: PoolClient) -> Slot | None:
         """Takes the longest idle client of the use's group, if the pool is full and would otherwise have to close
         one.
         """
@@ -420,7 +420,7 @@ class ServerPool:
             return True
         return self._pools.logins[self._address] < MAX_LOGINS and (self._is_login_proven or not self._logins)
 
-    def _defer_poll(self, claim: Claim) -> bool:
+    def _defer_poll(self, claim: SlotRequest) -> bool:
         """Lets a poll wait for a client that is likely to come back. Returns whether it waits."""
         every = claim.use.context.every
         if every is None or claim.use.is_private or all(slot.use.is_private for slot in self._lent):
@@ -480,7 +480,7 @@ def _copy_error(error: Exception) -> Exception:
     return copy
 
 
-def _may_take(use: Use, slot: Slot) -> bool:
+def _may_take(use: PoolClient, slot: Slot) -> bool:
     return slot.use is use or not (use.is_private or slot.use.is_private)
 
 

@@ -20,7 +20,7 @@ from esb.plugin.sources import Version
 log = logging.getLogger("esb.plugins")
 
 
-class Rule(Struct, frozen=True):
+class MemberRule(Struct, frozen=True):
     """The check of one optional member.
 
     `wanted` names the right type in words, and `is_right` tests a value. `convert` returns the replacement for a wrong
@@ -39,17 +39,17 @@ def _to_number(value: Any) -> int | None:
         return None
 
 
-_BOOLEAN: Final = Rule("True or False", lambda value: isinstance(value, int), bool)
-_NUMBER: Final = Rule("a number", lambda value: isinstance(value, int | float), _to_number)
-_TEXT: Final = Rule("a string", lambda value: isinstance(value, str))
-_METHOD: Final = Rule("a method", callable)
-_KEEPS: Final = Rule("a method", callable, lambda value: lambda codec: False)  # encoding again is always right
-_NAMES: Final = Rule(
+_BOOLEAN: Final = MemberRule("True or False", lambda value: isinstance(value, int), bool)
+_NUMBER: Final = MemberRule("a number", lambda value: isinstance(value, int | float), _to_number)
+_TEXT: Final = MemberRule("a string", lambda value: isinstance(value, str))
+_METHOD: Final = MemberRule("a method", callable)
+_KEEPS: Final = MemberRule("a method", callable, lambda value: lambda codec: False)  # encoding again is always right
+_NAMES: Final = MemberRule(
     "a list of names",
     lambda value: isinstance(value, Collection) and not isinstance(value, str),
     lambda value: (value,) if isinstance(value, str) else None,
 )
-_CONTRACT: Final = Rule("a result of context.contract()", lambda value: hasattr(value, "secret"))
+_CONTRACT: Final = MemberRule("a result of context.contract()", lambda value: hasattr(value, "secret"))
 
 
 @cache
@@ -61,7 +61,7 @@ def _warn_once(opened_class: Any, name: str, fault: str) -> None:
 class _Members(Struct, frozen=True, kw_only=True):
     """The base of the lists of optional members. `_rules` has the check of each member by its name."""
 
-    _rules: ClassVar[Mapping[str, Rule]]
+    _rules: ClassVar[Mapping[str, MemberRule]]
 
     @classmethod
     def of(cls, opened: object) -> Self:
@@ -97,7 +97,7 @@ class AdapterMembers(_Members, frozen=True, kw_only=True):
     receiving_members: Collection[str] | None = None
     """A group of targets: the members that accept any delivery, when not all do."""
 
-    _rules: ClassVar[Mapping[str, Rule]] = {"foreign": _BOOLEAN, "receiving_members": _NAMES}
+    _rules: ClassVar[Mapping[str, MemberRule]] = {"foreign": _BOOLEAN, "receiving_members": _NAMES}
 
 
 class CodecMembers(_Members, frozen=True, kw_only=True):
@@ -150,7 +150,7 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
     decode_original: Callable[[bytes], Any] | None = None
     """Like `decode_part`, for a `Part.original`."""
 
-    _rules: ClassVar[Mapping[str, Rule]] = {
+    _rules: ClassVar[Mapping[str, MemberRule]] = {
         "memory_of": _METHOD,
         "for_paths": _METHOD,
         "outers": _METHOD,
@@ -212,7 +212,7 @@ class StepMembers(_Members, frozen=True, kw_only=True):
     request_names: Collection[str] = ()
     """A SerialStep: each `Question.name` that stays when a target is renamed."""
 
-    _rules: ClassVar[Mapping[str, Rule]] = {
+    _rules: ClassVar[Mapping[str, MemberRule]] = {
         "blocking": _BOOLEAN,
         "foreign": _BOOLEAN,
         "stores_bodies": _BOOLEAN,
@@ -226,10 +226,10 @@ class StepMembers(_Members, frozen=True, kw_only=True):
         "request_names": _NAMES,
         "apply_with_version": _METHOD,
         "add_reads": _METHOD,
-        "tree_types": Rule("TreeTypes", lambda value: isinstance(value, TreeTypes)),
-        "config_warnings": Rule("a list", lambda value: isinstance(value, list)),
+        "tree_types": MemberRule("TreeTypes", lambda value: isinstance(value, TreeTypes)),
+        "config_warnings": MemberRule("a list", lambda value: isinstance(value, list)),
         "apply_with_notes": _METHOD,
-        "programs": Rule("a list", lambda value: isinstance(value, list)),
+        "programs": MemberRule("a list", lambda value: isinstance(value, list)),
     }
 
 
@@ -243,7 +243,7 @@ class FoldMembers(_Members, frozen=True, kw_only=True):
     whole: bool = False
     """With `of_parts`: the group waits until its failed parts are released."""
 
-    _rules: ClassVar[Mapping[str, Rule]] = {"needs_only_last": _BOOLEAN, "max_size": _NUMBER, "whole": _BOOLEAN}
+    _rules: ClassVar[Mapping[str, MemberRule]] = {"needs_only_last": _BOOLEAN, "max_size": _NUMBER, "whole": _BOOLEAN}
 
 
 OLD_NAMES[AdapterMembers] = {"takers": "receiving_members"}

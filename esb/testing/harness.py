@@ -65,7 +65,7 @@ class Received(Struct, frozen=True):
     """Whether it was read from the store, so that `values` has placeholders instead of filled templates."""
 
 
-class Script:
+class AnswerScript:
     """The answers of a target, in order: "ok", "200", "timeout", "garbage", "503 Retry-After=60", an exception, a
     Reply. An answer that ends with `for 24h` is repeated until that time has passed since its first use."""
 
@@ -78,9 +78,9 @@ class Script:
         """Appends answers to the script."""
         self._answers += answers
 
-    def copy(self) -> Script:
+    def copy(self) -> AnswerScript:
         """Gives a second script that continues from the current position."""
-        return Script(self._clock, self._answers, self._until)
+        return AnswerScript(self._clock, self._answers, self._until)
 
     def next_answer(self) -> Answer:
         """Gives the next answer; "ok" when the script is used up."""
@@ -108,16 +108,16 @@ class Double:
         self.on_delivered: Callable[[], Awaitable[None]] | None = None
         """Awaited when the double has accepted a delivery, before the bus gets the receipt."""
         self._clock = clock or VirtualClock()
-        self._script = Script(self._clock)
+        self._script = AnswerScript(self._clock)
 
     def answer(self, *script: Answer) -> None:
-        """Appends the next answers, in order, as `Script` has them."""
+        """Appends the next answers, in order, as `AnswerScript` has them."""
         self._script.add(script)
 
     def forget(self) -> None:
         """Removes the recorded deliveries and the script."""
         self.received = []
-        self._script = Script(self._clock)
+        self._script = AnswerScript(self._clock)
 
     def copy(self) -> Double:
         """Gives a second double with the same recorded deliveries, which continues with the same script."""

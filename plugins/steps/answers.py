@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Annotated, Any
 
-from esb_plugins.steps.reply import Reply
+from esb_plugins.steps.reply import ReplyStep
 from msgspec import Meta, Struct, field
 
 from esb import Component, Context, HeaderTemplate, ReplyHeaders, StepEffect, Template, hook
@@ -25,10 +25,10 @@ class AnswersOptions(Struct, frozen=True, forbid_unknown_fields=True):
     headers: dict[str, HeaderTemplate] = {}
 
 
-def _open(options: AnswersOptions, context: Context) -> AbstractAsyncContextManager[Reply]:
+def _open(options: AnswersOptions, context: Context) -> AbstractAsyncContextManager[ReplyStep]:
     value = context.template(options.value)
     key = context.template(options.key)
-    return nullcontext(Reply(value, options.status, options.headers, context, key))
+    return nullcontext(ReplyStep(value, options.status, options.headers, context, key))
 
 
 @hook

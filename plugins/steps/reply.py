@@ -37,7 +37,7 @@ class ReplyOptions(Struct, frozen=True, forbid_unknown_fields=True):
     headers: dict[str, HeaderTemplate] = {}
 
 
-class Reply:
+class ReplyStep:
     """Creates a reply. Only the first one of a message counts. With a `key` it is for the sender of another message."""
 
     def __init__(
@@ -88,8 +88,8 @@ class Reply:
         return message.with_(body=self._json.encode(value, None), media_type=self._json.media_type)
 
 
-def _open(options: ReplyOptions, context: Context) -> AbstractAsyncContextManager[Reply]:
-    return nullcontext(Reply(context.template(options.value), options.status, options.headers, context))
+def _open(options: ReplyOptions, context: Context) -> AbstractAsyncContextManager[ReplyStep]:
+    return nullcontext(ReplyStep(context.template(options.value), options.status, options.headers, context))
 
 
 @hook

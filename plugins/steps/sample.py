@@ -18,7 +18,7 @@ class SampleOptions(Struct, frozen=True, forbid_unknown_fields=True):
     share: Percent
 
 
-class Sample:
+class SampleStep:
     """Passes on a share of the messages, and drops the others."""
 
     def __init__(self, share: Percent) -> None:
@@ -41,8 +41,8 @@ def is_sampled(message: Message, share: float, purpose: str) -> bool:
     return int.from_bytes(digest) < share * 2**64
 
 
-def _open(options: SampleOptions, context: Context) -> AbstractAsyncContextManager[Sample]:
-    return nullcontext(Sample(options.share))
+def _open(options: SampleOptions, context: Context) -> AbstractAsyncContextManager[SampleStep]:
+    return nullcontext(SampleStep(options.share))
 
 
 @hook

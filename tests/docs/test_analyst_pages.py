@@ -16,7 +16,7 @@ from support.shapes import after, remove_step, set_step
 
 from esb.cli import esb
 from esb.expressions.environment import Environment
-from esb.expressions.program import Program
+from esb.expressions.program import ExpressionProgram
 
 MAX_EXPRESSION_CHARACTERS = 120
 COMING_FROM_MIRTH = ROOT / "docs" / "tasks" / "coming-from-mirth.md"
@@ -36,7 +36,7 @@ def test_a_job_has_no_python_no_warning_and_no_long_expression(
     expressions: list[str] = []
     compile_expression = Environment.compile
 
-    def record(environment: Environment, text: str, *more: Any, **options: Any) -> Program:
+    def record(environment: Environment, text: str, *more: Any, **options: Any) -> ExpressionProgram:
         expressions.append(text)
         return compile_expression(environment, text, *more, **options)
 

@@ -17,7 +17,7 @@ from support.store_builders import accept, check_books, delivery, opened, rows_o
 from support.waiting import until
 
 from esb import Delivery
-from esb.admin.store.journal_check import Progress, verify_step
+from esb.admin.store.journal_check import VerifiedChain, verify_step
 from esb.config.loader import load
 from esb.engine.store.encryption.resealing import Table, key_prefix
 from esb.engine.store.hold_terms import HoldRow, add_holds, read_hold_rows
@@ -210,8 +210,8 @@ async def test_an_erased_delivery_is_not_sent_although_its_lane_has_read_it(tmp_
 
 @pytest.mark.slow
 async def test_the_chain_of_the_journal_continues_over_a_redaction_and_a_restart(tmp_path: Path) -> None:
-    async def verify(bus: Harness) -> Progress:
-        progress = Progress()
+    async def verify(bus: Harness) -> VerifiedChain:
+        progress = VerifiedChain()
         while not progress.is_done:
             await bus.bus.store.query(verify_step, progress, None, bus.clock.now())
         return progress

@@ -194,10 +194,10 @@ async def test_a_delivery_cut_off_by_a_stop_is_parked_when_unknown_outcomes_are_
 
 
 async def test_a_stop_waits_once_for_what_is_under_way(tmp_path: Path) -> None:
-    under_way = asyncio.Event()
+    in_flight = asyncio.Event()
 
     async def never_answer(delivery: Any) -> None:
-        under_way.set()
+        in_flight.set()
         await hang()
 
     async with (
@@ -206,7 +206,7 @@ async def test_a_stop_waits_once_for_what_is_under_way(tmp_path: Path) -> None:
     ):
         bus.targets["erp"].deliver = never_answer  # type: ignore[method-assign,assignment]
         await bus.send("orders", "{}")
-        await under_way.wait()
+        await in_flight.wait()
         assert not await bus.bus.drain()  # as on SIGTERM; then the bus is closed
         bus.bus.running.config = replace(bus.bus.config, bus=replace(bus.bus.config.bus, drain=Duration(3600)))
 

@@ -11,7 +11,7 @@ from support import foreign_spellings as foreign
 
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import cell_number
-from esb.config.tables.decision import Decision, Rule
+from esb.config.tables.decision import Decision, DecisionRule
 from esb.config.tables.rule_finder import RuleFinder
 from esb.errors import MessageError
 from esb.expressions import Environment
@@ -125,7 +125,7 @@ def test_a_field_beside_a_boolean(name):
 
 
 def meets(cell, value):
-    rule = Rule((parse_condition(cell, cell_number),), {}, 1)
+    rule = DecisionRule((parse_condition(cell, cell_number),), {}, 1)
     return any(RuleFinder(Decision("d", {"x": "x"}, "first", (rule,)), ConfigFormat(2)).matching_rules([value]))
 
 

@@ -14,7 +14,7 @@ from esb.config.model import Config
 from esb.config.sections.tables.case_file import CaseFileOptions
 from esb.dry_run.explain import example_message, explain
 from esb.dry_run.replan import open_replanner
-from esb.expressions import Environment, Program
+from esb.expressions import Environment, ExpressionProgram
 from esb.message.masking import Mask
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_harness
@@ -177,7 +177,7 @@ do = [{do}]
 @pytest.mark.slow
 @pytest.mark.parametrize("key", [key for key, use in (USES | OTHER_USES).items() if use])
 async def test_the_error_and_the_log_have_no_hidden_value(key, monkeypatch, caplog):
-    use, errors, evaluate = (USES | OTHER_USES)[key], [], Program.evaluate
+    use, errors, evaluate = (USES | OTHER_USES)[key], [], ExpressionProgram.evaluate
 
     def watched(program, scope):
         try:
@@ -186,7 +186,7 @@ async def test_the_error_and_the_log_have_no_hidden_value(key, monkeypatch, capl
             errors.extend([str(error), error.errors[0].message] if error.code == "M259" else [])
             raise
 
-    monkeypatch.setattr(Program, "evaluate", watched)
+    monkeypatch.setattr(ExpressionProgram, "evaluate", watched)
     with serving(answer) as api:
         text = config(api.url, **use)
         async with open_harness(text, files=FILES, real=["erp", "find"], sources="source" in use) as bus:

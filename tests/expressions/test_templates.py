@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from support.expression_scope import ENVIRONMENT, SCOPE
 
 from esb.errors import ExpressionError, MissingField
-from esb.expressions import ExpressionProblems, Program
+from esb.expressions import ExpressionProblems, ExpressionProgram
 
 COMPILE = ENVIRONMENT.compile_template
 
@@ -73,7 +73,7 @@ def test_a_template_without_placeholder_is_constant() -> None:
 def test_the_segments_are_texts_and_programs_in_order() -> None:
     first, second, third = COMPILE("a{body.Order.count}{{b").segments
     assert (first, third) == ("a", "{b")
-    assert isinstance(second, Program)
+    assert isinstance(second, ExpressionProgram)
     assert second.text == "body.Order.count"
     assert second.text_value(SCOPE, "url") == "5"
 

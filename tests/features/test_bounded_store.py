@@ -20,7 +20,7 @@ from esb.config.loader import load
 from esb.engine.mounts.known_mounts import KnownMounts
 from esb.engine.mounts.mount_table import Mount
 from esb.engine.store import notice_table, old_records
-from esb.engine.store.config_changes import LOOKUP_CHANGE, Plan, save_definition
+from esb.engine.store.config_changes import LOOKUP_CHANGE, PlannedChange, save_definition
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import list_deliveries
 from esb.engine.store.outbox.accounting import check_accounting_now
@@ -123,7 +123,7 @@ def write_side_records(transaction: Transaction, name: str) -> None:
     inherit_age(transaction, name, 1)
     count_crashes(transaction, [], [("body", name)])
     for half in "ab":
-        config_history.save_plan(transaction, Plan("", name + half), OperatorAction(what=LOOKUP_CHANGE))
+        config_history.save_plan(transaction, PlannedChange("", name + half), OperatorAction(what=LOOKUP_CHANGE))
 
 
 def edit_table(transaction: Transaction, name: str) -> None:

@@ -85,12 +85,12 @@ def pulse(file):
 """,
     "pages.py": """
 from esb.features.page.page_part import Page, PagePart
-from esb.features.page.visit import MenuEntry
+from esb.features.page.page_request import MenuEntry
 
 from .endpoints import Beats
 
-async def show_pulse(visit):
-    return visit.render("pulse/beats.html", **await visit.get(Beats, "/pulse"))
+async def show_pulse(page_request):
+    return page_request.render("pulse/beats.html", **await page_request.get(Beats, "/pulse"))
 
 PAGE_PART = PagePart(
     pages=[Page("GET", "/ui/pulse", show_pulse)], menu=[MenuEntry("Pulse", "/ui/pulse", "system", "Bus")]

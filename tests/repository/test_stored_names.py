@@ -10,13 +10,13 @@ from esb.config.tools.diff import PartChange
 from esb.dry_run.explain import Explanation
 from esb.dry_run.impact import Impact
 from esb.features.canary.evidence import TrialRecord
-from esb.features.cluster.nodes.member_list import Member
+from esb.features.cluster.nodes.member_list import GroupMember
 
 
 @pytest.mark.parametrize(
     ("struct", "keys"),
     [
-        (Member, {"machine_id": "crew", "config_hash": "table", "last_seen_at": "heard"}),
+        (GroupMember, {"machine_id": "crew", "config_hash": "table", "last_seen_at": "heard"}),
         (TrialRecord, {"timings": "looks", "others": "heard"}),
         (Impact, {"examined": "looked"}),
         (PartChange, {"text": "said"}),

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from itertools import count
 from typing import Any
 
-from esb_plugins.adapters.aws.peers import Answer, Request, serve_requests
+from esb_plugins.adapters.aws.peers import PeerResponse, Request, serve_requests
 from support.plugin_context import FakeServices, make_context, options_of
 from support.servers.moto import ACCESS_KEY, SECRET_KEY
 
@@ -44,13 +44,13 @@ def delivery(body: bytes = b"{}", **fields: Any) -> Delivery:
     return Delivery(**(own | fields))
 
 
-def error_answer(name: str, status: int = 400, message: str = "") -> Answer:
-    return Answer.of({"__type": name, "message": message}, status)
+def error_answer(name: str, status: int = 400, message: str = "") -> PeerResponse:
+    return PeerResponse.of({"__type": name, "message": message}, status)
 
 
 class Scripted:
     """Answers each operation of SQS or EventBridge by its function in `handlers`, which gets the parameters. It returns
-    the response, an `Answer`, or None to close the connection."""
+    the response, an `PeerResponse`, or None to close the connection."""
 
     def __init__(self, handlers: dict[str, Callable[[Any], Any]]) -> None:
         self.handlers = handlers
@@ -60,11 +60,11 @@ class Scripted:
     def calls(self, operation: str) -> list[Any]:
         return [json.loads(request.body) for request in self.requests if request.operation == operation]
 
-    async def answer(self, request: Request) -> Answer | None:
+    async def answer(self, request: Request) -> PeerResponse | None:
         self.requests.append(request)
         result = self.handlers[request.operation](json.loads(request.body))
         result = await result if inspect.isawaitable(result) else result
-        return Answer.of(result) if isinstance(result, dict) else result
+        return PeerResponse.of(result) if isinstance(result, dict) else result
 
 
 def all_successful(request: Any) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 
 from support.dry_runs import HEAD, run_command
 
-from esb.expressions import Environment, ExpressionProblems, Finding
+from esb.expressions import Environment, ExpressionFinding, ExpressionProblems
 from esb.message.config_format import ConfigFormat
 from esb.message.message import Headers, Message, MessageScope
 
@@ -32,7 +32,7 @@ def result(text: str, body: Any = None, version: int = 2, zone: ZoneInfo = BERLI
     return environment_in(version, zone).compile(text).evaluate(scope_of(body, zone))
 
 
-def findings(text: str, version: int, zone: ZoneInfo = BERLIN) -> tuple[Finding, ...]:
+def findings(text: str, version: int, zone: ZoneInfo = BERLIN) -> tuple[ExpressionFinding, ...]:
     try:
         return environment_in(version, zone).compile(text).warnings
     except ExpressionProblems as problems:

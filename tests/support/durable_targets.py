@@ -14,21 +14,21 @@ from support.waiting import TIMEOUT_S
 from esb import Delivery, DeliveryError, Move, Script, StoreError
 from esb.plugin.registry import load_plugins
 from esb.testing.plugin_checks.findings import Request
-from esb.testing.plugin_checks.targets import Session
-from esb.testing.plugin_checks.trial import Trial
+from esb.testing.plugin_checks.targets import TargetSession
+from esb.testing.plugin_checks.trial import ComponentTrial
 
 REGISTRY = load_plugins()
 WAYS = ("deliver", "deliver_many", "deliver_pipelined")
 
 
 @asynccontextmanager
-async def target_with_peer(kind: str, folder: Path, **options: Any) -> AsyncIterator[Session]:
-    trial = Trial(REGISTRY.components["target", kind], REGISTRY, Request(), None)
+async def target_with_peer(kind: str, folder: Path, **options: Any) -> AsyncIterator[TargetSession]:
+    trial = ComponentTrial(REGISTRY.components["target", kind], REGISTRY, Request(), None)
     script = Script(folder)
     async with asyncio.timeout(TIMEOUT_S), trial.sample.target_peer(script) as of_peer:
         services = trial.configure(folder, {**of_peer, **options})
         async with services, trial.open(services) as target:
-            yield Session(trial, services, target, script)
+            yield TargetSession(trial, services, target, script)
 
 
 def ways_of(target: Any) -> list[str]:

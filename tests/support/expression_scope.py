@@ -7,7 +7,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from esb.errors import ExpressionError
-from esb.expressions import Environment, ExpressionProblems, Finding
+from esb.expressions import Environment, ExpressionFinding, ExpressionProblems
 from esb.message.message import Headers
 
 BODY: Final[dict[str, Any]] = {
@@ -54,7 +54,7 @@ def error(text: str, **more: Any) -> ExpressionError:
     raise AssertionError(f"{text} gives {found!r:.80}")
 
 
-def findings(text: str) -> tuple[Finding, ...]:
+def findings(text: str) -> tuple[ExpressionFinding, ...]:
     """The findings of the check of an expression."""
     try:
         ENVIRONMENT.compile(text)
@@ -63,7 +63,7 @@ def findings(text: str) -> tuple[Finding, ...]:
     return ()
 
 
-def finding(text: str) -> Finding:
+def finding(text: str) -> ExpressionFinding:
     """The one thing wrong with a text."""
     (only,) = findings(text)
     return only

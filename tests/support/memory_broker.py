@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from esb.features.cluster.rabbitmq.interfaces import FrameHandler, ReceivedFrame, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.interfaces import FrameHandler, FrameRejected, ReceivedFrame, Unconfirmed
 from esb.features.cluster.rabbitmq.topology import Topology
 
 
@@ -153,7 +153,7 @@ class MemoryBroker:
         for _ in range(self._cluster.random.randrange(4)):
             await asyncio.sleep(0)
         if self._cluster.chance(0.05):
-            raise Rejected("full")
+            raise FrameRejected("full")
         if self._cluster.chance(0.05):
             raise Unconfirmed("lost on its way there")
         self._cluster.queues[queue].frames.append((body, False))

@@ -10,7 +10,7 @@ from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.dry_run.explain import example_message
 from esb.dry_run.replan import open_replanner
-from esb.features.new_map.samples import Sample
+from esb.features.new_map.samples import SampleDocument
 from esb.features.new_map.suggestion import Suggestion, suggest_maps
 from esb.features.new_map.trial import open_codecs
 from esb.plugin.registry import load_plugins
@@ -24,14 +24,14 @@ def codec(form: str, **options):
     return open_codecs(registry(), ZONE)(form, options)
 
 
-def as_sample(document: tuple[str, str | bytes]) -> Sample:
+def as_sample(document: tuple[str, str | bytes]) -> SampleDocument:
     """A format and a text. A workbook is given as the JSON of its rows."""
     form, text = document
     content = text.encode() if isinstance(text, str) else text
     if form == "xlsx":
         rows = codec("json").decode(content).tree
         content = codec(form, types={name: "date" for name in ("due", "born") if name in rows[0]}).encode(rows)
-    return Sample(content, form, f"a.{form}")
+    return SampleDocument(content, form, f"a.{form}")
 
 
 def suggest(*pairs) -> Suggestion:

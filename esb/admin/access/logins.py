@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.admin.access.providers import Accounts, Answer, Ask, Question
+from esb.admin.access.providers import Accounts, Ask, ProviderAnswer, ProviderQuestion
 from esb.clock import Clock
 from esb.config.credentials import PasswordHash, ScryptCost, hash_key
 from esb.config.specs.access import UserSpec
@@ -90,7 +90,7 @@ class NoGroup(EsbError):
     code = "C831"
     admin_status = 403
 
-    def __init__(self, user: str, answer: Answer) -> None:
+    def __init__(self, user: str, answer: ProviderAnswer) -> None:
         person = f"{user} ({answer.alias})" if answer.alias else user
         lack = "" if answer.groups else ": the provider has named no groups"
         super().__init__(f"{person} is in no group that has rights here{lack}")
@@ -111,8 +111,8 @@ class Login(Struct, frozen=True):
     alias: str = ""
 
 
-async def _ask_nobody(question: Question) -> Answer:
-    return Answer("not asked")
+async def _ask_nobody(question: ProviderQuestion) -> ProviderAnswer:
+    return ProviderAnswer("not asked")
 
 
 class LoginCheck:
@@ -198,7 +198,7 @@ class LoginCheck:
             raise Unauthorized(reasons[0])
         answers = {}
         for name in accounts.providers:
-            answers[name] = await self.ask(Question(name, credentials))
+            answers[name] = await self.ask(ProviderQuestion(name, credentials))
             if answers[name].state == "accepted":
                 return self.admit(name, answers[name], credentials.address)
         if down := [name for name, item in answers.items() if item.state == "unavailable"]:
@@ -206,7 +206,7 @@ class LoginCheck:
         reasons += [f"{name}: {item.text}" for name, item in answers.items() if item.state == "refused"]
         raise Unauthorized("; ".join(reasons))
 
-    def admit(self, provider: str, answer: Answer, address: str) -> Login:
+    def admit(self, provider: str, answer: ProviderAnswer, address: str) -> Login:
         """The login of a person whom a provider has accepted. Raises NoGroup."""
         accounts = self.accounts()
         user = accounts.name_person(provider, answer.text)

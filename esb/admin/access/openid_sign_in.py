@@ -11,12 +11,12 @@ from aiohttp import web
 from msgspec import Struct
 
 from esb.admin.access.logins import FORM_PATH, Login, LoginCheck, ProviderDown
-from esb.admin.access.providers import Answer, Question
+from esb.admin.access.providers import ProviderAnswer, ProviderQuestion
 from esb.admin.access.sessions import cookie_name, is_secure
 from esb.clock import Clock
 from esb.config.credentials import hash_key
 from esb.errors import Unauthorized
-from esb.network.callers.openid import Attempt
+from esb.network.callers.openid import SignInAttempt
 
 ATTEMPT_S: Final = 600
 MAX_ATTEMPTS: Final = 5000
@@ -29,7 +29,7 @@ class _Begun(Struct, frozen=True):
     """A sign-in that waits for the browser to return from the provider."""
 
     provider: str
-    attempt: Attempt
+    attempt: SignInAttempt
     browser_hash: str
     page: str
     ends: float
@@ -56,9 +56,9 @@ class OpenIdSignIn:
             raise Unauthorized("there is no such provider")
         origin = self._logins.accounts().page_url or f"{'https' if is_secure(request) else 'http'}://{request.host}"
         state, nonce, verifier, browser = (secrets.token_urlsafe(32) for _ in range(4))
-        attempt = Attempt(state, nonce, verifier, origin + FORM_PATH)
+        attempt = SignInAttempt(state, nonce, verifier, origin + FORM_PATH)
         name = cookie_name(request, "login")
-        address = (await self._ask(Question(provider, attempt=attempt))).text
+        address = (await self._ask(ProviderQuestion(provider, attempt=attempt))).text
         browser = request.cookies[name] if _TOKEN.fullmatch(request.cookies.get(name, "")) else browser
         if len(self._begun) >= MAX_ATTEMPTS:
             del self._begun[next(iter(self._begun))]
@@ -81,10 +81,12 @@ class OpenIdSignIn:
             if error in ("server_error", "temporarily_unavailable"):
                 raise ProviderDown(begun.provider)
             raise Unauthorized(f"the provider {begun.provider} has refused the sign-in ({error or 'no code'})")
-        question = Question(begun.provider, attempt=begun.attempt, code=query["code"], issuer=query.get("iss", ""))
+        question = ProviderQuestion(
+            begun.provider, attempt=begun.attempt, code=query["code"], issuer=query.get("iss", "")
+        )
         return self._logins.admit(begun.provider, await self._ask(question), address), begun.page
 
-    async def _ask(self, question: Question) -> Answer:
+    async def _ask(self, question: ProviderQuestion) -> ProviderAnswer:
         answer = await self._logins.ask(question)
         if answer.state == "unavailable":
             raise ProviderDown(question.provider)

@@ -11,7 +11,7 @@ from msgspec import Struct
 from esb.admin.access.route_scope import ALL_ROUTES, PAYLOADS_WITHIN, WITHIN, matches
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import Forbidden
-from esb.admin.request_types import OnBehalf
+from esb.admin.request_types import ActingUser
 from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.config.ways import steps_of
@@ -26,10 +26,10 @@ class TableRights(Struct, frozen=True):
     may not read.
     """
 
-    list_closed: Callable[[ControlBus, OnBehalf, Collection[str]], Awaitable[list[str]]]
+    list_closed: Callable[[ControlBus, ActingUser, Collection[str]], Awaitable[list[str]]]
 
 
-async def require_tables(control: ControlBus, caller: OnBehalf, routes: Collection[str]) -> None:
+async def require_tables(control: ControlBus, caller: ActingUser, routes: Collection[str]) -> None:
     """Raises Forbidden when one of the routes uses a table that the caller may not read."""
     rights = control.find_part(TableRights)
     if rights is None:

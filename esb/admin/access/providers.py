@@ -20,7 +20,7 @@ from esb.engine.bus import Bus
 from esb.errors import Busy, NoCredentials, Unauthorized
 from esb.network.callers.claims import is_caller_id
 from esb.network.callers.ldap_names import comparable_dn
-from esb.network.callers.openid import Attempt
+from esb.network.callers.openid import SignInAttempt
 from esb.network.callers.provider import reason_of
 from esb.plugin.callers import Caller, Credentials
 
@@ -64,18 +64,18 @@ def read_accounts(config: Config) -> Accounts:
     return Accounts(config.users, config.groups, providers, config.bus.page_url.rstrip("/"))
 
 
-class Question(Struct, frozen=True):
+class ProviderQuestion(Struct, frozen=True):
     """A request to a provider: `credentials` to check, an `attempt` to begin, or one to finish with its `code`."""
 
     provider: str
     credentials: Credentials = Credentials()
-    attempt: Attempt | None = None
+    attempt: SignInAttempt | None = None
     code: str | None = None
     issuer: str = ""
 
 
-class Answer(Struct, frozen=True):
-    """The answer of an identity provider to a `Question`.
+class ProviderAnswer(Struct, frozen=True):
+    """The answer of an identity provider to a `ProviderQuestion`.
 
     `text` is the name of the person, the address at which an attempt begins, or the reason of a refusal. `alias` is the
     name that the person types, where that is another one.
@@ -87,30 +87,30 @@ class Answer(Struct, frozen=True):
     alias: str = ""
 
 
-Ask = Callable[[Question], Awaitable[Answer]]
+Ask = Callable[[ProviderQuestion], Awaitable[ProviderAnswer]]
 
 
-async def ask_provider(bus: Bus, question: Question) -> Answer:
+async def ask_provider(bus: Bus, question: ProviderQuestion) -> ProviderAnswer:
     """Puts a question to an identity provider of the running configuration, and returns its answer."""
     auth = bus.services.auths.get(question.provider)
     try:
         if auth is not None and question.attempt is None:
             return _accept(bus, question.provider, await auth.authenticate(question.credentials))
         if not isinstance(auth, OpenIdLogin) or question.attempt is None:
-            return Answer("refused", "the configuration no longer has this provider")
+            return ProviderAnswer("refused", "the configuration no longer has this provider")
         if question.code is None:
-            return Answer("accepted", await auth.client.begin(question.attempt))
+            return ProviderAnswer("accepted", await auth.client.begin(question.attempt))
         person = await auth.client.finish(question.attempt, question.code, question.issuer)
         return _accept(bus, question.provider, person)
     except NoCredentials:
-        return Answer("not asked")
+        return ProviderAnswer("not asked")
     except Unauthorized as error:
-        return Answer("refused", reason_of(error))
+        return ProviderAnswer("refused", reason_of(error))
     except Busy:
-        return Answer("unavailable")
+        return ProviderAnswer("unavailable")
 
 
-def _accept(bus: Bus, provider: str, caller: Caller) -> Answer:
+def _accept(bus: Bus, provider: str, caller: Caller) -> ProviderAnswer:
     """Builds the answer for a person whom a provider has accepted.
 
     Some providers send a single group without a list.
@@ -121,4 +121,4 @@ def _accept(bus: Bus, provider: str, caller: Caller) -> Answer:
     listed = groups if isinstance(groups, list) else [groups]
     typed = caller.claims.get("preferred_username") or caller.claims.get("upn")
     alias = str(typed) if is_caller_id(typed) and typed != caller.id else ""
-    return Answer("accepted", caller.id, tuple(name for name in listed if isinstance(name, str)), alias)
+    return ProviderAnswer("accepted", caller.id, tuple(name for name in listed if isinstance(name, str)), alias)

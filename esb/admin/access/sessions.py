@@ -57,7 +57,7 @@ async def refuse_link(request: web.Request) -> web.Response:
 LINKS: Final = web.AppKey("sign_in_links", SignInLinks)
 
 
-class Session(Struct, frozen=True):
+class BrowserSession(Struct, frozen=True):
     """One signed-in browser."""
 
     login: Login
@@ -70,7 +70,7 @@ class Sessions:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._sessions: dict[str, Session] = {}
+        self._sessions: dict[str, BrowserSession] = {}
 
     def begin(self, login: Login) -> str:
         """Returns the token of a new session."""
@@ -80,10 +80,12 @@ class Sessions:
         if len(own) >= MAX_SESSIONS_PER_USER:
             del self._sessions[own[0]]
         token = secrets.token_urlsafe(32)
-        self._sessions[hash_key(token)] = Session(login, secrets.token_urlsafe(32), min(now + SESSION_S, login.ends))
+        self._sessions[hash_key(token)] = BrowserSession(
+            login, secrets.token_urlsafe(32), min(now + SESSION_S, login.ends)
+        )
         return token
 
-    def find(self, token: str) -> Session | None:
+    def find(self, token: str) -> BrowserSession | None:
         """The session of a token; None when it has ended."""
         session = self._sessions.get(hash_key(token))
         return session if session is not None and session.ends > self._clock.now() else None

@@ -24,7 +24,7 @@ from prometheus_client import Counter
 from esb.admin.access.logins import LoginCheck
 from esb.admin.access.message_excerpts import limit_examples
 from esb.admin.access.payload_audit import PayloadAudit
-from esb.admin.access.providers import Accounts, Answer, Question, ask_provider, read_accounts
+from esb.admin.access.providers import Accounts, ProviderAnswer, ProviderQuestion, ask_provider, read_accounts
 from esb.admin.access.quoted_values import hide_in_reasons
 from esb.admin.access.refusal_audit import RefusalAudit, socket_actor
 from esb.admin.access.refusal_journal import RefusalJournal
@@ -250,11 +250,13 @@ class AdminApi:
     def _read_accounts(self) -> Accounts:
         return read_accounts(self._control.config)
 
-    async def _ask_provider(self, question: Question) -> Answer:
+    async def _ask_provider(self, question: ProviderQuestion) -> ProviderAnswer:
         return await ask_provider(self._control.require_bus(), question)
 
     async def _serve_provider(self, request: web.Request) -> web.Response:
-        return json_response(200, await self._ask_provider(msgspec.json.decode(await request.read(), type=Question)))
+        return json_response(
+            200, await self._ask_provider(msgspec.json.decode(await request.read(), type=ProviderQuestion))
+        )
 
     async def _serve_metrics(self, request: web.Request) -> web.Response:
         require_role(principal_of(request), "viewer")

@@ -56,7 +56,7 @@ from esb.dry_run.impact import impact_on
 from esb.engine.bus import Bus
 from esb.engine.process_memory import building_config
 from esb.engine.reload import build_config, merge_moved_targets, switch_config
-from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, Plan, RecordedChange, read_history
+from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, PlannedChange, RecordedChange, read_history
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError, Problem
@@ -191,7 +191,7 @@ async def load_planned(bus: Bus, name: str, moved: Mapping[str, str]) -> tuple[C
     return config, registry
 
 
-async def find_plan(bus: Bus, name: str, moved: Mapping[str, str]) -> Plan:
+async def find_plan(bus: Bus, name: str, moved: Mapping[str, str]) -> PlannedChange:
     """The plan with this name, for a canary's promotion or for the configuration on disk. Raises PlanOutdated and
     ConfigError."""
     tried = bus.parts[ChangeState].trials.requested_plan()
@@ -203,7 +203,7 @@ async def find_plan(bus: Bus, name: str, moved: Mapping[str, str]) -> Plan:
 
 async def apply(
     bus: Bus, name: str, moved: Mapping[str, str], act: OperatorAction, *, dry: bool = False, probe: bool = False
-) -> Plan:
+) -> PlannedChange:
     """Applies a plan. With `probe`, new and changed targets must respond first. With `dry`, only checks whether the
     plan can be applied. Raises PlanOutdated, NotApproved, ConfigError and TargetsUnreachable."""
     with _noting_errors(bus):
@@ -231,7 +231,7 @@ def _reads_ahead(bus: Bus, config: Config, *, dry: bool) -> bool:
     return is_reader and not unread.isdisjoint(bus.config.lookups)
 
 
-async def reload(bus: Bus, act: OperatorAction = RELOAD_BY_BUS, *, dry: bool = False) -> Plan:
+async def reload(bus: Bus, act: OperatorAction = RELOAD_BY_BUS, *, dry: bool = False) -> PlannedChange:
     """Applies the configuration on disk without a plan, if it has changed. After a ConfigError the old one stays."""
     files = await asyncio.to_thread(hash_files, bus.config.file)
     with _noting_errors(bus):
@@ -266,11 +266,11 @@ def _hold_back(bus: Bus, files_hash: str, reason: str) -> None:
         reject_files(replace(config, bus=replace(config.bus, data=str(folder))), reason)
 
 
-async def apply_lookup_rows(bus: Bus, name: str, *, dry: bool = False) -> Plan:
+async def apply_lookup_rows(bus: Bus, name: str, *, dry: bool = False) -> PlannedChange:
     """Applies the configuration on disk after this lookup was read, if only rows from databases have changed. Raises
     PlanOutdated when there are other changes, ConfigError and StoreError."""
     config, registry = await load_config(bus)
-    plan = Plan(bus.config.hash, config.hash)  # before anything waits: another change may come between
+    plan = PlannedChange(bus.config.hash, config.hash)  # before anything waits: another change may come between
     if config.hash == bus.config.hash:
         return plan
     definition = await bus.store.read(engine_queries.definition, bus.config.hash)
@@ -299,7 +299,7 @@ async def find_earlier(bus: Bus, name: str) -> tuple[str, bytes]:
 class Rollback(Struct, frozen=True):
     """The result of a rollback. `kept` names the settings that keep their present values."""
 
-    plan: Plan
+    plan: PlannedChange
     kept: list[str]
     warnings: list[str]
     shared_hash: str
@@ -405,7 +405,7 @@ async def apply_config(
     bus: Bus,
     config: Config,
     registry: Registry,
-    plan: Plan,
+    plan: PlannedChange,
     act: OperatorAction,
     *,
     notice: str = "",
@@ -439,7 +439,7 @@ async def apply_config(
         set_approval_warning(bus, plan, act)
 
 
-async def save_change(bus: Bus, plan: Plan, act: OperatorAction, moved: Mapping[str, str]) -> None:
+async def save_change(bus: Bus, plan: PlannedChange, act: OperatorAction, moved: Mapping[str, str]) -> None:
     """Writes a change to the history."""
     await bus.store.write(partial(config_history.save_change, plan=plan, act=act, moved=moved))
 
@@ -450,7 +450,7 @@ async def begin(bus: Bus) -> None:
     await import_holds(bus)
     await import_history(bus)
     made = await bus.store.query(read_history, 10_000)
-    last = made[0].plan if made else Plan("", "")
+    last = made[0].plan if made else PlannedChange("", "")
     if made and last.after == bus.config.hash:
         whole = next((item for item in made if item.what not in (LOOKUP_CHANGE, TABLE_CHANGE)), made[0])
         set_approval_warning(bus, whole.plan, OperatorAction(what=whole.what, actor=whole.actor, why=whole.why))
@@ -460,7 +460,7 @@ async def begin(bus: Bus) -> None:
     else:
         await save_change(
             bus,
-            Plan(last.after, bus.config.hash),
+            PlannedChange(last.after, bus.config.hash),
             OperatorAction(what="start", actor="bus", why=await log_start_changes(bus, last.after)),
             bus.outbound.moved_targets,
         )

@@ -14,7 +14,7 @@ from esb.admin.store import config_history
 from esb.config.locations import FilesNotice
 from esb.config.model import Config
 from esb.engine.bus import Bus
-from esb.engine.store.config_changes import Plan
+from esb.engine.store.config_changes import PlannedChange
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
 
@@ -27,7 +27,7 @@ BREAK_GLASS = "break-glass"
 class Trials:
     """The interface by which a canary takes part in approvals and rollbacks. This default has no canary."""
 
-    def requested_plan(self) -> Plan | None:
+    def requested_plan(self) -> PlannedChange | None:
         """The plan that operators sign for the newest trial."""
         return None
 
@@ -35,10 +35,10 @@ class Trials:
         """The hashes of the newest canary's configuration, also when that canary has ended."""
         return ()
 
-    async def on_signed(self, plan: Plan) -> None:
+    async def on_signed(self, plan: PlannedChange) -> None:
         """Called when a plan has got another signature."""
 
-    async def on_rolled_back(self, config: Config, plan: Plan, act: OperatorAction) -> None:
+    async def on_rolled_back(self, config: Config, plan: PlannedChange, act: OperatorAction) -> None:
         """Called when an operator has rolled back to `config`."""
 
 
@@ -65,7 +65,7 @@ class NotApproved(EsbError):
     admin_status = 409
 
 
-async def sign(bus: Bus, plan: Plan, key: str, why: str) -> Collection[str]:
+async def sign(bus: Bus, plan: PlannedChange, key: str, why: str) -> Collection[str]:
     """Saves the signature of an API key, and returns all signers of the plan. Raises Unauthorized for an unknown key,
     and NotApproved when the running configuration needs no signatures."""
     keys = bus.services.auths.get(bus.config.bus.approvers)
@@ -79,17 +79,17 @@ async def sign(bus: Bus, plan: Plan, key: str, why: str) -> Collection[str]:
     return await _signatures(bus, plan)
 
 
-async def is_signed(bus: Bus, plan: Plan, needed: int) -> bool:
+async def is_signed(bus: Bus, plan: PlannedChange, needed: int) -> bool:
     """Whether a plan has the needed number of signatures."""
     return not needed or len(await _signatures(bus, plan)) >= needed
 
 
-async def _signatures(bus: Bus, plan: Plan) -> Collection[str]:
+async def _signatures(bus: Bus, plan: PlannedChange) -> Collection[str]:
     found = await bus.store.query(config_history.read_signers, plan.before, plan.after)
     return sorted(found.get(plan.hash, ()))
 
 
-async def check_approved(bus: Bus, plan: Plan, act: OperatorAction) -> None:
+async def check_approved(bus: Bus, plan: PlannedChange, act: OperatorAction) -> None:
     """Raises NotApproved unless the plan has its signatures. An operator may apply it without them (`break-glass`),
     which raises an alarm."""
     needed = bus.config.bus.approve
@@ -102,7 +102,7 @@ async def check_approved(bus: Bus, plan: Plan, act: OperatorAction) -> None:
     )
 
 
-def set_approval_warning(bus: Bus, plan: Plan, act: OperatorAction) -> None:
+def set_approval_warning(bus: Bus, plan: PlannedChange, act: OperatorAction) -> None:
     """Shows a problem in status and metrics for as long as a configuration runs that was applied without its
     signatures."""
     bus.parts[ChangeState].approval_warning = ""

@@ -33,7 +33,7 @@ from esb.config.model import Config
 from esb.config.tools.affected_routes import affected_targets, targets_behind
 from esb.config.tools.leftovers import describe_leftovers
 from esb.engine.bus import Bus
-from esb.engine.store.config_changes import Plan, read_history
+from esb.engine.store.config_changes import PlannedChange, read_history
 from esb.engine.store.journeys import DeliveryRow
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.newer_values import NewerValues
@@ -128,7 +128,7 @@ async def approve_plan(control: ControlBus, request: ApproveRequest) -> Approved
     """Signs a plan with a key."""
     bus = control.require_bus()
     moved = dict(request.get("moved") or {})
-    plan = Plan(bus.config.stable_hash, request.get("wanted", ""), moved)
+    plan = PlannedChange(bus.config.stable_hash, request.get("wanted", ""), moved)
     if plan.hash != request["plan"]:
         plan = await config_versions.find_plan(bus, request["plan"], moved)
     signed = await approvals.sign(bus, plan, request["key"], request.get("reason", ""))
@@ -167,7 +167,7 @@ async def roll_back_config(control: ControlBus, request: RollbackRequest) -> Rol
     return {**applied, "earlier": done.plan.origin, "kept": done.kept, "warnings": done.warnings}
 
 
-async def _describe_change(bus: Bus, before: Config, plan: Plan) -> Applied:
+async def _describe_change(bus: Bus, before: Config, plan: PlannedChange) -> Applied:
     parked = await bus.store.query(dead_letter_queries.count_without_target)
     shown = partial(bus.config.names.shown, "target")
     outdated = await list_outdated_plans(bus, before)

@@ -15,7 +15,7 @@ from esb.config.with_plugins import load_definition
 from esb.engine.register.naming import bind_offline
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.outbox import engine_queries
-from esb.engine.store.reader import Reader, open_reader
+from esb.engine.store.reader import StoreReader, open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.staged.topic_events import read_subscriptions
 from esb.errors import ConfigError, Problem, StoreError, counted
@@ -89,7 +89,7 @@ def _address(config: Config, target: str) -> list[object]:
     return [spec.component.name, texts, secrets, variables]
 
 
-def _describe_waiting(reader: Reader, targets: list[str], names: Names) -> Iterator[str]:
+def _describe_waiting(reader: StoreReader, targets: list[str], names: Names) -> Iterator[str]:
     """Yields texts that count the deliveries for these targets, and the unfinished messages.
 
     A staged message or an unread event has no deliveries yet, and may go to any target.

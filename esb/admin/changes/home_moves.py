@@ -8,7 +8,7 @@ from itertools import chain
 from esb.config.earlier_groups import find_remembering
 from esb.config.model import Config
 from esb.config.route_groups import RouteGroup
-from esb.engine.store.outbox.home_records import Claim, read_claims
+from esb.engine.store.outbox.home_records import HomeClaim, read_claims
 from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, Problem
@@ -51,7 +51,9 @@ def describe_home_moves(before: Config, after: Config) -> list[str]:
     return lines
 
 
-def _describe_group(config: Config, group: RouteGroup, claims: dict[str, Claim], *, was_chosen: bool) -> Iterator[str]:
+def _describe_group(
+    config: Config, group: RouteGroup, claims: dict[str, HomeClaim], *, was_chosen: bool
+) -> Iterator[str]:
     homes = sorted({claim.name for claim in claims.values() if claim.name})
     routes = config.names.join_routes(group.routes)
     if group.node is None and len(homes) > 1:
@@ -71,7 +73,7 @@ def _describe_group(config: Config, group: RouteGroup, claims: dict[str, Claim],
             )
 
 
-def _read_saved_claims(config: Config) -> dict[str, Claim]:
+def _read_saved_claims(config: Config) -> dict[str, HomeClaim]:
     """The newest claims among the stores of this machine."""
     found = chain(*(query_store(folder, read_claims).items() for folder in find_stores(config.data_folder).values()))
     return dict(sorted(found, key=lambda item: len(item[1].holders)))

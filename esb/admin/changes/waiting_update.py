@@ -50,7 +50,7 @@ Routes = Collection[str] | None
 _REPLACING: Final = (*REPLACED, "rekeyed")
 
 
-class Finding(NamedTuple):
+class WaitingComparison(NamedTuple):
     """The result of comparing one waiting delivery."""
 
     name: str
@@ -62,7 +62,7 @@ class Finding(NamedTuple):
     """These four as in `DeliveryTrial`."""
 
 
-Findings = dict[Candidate, Finding]
+Findings = dict[Candidate, WaitingComparison]
 
 
 async def compare_waiting(control: ControlBus, request: OutdatedRequest) -> UpdateReport:
@@ -155,7 +155,7 @@ async def _scan(
             break
         if action is None:
             new, _ = await _compare(control, target, [item for item in batch if item not in known])
-            findings |= {item: new.get(item) or known.get(item, Finding("untried")) for item in batch}
+            findings |= {item: new.get(item) or known.get(item, WaitingComparison("untried")) for item in batch}
         else:
             findings |= await _update(control, target, batch, replace(action, why=action.why or "through now"))
     if action is None:
@@ -210,11 +210,11 @@ async def _compare(
     for item in batch:
         trial = trials.get(item.id)
         if trial is None:
-            findings[item] = Finding("same")
+            findings[item] = WaitingComparison("same")
             continue
         name = _judge(item, conflicts.get(item.id) or _name_verdict(item, trial), trial.is_edited, is_restored)
         stale_routes = await _find_stale_routes(control, item, trial)
-        findings[item] = Finding(
+        findings[item] = WaitingComparison(
             name, stale_routes, is_partial=trial.is_partial, missing=trial.missing, doubt=trial.doubt
         )
     return findings, trials
@@ -254,7 +254,7 @@ def _judge(item: Candidate, verdict: str, is_edited: bool, is_restored: bool) ->
     return next((name for name, applies in obstacles.items() if applies), verdict)
 
 
-def _reported(bus: Bus, item: Candidate, result: Finding, routes: Routes) -> Iterator[str]:
+def _reported(bus: Bus, item: Candidate, result: WaitingComparison, routes: Routes) -> Iterator[str]:
     """Yields the findings that a person needs to know. A parked delivery is not sent in any case."""
     finding = result.name
     is_older = item.config_hash != bus.config.hash
@@ -296,4 +296,6 @@ async def _update(control: ControlBus, target: str, batch: Sequence[Candidate], 
 
         missed = wanted.keys() - await control.access.commit(change)
     bus.outbound.wake()
-    return {item: Finding("in_progress") if item.id in missed else finding for item, finding in findings.items()}
+    return {
+        item: WaitingComparison("in_progress") if item.id in missed else finding for item, finding in findings.items()
+    }

@@ -26,7 +26,7 @@ from esb.admin.held.outdated_items import LIST_DEPTH, find_outdated
 from esb.admin.held.release_preview import ReleasePreview, WriteJson, find_objection, preview_releases
 from esb.admin.held.resent_files import find_resent, warn_of_repeats
 from esb.admin.held.row_editing import read_csv_form
-from esb.admin.held.running_release import RunningRelease, Setbacks, Undecided, in_batches
+from esb.admin.held.running_release import FailedItems, RunningRelease, Undecided, in_batches
 from esb.admin.held.unpaired_rows import find_unpaired, warn_of_unpaired
 from esb.admin.messages.message_words import next_list_command
 from esb.admin.request_parsing import (
@@ -72,9 +72,9 @@ from esb.config.tools.body_encoding import named_encoding
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow, list_deliveries
 from esb.engine.store.outbox.newer_values import NewerValues
-from esb.engine.store.outbox.reentry import Edit, Output, PlanAgain, reenter
+from esb.engine.store.outbox.reentry import Edit, PlanAgain, ReplacementContent, reenter
 from esb.engine.store.records import NewBody
-from esb.engine.store.staged.final_answers import Choice
+from esb.engine.store.staged.final_answers import WriteChoice
 
 MAX_ROWS = 1_000_000
 """More rows than any store has of one kind."""
@@ -114,7 +114,7 @@ class DeliveryList(WithNext):
     deliveries: OldestFirst[DeliveryJson]
 
 
-class Released(WithNext, Setbacks):
+class Released(WithNext, FailedItems):
     """The response to a release of held items.
 
     `undecided` are messages that stay held until a choice is made. `repeated` are the known writes that the choice
@@ -137,7 +137,7 @@ class Resent(WithNext):
     replayed: dict[str, str]
 
 
-class Waived(WithNext, Setbacks):
+class Waived(WithNext, FailedItems):
     """The response to a waiver: how many messages were released past the rule, and how many were left."""
 
     waived: int
@@ -265,7 +265,7 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
     delivered = await _select_delivered(control, selection) if request.get("delivered") else {}
     named = request.get("writes")
     name = request.get("choice")
-    choice = Choice(name, None if named is None else frozenset(named)) if name else None
+    choice = WriteChoice(name, None if named is None else frozenset(named)) if name else None
     release = await RunningRelease.begin(control, request, action)
     keeping: dict[str, list[WriteJson]] = {}
     # Scripts rely on this, and it is right for some: the messages of one key need not be values of one record.
@@ -293,7 +293,7 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
 
 
 async def _release_messages(
-    release: RunningRelease, rows: Sequence[int], choice: Choice | None, response: Released
+    release: RunningRelease, rows: Sequence[int], choice: WriteChoice | None, response: Released
 ) -> dict[str, list[WriteJson]]:
     """Releases the messages that need no other choice, and adds the others to the response. Returns the writes whose
     answers are kept, by the ids of their messages."""
@@ -312,7 +312,7 @@ async def _release_messages(
         if kept := [item for item in preview["writes"] if item["is_sure"] and item not in repeated]:
             keeping[message.uid] = kept
     if choice is not None and choice.name == "from-start":
-        choice = Choice(choice.name)  # the preview lists no call that has failed, and that starts anew too
+        choice = WriteChoice(choice.name)  # the preview lists no call that has failed, and that starts anew too
     await release.send([PlanAgain(row, choice) for row in rows if row not in undecided])
     return keeping
 
@@ -344,18 +344,19 @@ async def resend_deliveries(control: ControlBus, request: OutputsRequest) -> Res
     return {"replayed": new_ids, "next": "esb status"}
 
 
-def parse_outputs(text: str) -> Sequence[Output]:
+def parse_outputs(text: str) -> Sequence[ReplacementContent]:
     """Decodes the outputs that a command has planned. Raises BadRequest."""
     try:
         encoded = _decode_outputs(base64.b64decode(text, validate=True)) if text else []
     except (ValueError, msgspec.DecodeError) as error:
         raise BadRequest(f"the output is not from esb held replay: {error}") from None
     return [
-        Output(NewBody(data=body, size=len(body), media=media), *rest) for body, media, *rest in map(astuple, encoded)
+        ReplacementContent(NewBody(data=body, size=len(body), media=media), *rest)
+        for body, media, *rest in map(astuple, encoded)
     ]
 
 
-async def write_outputs(control: ControlBus, outputs: Sequence[Output]) -> Sequence[Output]:
+async def write_outputs(control: ControlBus, outputs: Sequence[ReplacementContent]) -> Sequence[ReplacementContent]:
     """Stores the bodies of planned outputs."""
     write = control.access.bodies.write
     return [replace(item, body=replace(await write(item.content), media=item.body.media)) for item in outputs]

@@ -41,7 +41,7 @@ from esb.dry_run.successors import is_successor
 from esb.engine.staged.repeated_requests import has_succeeded
 from esb.engine.staged.resume import read_body
 from esb.engine.store.outbox.engine_queries import body_sha256
-from esb.engine.store.outbox.reentry import Output
+from esb.engine.store.outbox.reentry import ReplacementContent
 from esb.engine.store.records import NewDelivery
 from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.staged.open_messages import messages_with_answers
@@ -77,7 +77,7 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
     failure: str
     verdict: Verdict
     details: tuple[str, ...] = ()
-    outputs: tuple[Output, ...] = ()
+    outputs: tuple[ReplacementContent, ...] = ()
     is_edited: bool = False
     edited_body: bytes | None = None
     is_partial: bool = False

@@ -44,7 +44,7 @@ class FileContent(NamedTuple):
         pairs = ((self.rows, later.rows), (self.outputs, later.outputs))
         return any(0 < len(own) <= 2 * len(own & other) for own, other in pairs)
 
-    def is_mended_by(self, later: FileContent, running_hash: str) -> bool:
+    def is_corrected_by(self, later: FileContent, running_hash: str) -> bool:
         """Whether the later file only replaces one value. A single row or document has no good row to repeat.
 
         That value has let it pass, unless the configuration was corrected before it came."""

@@ -39,7 +39,7 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.selects import select_value
-from esb.engine.store.staged.final_answers import READ_LABEL, Choice, EarlierRequest, read_earlier_requests
+from esb.engine.store.staged.final_answers import READ_LABEL, EarlierRequest, WriteChoice, read_earlier_requests
 from esb.engine.store.staged.open_messages import messages_with_answers
 from esb.engine.store.staged.sequential_requests import SequenceState
 from esb.engine.store.staged.stages import OpenMessage
@@ -131,7 +131,7 @@ def preview_release(
     return preview
 
 
-def find_objection(preview: ReleasePreview, choice: Choice | None) -> str:
+def find_objection(preview: ReleasePreview, choice: WriteChoice | None) -> str:
     """The reason why the message is not released with this choice; "" when it is."""
     if choice is not None and choice.name == "from-start":
         targets = dict.fromkeys(item["target"] for item in preview["writes"] if not choice.covers(item["id"]))
@@ -214,7 +214,7 @@ class _Walk(Struct, frozen=True):
                 self._note_change(change, stored)
                 if change.earlier.unsure:
                     break
-                unmatched[unmatched.index(change.earlier)] = change.earlier.with_choice(Choice("keep-answers"))
+                unmatched[unmatched.index(change.earlier)] = change.earlier.with_choice(WriteChoice("keep-answers"))
         return None
 
     def _note_change(self, change: WriteChanged, stored: StoredRequests) -> None:

@@ -131,7 +131,7 @@ async def _find_correction(
             warning = f"sending {held.uid} may repeat rows: it can no longer be compared with the later file {file.uid}"
             reason = f"the later file {file.name!r} may have corrected it, and can no longer be compared"
             doubt = doubt or Resent(warning, holds=is_strict, reason=reason)
-        elif old.is_repeated_by(new) or old.is_mended_by(new, config.hash):
+        elif old.is_repeated_by(new) or old.is_corrected_by(new, config.hash):
             warning = f"sending {held.uid} may repeat rows: the later file {file.uid} seems to correct it"
             holds = is_strict or is_same_name(held.name, file.name)
             return Resent(warning, holds=holds, reason=describe_correction(file.name))

@@ -45,7 +45,7 @@ class Record(Struct, frozen=True):
     end: int
 
 
-class Field(Struct, frozen=True):
+class EditableField(Struct, frozen=True):
     """One cell of a bad row in the form: the name of its column, its value, and the error about it."""
 
     label: str
@@ -64,7 +64,7 @@ class BadRow(Struct, frozen=True):
     record: Record
     is_alone: bool
 
-    def list_fields(self, errors: Sequence[Mapping[str, Any]]) -> list[Field]:
+    def list_fields(self, errors: Sequence[Mapping[str, Any]]) -> list[EditableField]:
         """A field for each column and each cell beyond them, with the errors that concern it."""
         values = [_unquote(cell, self.form) for cell in self.record.cells]
         faults = [(_find_column(error, self.columns, values), str(error["message"])) for error in errors]
@@ -75,7 +75,7 @@ class BadRow(Struct, frozen=True):
                 fault = value and "There is no column for this cell. Empty it to remove it."
             elif value is None:
                 fault = "The row has no cell for this column."
-            fields.append(Field(name or f"Cell {at + 1}", value or "", fault))
+            fields.append(EditableField(name or f"Cell {at + 1}", value or "", fault))
         return fields
 
     def with_values(self, values: Sequence[str]) -> str:

@@ -53,7 +53,7 @@ class HeldAgain(Undecided):
     kind: str
 
 
-class Setbacks(TypedDict, total=False):
+class FailedItems(TypedDict, total=False):
     """The items for which a release has not worked.
 
     `outdated` stay held because of a newer value. `held_again` have failed again within seconds. `dropped` have ended
@@ -142,7 +142,7 @@ class RunningRelease:
         control.wake_lanes(None)
         halted = [name for name, halt in (await control.backlog.read_halts()).items() if halt_json(name, halt)]
         while control.bus is not None and asyncio.get_running_loop().time() < deadline:
-            if not await control.query(released_items.is_under_way, self._watched, control.current_time, halted):
+            if not await control.query(released_items.is_in_flight, self._watched, control.current_time, halted):
                 break
             await asyncio.sleep(RELEASE_CHECK_S)
         letters, count = await control.query(released_items.read_held_again, self._watched)
@@ -154,7 +154,7 @@ class RunningRelease:
             again.append({"id": item.id, "kind": QUEUE_OF_STATE[item.state], "reason": reason})
         return again, count
 
-    async def report_dropped(self, response: Setbacks) -> int:
+    async def report_dropped(self, response: FailedItems) -> int:
         """Adds the items that have ended unsent by now to the response. Returns the number of released items that were
         dropped as a whole.
         """
@@ -171,7 +171,7 @@ class RunningRelease:
         passed = [item if self._keeps_newer else item._replace(is_needless=False) for item in self._passed]
         return [*list_warnings(passed), *self._unguarded.list_warnings()]
 
-    def report(self, response: Setbacks, again: list[HeldAgain]) -> None:
+    def report(self, response: FailedItems, again: list[HeldAgain]) -> None:
         """Adds the outdated items, and those that are held again, to the response."""
         if self._guard.left_alone:
             response["outdated"] = self._guard.left_alone

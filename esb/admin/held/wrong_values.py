@@ -34,7 +34,7 @@ _ATTRIBUTE: Final = re.compile(r"""\s([\w.:-]++)\s*+=\s*+(["'])(.*?)\2""", re.DO
 _CDATA: Final = re.compile(r"\s*<!\[CDATA\[(.*)\]\]>\s*", re.DOTALL)
 
 
-class Node(Struct, frozen=True):
+class LocatedValue(Struct, frozen=True):
     """A value with its place in the text. An object, a list or an element with children has no `value`, and its place
     is the point behind its opening."""
 
@@ -120,19 +120,19 @@ def _fits(node: Path, path: Path) -> bool:
     return not wanted
 
 
-def _find_named(nodes: Sequence[Node], paths: Sequence[Path], values: Sequence[str]) -> Node | None:
+def _find_named(nodes: Sequence[LocatedValue], paths: Sequence[Path], values: Sequence[str]) -> LocatedValue | None:
     for path in paths:
         found = [node for node in nodes if _fits(node.path, tuple(name for name in path if name != "#text"))]
         return found[0] if len(found) == 1 else next((node for node in found if node.value in values), None)
     return None
 
 
-def _find_parent(nodes: Sequence[Node], paths: Sequence[Path]) -> Node | None:
+def _find_parent(nodes: Sequence[LocatedValue], paths: Sequence[Path]) -> LocatedValue | None:
     parents = (_find_named(nodes, [path[:-1]], ()) for path in paths)
     return next(parents, None)
 
 
-def _find_item(nodes: Sequence[Node], problem: str) -> Node | None:
+def _find_item(nodes: Sequence[LocatedValue], problem: str) -> LocatedValue | None:
     """The first item of a list that lacks the field of a loop's variable, as in `line.qty is missing`."""
     named = _FIELD_OF_ITEM.search(problem)
     names = tuple(named[1].split(".")) if named else ()
@@ -150,19 +150,19 @@ def _find_item(nodes: Sequence[Node], problem: str) -> Node | None:
     return None
 
 
-def _find_quoted(nodes: Sequence[Node], values: Sequence[str]) -> Node | None:
+def _find_quoted(nodes: Sequence[LocatedValue], values: Sequence[str]) -> LocatedValue | None:
     """The first node with the value, unless another field has it too. A loop stops at its first wrong item."""
     found = [node for node in nodes if node.value in values]
     return found[0] if len({node.names for node in found}) == 1 else None
 
 
-def _find_word(text: str, values: Sequence[str]) -> Node | None:
+def _find_word(text: str, values: Sequence[str]) -> LocatedValue | None:
     """The only occurrence of the value in a text of any format."""
     found = [word for value in values for word in re.finditer(rf"(?<!\w){re.escape(value)}(?!\w)", text)]
-    return Node((), *found[0].span()) if len(found) == 1 else None
+    return LocatedValue((), *found[0].span()) if len(found) == 1 else None
 
 
-def _find_position(text: str, problem: str) -> Node | None:
+def _find_position(text: str, problem: str) -> LocatedValue | None:
     """The point at the line and the column that an error names."""
     found = _POSITION.search(problem)
     lines = text.split("\n")
@@ -171,7 +171,7 @@ def _find_position(text: str, problem: str) -> Node | None:
     row = int(found[1]) - 1
     column = min(max(int(found[2] or 1) - 1, 0), len(lines[row]))
     start = sum(len(line) + 1 for line in lines[:row]) + column
-    return Node((), start, start)
+    return LocatedValue((), start, start)
 
 
 def _unescape(text: str) -> str:
@@ -180,7 +180,7 @@ def _unescape(text: str) -> str:
     return text
 
 
-def _scan_json(text: str) -> Iterator[Node]:
+def _scan_json(text: str) -> Iterator[LocatedValue]:
     """Yields each value of a JSON text with its path and its place. The text may be invalid."""
     if not text.lstrip().startswith(("{", "[")):
         return
@@ -200,12 +200,12 @@ def _scan_json(text: str) -> Iterator[Node]:
                 path.append("" if token[0] == "{" else -1)
 
 
-def _json_node(path: Path, token: re.Match[str]) -> Node:
+def _json_node(path: Path, token: re.Match[str]) -> LocatedValue:
     if token[0] in ("{", "["):
-        return Node(path, token.end(), token.end())
+        return LocatedValue(path, token.end(), token.end())
     if token["text"] is None:
-        return Node(path, *token.span(), token[0])
-    return Node(path, *token.span("text"), _unescape(token["text"]))
+        return LocatedValue(path, *token.span(), token[0])
+    return LocatedValue(path, *token.span("text"), _unescape(token["text"]))
 
 
 class _OpenElement(Struct, frozen=True):
@@ -216,7 +216,7 @@ class _OpenElement(Struct, frozen=True):
     children: Counter[str]
 
 
-def _scan_xml(text: str) -> Iterator[Node]:
+def _scan_xml(text: str) -> Iterator[LocatedValue]:
     """Yields each element and attribute of an XML text with its path and its place. The text may be invalid."""
     stack = [_OpenElement((), 0, Counter())]
     for tag in _XML_TOKEN.finditer(text):
@@ -233,17 +233,17 @@ def _scan_xml(text: str) -> Iterator[Node]:
         path = (*parent.path, name, parent.children[name])
         parent.children[name] += 1
         for found in _ATTRIBUTE.finditer(text, *tag.span("rest")):
-            yield Node((*path, _local_name(f"@{found[1]}")), *found.span(3), html.unescape(found[3]))
+            yield LocatedValue((*path, _local_name(f"@{found[1]}")), *found.span(3), html.unescape(found[3]))
         if tag["rest"].endswith("/"):
-            yield Node(path, *tag.span(), "")
+            yield LocatedValue(path, *tag.span(), "")
         else:
             stack.append(_OpenElement(path, tag.end(), Counter()))
 
 
-def _element_node(text: str, element: _OpenElement, end: int) -> Node:
+def _element_node(text: str, element: _OpenElement, end: int) -> LocatedValue:
     if element.children:
-        return Node(element.path, element.start, element.start)
+        return LocatedValue(element.path, element.start, element.start)
     section = _CDATA.fullmatch(text, element.start, end)
     if section:
-        return Node(element.path, *section.span(1), section[1])
-    return Node(element.path, element.start, end, html.unescape(text[element.start : end]).strip())
+        return LocatedValue(element.path, *section.span(1), section[1])
+    return LocatedValue(element.path, element.start, end, html.unescape(text[element.start : end]).strip())

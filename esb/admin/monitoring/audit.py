@@ -17,7 +17,7 @@ from esb.admin.request_parsing import BadRequest, parse_limit, parse_past_time
 from esb.admin.request_types import RecordsRequest, VerifyRequest
 from esb.admin.serializers import format_time
 from esb.admin.store.data_folder import RETIRED_FOLDER
-from esb.admin.store.journal_check import STEP_RECORDS, Progress, verify_step
+from esb.admin.store.journal_check import STEP_RECORDS, VerifiedChain, verify_step
 from esb.admin.store_access import Query
 from esb.config.locations import bus_data_folder
 from esb.engine.store import journal_chain
@@ -167,7 +167,7 @@ async def verify_chains(control: ControlBus, request: VerifyRequest) -> Verified
 
 
 async def _verify(store: _Store, heads: Mapping[str, Link], now: float) -> VerifiedStore:
-    progress = Progress()
+    progress = VerifiedChain()
     while not progress.is_done:
         await store.query(verify_step, progress, heads.get(store.id), now)
     fault = progress.fault

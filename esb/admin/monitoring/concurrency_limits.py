@@ -27,7 +27,7 @@ MAX_FAILED_SHARE: Final = 0.05
 _SCHEDULER_TIMES: Final = Path("/proc/thread-self/schedstat")
 
 
-class Sample(Struct, frozen=True):
+class BacklogSample(Struct, frozen=True):
     """The backlogs and the busy time of this process at one moment.
 
     `backlogs` has only the targets that were at their limit.
@@ -52,14 +52,14 @@ class ConcurrencyLimits:
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
-        self._samples: deque[Sample] = deque(maxlen=MAX_SAMPLES)
+        self._samples: deque[BacklogSample] = deque(maxlen=MAX_SAMPLES)
 
     async def sample(self) -> None:
         """Remembers the backlogs of the targets that are at their limit now."""
         waiting = self._bus.store.backlog.count_waiting()
         limits = self._find_limits(waiting)
         backlogs = {name: count for name, count in waiting.items() if limits.get(name)}
-        self._samples.append(Sample(self._bus.clock.now(), read_busy_s() if backlogs else 0.0, backlogs))
+        self._samples.append(BacklogSample(self._bus.clock.now(), read_busy_s() if backlogs else 0.0, backlogs))
 
     def list_information(self) -> list[InformationJson]:
         lanes = self._bus.outbound.lanes
@@ -99,7 +99,7 @@ def _limiting_keys(lane: Lane, full_uses: Collection[str]) -> Sequence[str]:
     if f"target.{spec.name}" in full_uses and hasattr(spec.options, "connections"):
         return ("connections",)
     # Other workers may hold all slots, and wait for the rate or for a connection.
-    is_unclear = not load.under_way and (spec.limit is not None or spec.component.pooled)
+    is_unclear = not load.in_flight and (spec.limit is not None or spec.component.pooled)
     if is_unclear or not load.is_saturated():
         return ()
     connections = getattr(spec.options, "connections", None)
@@ -107,7 +107,7 @@ def _limiting_keys(lane: Lane, full_uses: Collection[str]) -> Sequence[str]:
         return ("concurrency",)
     if connections == spec.concurrency:
         return ("connections", "concurrency")
-    return ("connections",) if load.under_way > connections else ()
+    return ("connections",) if load.in_flight > connections else ()
 
 
 def _may_queue_inside(spec: TargetSpec) -> bool:

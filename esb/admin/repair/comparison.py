@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.repair.commands import PROCESS_AGAIN, Command
-from esb.admin.repair.families import Family, Member, Sent, divide_head
+from esb.admin.repair.families import Family, FamilyMember, Sent, divide_head
 from esb.admin.repair.inputs import Inputs
 from esb.admin.repair.kinds import UNPAIRED, Cause, Kind
 from esb.admin.repair.matching import Matching, is_same, list_other_marks
@@ -29,7 +29,7 @@ class DeliveryDifference(Struct, frozen=True, kw_only=True):
     """One finding of a comparison, with the stored delivery (`sent`) and the planned one (`wanted`)."""
 
     kind: Kind
-    member: Member
+    member: FamilyMember
     routes: Routes
     target: str = ""
     sent: Sent | None = None
@@ -116,7 +116,7 @@ class Rules(Struct, frozen=True, kw_only=True):
     now: float = 0.0
 
 
-def compare(family: Family, rules: Rules, heads: Sequence[Member] | None = None) -> list[DeliveryDifference]:
+def compare(family: Family, rules: Rules, heads: Sequence[FamilyMember] | None = None) -> list[DeliveryDifference]:
     """Says what each delivery of a family should be now, without any effect. Raises BodyDamaged and OSError.
 
     `heads` limits a part to some of the rows that `divide_head` gives.
@@ -129,7 +129,7 @@ def compare(family: Family, rules: Rules, heads: Sequence[Member] | None = None)
 class _Comparison:
     """Compares one message, or one row of a part. Raises BodyDamaged and OSError."""
 
-    def __init__(self, rules: Rules, family: Family, head: Member) -> None:
+    def __init__(self, rules: Rules, family: Family, head: FamilyMember) -> None:
         self._rules = rules
         self._config = rules.inputs.replanner.config
         self._family = family
@@ -254,7 +254,7 @@ class _Comparison:
                     return found.left_out(Cause.MAYBE_RENAMED, new, old)
         return found
 
-    def _reach_of_way(self, member: Member) -> frozenset[str]:
+    def _reach_of_way(self, member: FamilyMember) -> frozenset[str]:
         if member.state == "done" and member.message.made != "event":
             return self._sides.list_writes(member)
         return self._sides.reach_of(member.message.route)

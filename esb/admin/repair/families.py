@@ -145,7 +145,7 @@ def find_last(rounds: Sequence[Sent]) -> Sent:
     return next((sent for sent in reversed(rounds) if not (sent.delivery.round and sent.is_given_up)), rounds[-1])
 
 
-class Member(Struct, frozen=True, kw_only=True):
+class FamilyMember(Struct, frozen=True, kw_only=True):
     """A stored message of a family, with its deliveries and the messages made of it. `asked` names the targets of its
     requests.
     """
@@ -161,14 +161,14 @@ class Member(Struct, frozen=True, kw_only=True):
     is_refused: bool
     sent: Sequence[Sent]
     asked: frozenset[str]
-    children: Sequence[Member]
+    children: Sequence[FamilyMember]
     store: Path
 
     @property
     def key_texts(self) -> dict[str, str]:
         return {name: value if isinstance(value, str) else ", ".join(value) for name, value in self.keys.items()}
 
-    def with_children(self) -> Iterator[Member]:
+    def with_children(self) -> Iterator[FamilyMember]:
         yield self
         for child in self.children:
             yield from child.with_children()
@@ -177,10 +177,10 @@ class Member(Struct, frozen=True, kw_only=True):
 class Family(Struct, frozen=True, kw_only=True):
     """A message with its deliveries, copies and hand-overs, which are compared and repaired together."""
 
-    head: Member
-    origins: Sequence[Member]
+    head: FamilyMember
+    origins: Sequence[FamilyMember]
     """The messages of which the head was made, the first one first."""
-    single_rows: Sequence[Member]
+    single_rows: Sequence[FamilyMember]
     """The rows of a part that have a message of their own."""
     pruned_routes: frozenset[str]
     """The routes that have lost messages of that time."""
@@ -195,7 +195,7 @@ class Family(Struct, frozen=True, kw_only=True):
         """The routes that the head has passed."""
         return tuple(member.message.route for member in (*self.origins, self.head))
 
-    def head_of(self, member: Member) -> Member:
+    def head_of(self, member: FamilyMember) -> FamilyMember:
         """The head, or its row, with which a member was compared."""
         return member if member.message.row == self.head.message.row else self.head
 
@@ -241,7 +241,7 @@ def _list_single_rows(db: sqlite3.Connection, row: int) -> list[int]:
     return [single for (single,) in db.execute(_SINGLE_ROWS, (parent, numbers, row)).fetchall()]
 
 
-def read_split_rows(whole: Member) -> Iterator[OpenMessage]:
+def read_split_rows(whole: FamilyMember) -> Iterator[OpenMessage]:
     """The rows of a split message that are still stored and readable. Blocks."""
     with open_reader(whole.store, seconds=600.0) as reader:
         rows = reader.query(lambda db: [row for (row,) in db.execute(_PARTS, (whole.message.row,))])
@@ -251,7 +251,7 @@ def read_split_rows(whole: Member) -> Iterator[OpenMessage]:
                     yield from divide_part(part, read_body(part)) or [part]
 
 
-def read_split_members(whole: Member) -> Iterator[Member]:
+def read_split_members(whole: FamilyMember) -> Iterator[FamilyMember]:
     """The rows of a split message that are still stored and readable, each with its deliveries. Blocks."""
     with open_reader(whole.store, seconds=600.0) as reader:
         rows = reader.query(lambda db: [row for (row,) in db.execute(_PARTS, (whole.message.row,))])
@@ -265,7 +265,7 @@ def _read_batch(db: sqlite3.Connection, rows: Sequence[int]) -> list[Family]:
     return list(filter(None, map(FamilyReader(db).read_family, rows)))
 
 
-def are_all_rows_done(whole: Member) -> bool:
+def are_all_rows_done(whole: FamilyMember) -> bool:
     """Whether each row of a split message is still stored, and has been delivered, also by later routes. Blocks.
 
     A row that was published does not count, because a subscriber may still hold it.
@@ -280,7 +280,7 @@ def has_body(message: OpenMessage) -> bool:
     return message.body is not None or message.body_file is not None
 
 
-def part_of(member: Member) -> int | None:
+def part_of(member: FamilyMember) -> int | None:
     """The row of the part that a single row has left."""
     rows = DeliveryRows.of(member.sent[0].delivery.values) if member.sent else None
     return (rows.part_row or None) if rows else None
@@ -293,7 +293,7 @@ def is_made_by_steps(message: OpenMessage) -> bool:
     return message.made in ("part", *MEMBER_ORIGINS) and not is_successor(message)
 
 
-def _has_origin(member: Member) -> bool:
+def _has_origin(member: FamilyMember) -> bool:
     return not member.is_edited and is_made_by_steps(member.message)
 
 
@@ -340,44 +340,44 @@ class FamilyReader:
         cells = self._db.execute(f"SELECT {_SENT} FROM delivery d WHERE d.id = ?", (row,)).fetchall()
         return self._read_sent(list(map(_SENT.read, cells)))
 
-    def _find_owner(self, member: Member) -> int | None:
+    def _find_owner(self, member: FamilyMember) -> int | None:
         is_member = member.message.made in MEMBER_ORIGINS and not is_successor(member.message)
         owner = member.parent if is_member else part_of(member)
         return owner if owner and select_value(self._db, "SELECT 1 FROM message WHERE id = ?", (owner,)) else None
 
-    def _list_origins(self, member: Member) -> list[Member]:
+    def _list_origins(self, member: FamilyMember) -> list[FamilyMember]:
         members = self._with_parents(member)
         while published := self._find_event_of(members[0]):
             members = published + members
         return members[:-1]
 
-    def _with_parents(self, member: Member) -> list[Member]:
+    def _with_parents(self, member: FamilyMember) -> list[FamilyMember]:
         row = member.parent if _has_origin(member) and member.message.made != "source" else None
         parent = self._read_origin(row) if row else None
         return [member] if parent is None else [*self._with_parents(parent), member]
 
-    def _find_event_of(self, member: Member) -> list[Member]:
+    def _find_event_of(self, member: FamilyMember) -> list[FamilyMember]:
         """The event of a subscriber's message, behind its parents. The publisher may have had another worker."""
         if member.message.made != "source" or not _has_origin(member):
             return []
         uid = str(member.message.source["event"])
         return self._read_event(uid) or self._read_event_elsewhere(uid)
 
-    def _read_event(self, uid: str) -> list[Member]:
+    def _read_event(self, uid: str) -> list[FamilyMember]:
         row = find_row(self._db, uid)
         event = self._read_origin(row) if row else None
         return [] if event is None else self._with_parents(event)
 
-    def _read_event_elsewhere(self, uid: str) -> list[Member]:
+    def _read_event_elsewhere(self, uid: str) -> list[FamilyMember]:
         for store in self._other_stores:
-            found: list[Member] = []
+            found: list[FamilyMember] = []
             with suppress(StoreError), store.reading() as other:  # the comparison names a message without its origin
                 found = FamilyReader(other)._read_event(uid)
             if found:
                 return found
         return []
 
-    def _read_member(self, row: int) -> Member | None:
+    def _read_member(self, row: int) -> FamilyMember | None:
         db = self._db
         end = _END.read(db.execute(f"SELECT {_END} FROM message m WHERE id = ?", (row,)).fetchone())
         messages = messages_with_answers(db, [row], partial(file_of, db))
@@ -387,7 +387,7 @@ class FamilyReader:
         deliveries = list(map(_SENT.read, db.execute(query, (row,)).fetchall()))
         children = [self._read_member(child) for (child,) in db.execute(_MEMBERS, (row,)).fetchall()]
         answer = read_sender_answer(db, row) if end.state == "dropped" else None
-        return Member(
+        return FamilyMember(
             message=messages[0],
             store=self._store,
             parent=end.parent,
@@ -448,7 +448,7 @@ class FamilyReader:
         return max(0, whole.parts_done - int(duplicates) - stored)
 
 
-def divide_head(family: Family) -> list[Member]:
+def divide_head(family: Family) -> list[FamilyMember]:
     """Divides a part with several rows into one member for each row, as if each were stored alone. Any other head is
     returned as it is. Raises BodyDamaged and OSError.
     """

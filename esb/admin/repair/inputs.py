@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from esb.admin.messages.past_configs import LoadedConfig
 from esb.admin.repair.commands import Command
-from esb.admin.repair.families import Member, SentRequest, has_body, read_split_rows
+from esb.admin.repair.families import FamilyMember, SentRequest, has_body, read_split_rows
 from esb.admin.repair.kinds import Cause
 from esb.admin.repair.row_order import Column, Columns, RowMatch, hash_columns, list_columns
 from esb.admin.repair.row_partners import RowPartners
@@ -97,11 +97,11 @@ class Made(Struct, frozen=True):
     """
 
     message: OpenMessage | None
-    plans: Sequence[Origin] = ()
+    plans: Sequence[ReplannedMessage] = ()
     doubt: Cause | None = None
 
 
-class Origin(SeenMessages):
+class ReplannedMessage(SeenMessages):
     """The new plan of a message, with the inputs of all its rows and the hidden values that they may have got."""
 
     def __init__(self, inputs: Inputs, message: OpenMessage) -> None:
@@ -128,7 +128,7 @@ class Origin(SeenMessages):
             self._rest = []
         return True
 
-    def make_row(self, whole: Member, row: OpenMessage, inputs: Inputs, command: Command) -> Made:
+    def make_row(self, whole: FamilyMember, row: OpenMessage, inputs: Inputs, command: Command) -> Made:
         """The corrected row that replaces a stored one. Raises LeftOut."""
         if self.plan.state == "dropped":
             return Made(None)
@@ -154,7 +154,7 @@ class Origin(SeenMessages):
             raise LeftOut(Cause.UNSURE_ROW)
         return Made(new.give_to(row), doubt=Cause.UNSURE_ROW)
 
-    def _match_rows(self, whole: Member, row: OpenMessage, replanner: Replanner) -> RowPartners:
+    def _match_rows(self, whole: FamilyMember, row: OpenMessage, replanner: Replanner) -> RowPartners:
         count = whole.message.parts_done
         new_rows = (self._row_at(at).give_to(replace(row, part=at + 1)) for at in range(self._count))
         before = hash_columns(_decode_rows(read_split_rows(whole), replanner), count)
@@ -166,7 +166,7 @@ class Origin(SeenMessages):
         chunk, at = divmod(position, CHUNK_ROWS)
         return (self._unpack(self._chunks[chunk]) if chunk < len(self._chunks) else self._rest)[at]
 
-    def make_handed(self, parent: Member, message: OpenMessage, replanner: Replanner) -> Made:
+    def make_handed(self, parent: FamilyMember, message: OpenMessage, replanner: Replanner) -> Made:
         """The corrected message that replaces one which was handed to another route."""
         stored = [child.message for child in parent.children if child.message.route == message.route]
         planned = [Input.of(item.record) for item in self.plan.inner if item.record and item.route == message.route]
@@ -207,7 +207,7 @@ def _unpack_chunk(chunk: bytes) -> list[Input]:
     return msgpack.decode(zlib.decompress(chunk), type=list[Input])
 
 
-Origins = dict[tuple[str, int], Origin]
+Origins = dict[tuple[str, int], ReplannedMessage]
 """The plans of one configuration, by the id and the input of their messages. A run keeps them, to split a file once."""
 
 
@@ -250,18 +250,18 @@ class Inputs:
         planner = self.replanner.planners.get(route)
         return planner is not None and planner.route.split_index in (0, 1)
 
-    def plan_origin(self, message: OpenMessage) -> Origin:
+    def plan_origin(self, message: OpenMessage) -> ReplannedMessage:
         """Plans a message of which others were made, and caches that plan. Raises LeftOut."""
         if message.size > MAX_BODY_BYTES:
             raise LeftOut(Cause.TOO_LARGE)
         key = (message.uid, hash((message.body, message.body_sha256)))
-        origin = self._origins.pop(key, None) or Origin(self, message)
+        origin = self._origins.pop(key, None) or ReplannedMessage(self, message)
         self._origins[key] = origin
         for oldest in list(self._origins)[:-MAX_ORIGINS]:
             self._origins.pop(oldest, None)
         return origin
 
-    def make(self, message: OpenMessage, origins: Sequence[Member], command: Command) -> Made:
+    def make(self, message: OpenMessage, origins: Sequence[FamilyMember], command: Command) -> Made:
         """Makes a message again from its origins. Raises LeftOut."""
         if not origins:
             return Made(message)

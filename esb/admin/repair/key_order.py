@@ -32,7 +32,7 @@ ORDER BY k.message DESC LIMIT {MAX_AGES}"""
 _DELIVERIES: Final = "SELECT target, message FROM delivery WHERE id IN (SELECT value FROM json_each(?))"
 
 
-class Key(NamedTuple):
+class OrderingKey(NamedTuple):
     """A business key, or the order key if it has no name."""
 
     value: str
@@ -49,7 +49,7 @@ class KeyOrder:
     def __init__(self, config: Config) -> None:
         self._config = config
         self._expires = 0.0
-        self._newest: dict[tuple[Key, str], list[int]] = {}
+        self._newest: dict[tuple[OrderingKey, str], list[int]] = {}
         self._lines: dict[str, tuple[int, dict[str, list[int]]]] = {}
         """For each target, a row and the messages behind it by their order keys."""
         self._repeated: set[tuple[str, Age]] = set()
@@ -65,7 +65,9 @@ class KeyOrder:
         age_of = age_reader(db)
         return (row for row in messages if (target, age_of(row)) not in self._repeated)
 
-    def find_shared(self, db: sqlite3.Connection, keys: Sequence[Key], target: str, age: Age) -> Key | None:
+    def find_shared(
+        self, db: sqlite3.Connection, keys: Sequence[OrderingKey], target: str, age: Age
+    ) -> OrderingKey | None:
         """Returns the first of these keys that a message at this target has, which came in after this age."""
         if time.monotonic() > self._expires:
             self._newest.clear()
@@ -77,13 +79,13 @@ class KeyOrder:
                 return key
         return None
 
-    def _read_newest(self, db: sqlite3.Connection, key: Key, target: str) -> list[int]:
+    def _read_newest(self, db: sqlite3.Connection, key: OrderingKey, target: str) -> list[int]:
         if (key, target) not in self._newest:
             rows = [row for (row,) in db.execute(_KEYED, (key.value, key.name, target)).fetchall()]
             self._newest[key, target] = sorted(self._without_repeated(db, target, rows), key=age_reader(db))[-1:]
         return self._newest[key, target]
 
-    def _read_line(self, db: sqlite3.Connection, key: Key, target: str, after: int) -> Iterator[int]:
+    def _read_line(self, db: sqlite3.Connection, key: OrderingKey, target: str, after: int) -> Iterator[int]:
         start, lines = self._lines.get(target, (None, {}))
         if start is None or after < start:
             lines = group_pairs(db.execute(_ORDER_KEYS, (after, target)))

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from esb.admin.repair.commands import Command
 from esb.admin.repair.comparison import Compared, DeliveryDifference
 from esb.admin.repair.families import Family
-from esb.admin.repair.key_order import Key, KeyOrder
+from esb.admin.repair.key_order import KeyOrder, OrderingKey
 from esb.admin.repair.kinds import Cause
 from esb.config.model import Config
 from esb.engine.store.outbox.ages import Age, age_reader
@@ -96,7 +96,7 @@ class LaterMessages:
         keys = _list_business_keys(family, item)
         order_key = _order_key_of(item)
         if order_key is not None and order_key != ANY_KEY:
-            keys.append(Key(order_key))
+            keys.append(OrderingKey(order_key))
         if not keys:
             return item
         for target in self._list_unguarded(item):
@@ -125,7 +125,7 @@ class LaterMessages:
         return sorted(reach - self._guarded)
 
     def _find_later(
-        self, db: sqlite3.Connection, item: DeliveryDifference, keys: Sequence[Key], target: str
+        self, db: sqlite3.Connection, item: DeliveryDifference, keys: Sequence[OrderingKey], target: str
     ) -> DeliveryDifference | None:
         """Returns the finding with its cause, if a later message at this target has one of these keys, or may have."""
         age = age_reader(db)(item.member.message.row)
@@ -141,7 +141,9 @@ class LaterMessages:
         find_doubt = partial(self._values.others.find_home_doubt, read_claims(db), row=age[0])
         return doubted if any(map(find_doubt, resources)) else None
 
-    def _ask_other_stores(self, db: sqlite3.Connection, keys: Sequence[Key], target: str, age: Age) -> Key | None:
+    def _ask_other_stores(
+        self, db: sqlite3.Connection, keys: Sequence[OrderingKey], target: str, age: Age
+    ) -> OrderingKey | None:
         for store, order in self._find_other_orders(db).items():
             at = read_time(db, age[0])
             with store.reading() as other:
@@ -152,11 +154,11 @@ class LaterMessages:
         return None
 
 
-def _list_business_keys(family: Family, item: DeliveryDifference) -> list[Key]:
+def _list_business_keys(family: Family, item: DeliveryDifference) -> list[OrderingKey]:
     row = item.member.message.row
     head = [] if row == family.head.message.row else [family.head]  # a part has the keys of all its rows
     members = (item.member, *head, *family.origins)
-    return [Key(value, name) for member in members for value, name, _ in keyed_rows(member.keys, row) if value]
+    return [OrderingKey(value, name) for member in members for value, name, _ in keyed_rows(member.keys, row) if value]
 
 
 def _order_key_of(item: DeliveryDifference) -> str | None:

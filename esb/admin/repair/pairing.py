@@ -18,14 +18,14 @@ from esb.admin.repair.families import (
     MEMBER_ORIGINS,
     RESPONSE_KEYS,
     Family,
-    Member,
+    FamilyMember,
     Sent,
     find_last,
     has_body,
     is_made_by_steps,
     part_of,
 )
-from esb.admin.repair.inputs import MAX_BODY_BYTES, Input, Inputs, LeftOut, Origin, check_plan
+from esb.admin.repair.inputs import MAX_BODY_BYTES, Input, Inputs, LeftOut, ReplannedMessage, check_plan
 from esb.admin.repair.kinds import Cause
 from esb.config.route_graph import RouteGraph
 from esb.config.tools.affected_routes import targets_behind
@@ -50,7 +50,7 @@ Routes = tuple[str, ...]
 class Stored(Struct, frozen=True):
     """A stored delivery with all its rounds, the first one first."""
 
-    member: Member
+    member: FamilyMember
     routes: Routes
     rounds: Sequence[Sent]
 
@@ -78,7 +78,7 @@ class Start(Struct, frozen=True, eq=False):
 class Wanted(Struct, frozen=True, kw_only=True):
     """A planned delivery of the message `uid`. `member` is that message, or the one that makes it."""
 
-    member: Member
+    member: FamilyMember
     routes: Routes
     uid: str
     delivery: NewDelivery
@@ -106,19 +106,19 @@ class Pairing:
     plan. Raises BodyDamaged and OSError.
     """
 
-    def __init__(self, inputs: Inputs, family: Family, head: Member, command: Command) -> None:
+    def __init__(self, inputs: Inputs, family: Family, head: FamilyMember, command: Command) -> None:
         self._command = command
         self.inputs = inputs
         self._config = inputs.replanner.config
         self._family = family
         self.stored: list[Stored] = []
         self.wanted: list[Wanted] = []
-        self.left_out: list[tuple[Member, Routes, LeftOut]] = []
-        self.wrong_ways: list[tuple[Member, Routes]] = []
+        self.left_out: list[tuple[FamilyMember, Routes, LeftOut]] = []
+        self.wrong_ways: list[tuple[FamilyMember, Routes]] = []
         """The messages that would not be made now, and whose effects are in other families."""
         self._seen = SeenMessages()
         self._unseen: list[OpenMessage] = []
-        self._origins: Sequence[Origin] = ()
+        self._origins: Sequence[ReplannedMessage] = ()
         self.is_planned = False
         self.lacks_origin = False
         self.doubt: Cause | None = None
@@ -172,7 +172,7 @@ class Pairing:
         if applies and cause not in self._command.ignores:
             raise LeftOut(cause)
 
-    def _pair_head(self, head: Member, routes: Routes) -> None:
+    def _pair_head(self, head: FamilyMember, routes: Routes) -> None:
         if self._command.is_whole and _is_replaced(head):
             return
         self._check_stored(head)
@@ -194,14 +194,14 @@ class Pairing:
         self.is_planned = plan.state != "unknown"
         self._pair(head, plan, routes, is_same_input=message is head.message)
 
-    def _has_new_way(self, head: Member) -> bool:
+    def _has_new_way(self, head: FamilyMember) -> bool:
         """Whether its origin may reach its route in another way now, as after the renaming of a topic."""
         known = {one.message.route for origin in self._family.origins for one in origin.with_children()}
         ways = {plan.route for plan in self._origins[-1].plan.with_inner() if plan.state != "dropped"} - known
         starts = [name for way in ways for name in self._list_entered(way)]
         return head.message.route in RouteGraph(self._config.routes).paths(starts)
 
-    def _make_input(self, head: Member, routes: Routes) -> OpenMessage | None:
+    def _make_input(self, head: FamilyMember, routes: Routes) -> OpenMessage | None:
         """Runs the steps of the origins, and notes those that cannot run again."""
         first = (*self._family.origins, head)[0]
         made = first.message.made
@@ -225,7 +225,7 @@ class Pairing:
             self.left_out.append((head, routes, LeftOut(Cause.OLD_REPLY, *stale_routes)))
         return made_again.message
 
-    def _is_held_by(self, doubt: Cause, head: Member) -> bool:
+    def _is_held_by(self, doubt: Cause, head: FamilyMember) -> bool:
         """Whether a doubt about its input keeps a row from being repaired.
 
         Under `strict` the held rows of a message stand for its further rows, which nothing else would show.
@@ -235,7 +235,7 @@ class Pairing:
         has_unsent = any(sent.is_open for member in head.with_children() for sent in member.sent)
         return has_unsent and self.is_strict and not self._command.is_answered
 
-    def _check_stored(self, member: Member) -> None:
+    def _check_stored(self, member: FamilyMember) -> None:
         message = member.message
         self._check(Cause.ERASED, member.cause == "erased")
         self._check(Cause.DISCARDED, member.cause == "discarded")
@@ -247,7 +247,7 @@ class Pairing:
         if has_list or any(LISTED_KEY in sent.delivery.values for sent in member.sent):
             raise LeftOut(Cause.WHOLE_LIST)
 
-    def _pair(self, member: Member, plan: ReplanResult, routes: Routes, is_same_input: bool) -> None:
+    def _pair(self, member: FamilyMember, plan: ReplanResult, routes: Routes, is_same_input: bool) -> None:
         has_effects = member.sent or any(child.message.made != "tap" for child in member.children)
         start = None
         is_stopped = member.is_held or (member.state == "dropped" and not has_effects)
@@ -280,7 +280,7 @@ class Pairing:
         self.wanted += [replace(one, has_new_input=not is_same_input) for one in wanted]
         self._pair_children(member, plan, routes, start)
 
-    def _pair_children(self, member: Member, plan: ReplanResult, routes: Routes, release: Start | None) -> None:
+    def _pair_children(self, member: FamilyMember, plan: ReplanResult, routes: Routes, release: Start | None) -> None:
         """Pairs the stored and the planned child messages by route and order, since an ID may come from a key or from
         the number of a step.
         """
@@ -299,7 +299,7 @@ class Pairing:
                 except LeftOut as reason:
                     self.left_out.append((child or member, further, reason))
 
-    def _pair_child(self, child: Member, plan: ReplanResult, routes: Routes) -> None:
+    def _pair_child(self, child: FamilyMember, plan: ReplanResult, routes: Routes) -> None:
         if _is_replaced(child):
             return
         self._check_stored(child)
@@ -310,7 +310,7 @@ class Pairing:
             self._unseen.append(message)
         self._pair(child, plan, routes, is_same_input=message is child.message)
 
-    def _add_new(self, parent: Member, plan: ReplanResult, routes: Routes, release: Start | None) -> None:
+    def _add_new(self, parent: FamilyMember, plan: ReplanResult, routes: Routes, release: Start | None) -> None:
         record = _record_of(plan)
         if plan.state == "dropped" or (record.made == "tap" and not plan.deliveries):
             return
@@ -324,7 +324,7 @@ class Pairing:
         start = Start(record, self.reach_of(record.route)) if is_open else Start(_without_turns(record))
         self._add_started(parent, plan, routes, release or start)
 
-    def _add_started(self, member: Member, plan: ReplanResult, routes: Routes, start: Start) -> None:
+    def _add_started(self, member: FamilyMember, plan: ReplanResult, routes: Routes, start: Start) -> None:
         for item in plan.with_inner():
             further = (*routes, item.route)
             if not (item.tapped and start.record is None):
@@ -333,7 +333,7 @@ class Pairing:
                 way = NewDelivery(target=item.route if _is_event(item) else f"route:{item.route}")
                 self.wanted.append(Wanted(member=member, routes=further, uid="", delivery=way, body=b"", start=start))
 
-    def _add_unplanned(self, member: Member, routes: Routes) -> None:
+    def _add_unplanned(self, member: FamilyMember, routes: Routes) -> None:
         if member.message.made == "tap":  # a plan lacks the copies that are made between two requests
             return
         self._add_stored(member, routes)
@@ -343,27 +343,27 @@ class Pairing:
         for child in member.children:
             self._add_unplanned(child, (*routes, child.message.route))
 
-    def list_writes(self, member: Member) -> frozenset[str]:
+    def list_writes(self, member: FamilyMember) -> frozenset[str]:
         """The targets at which the requests of a message may have changed something."""
         return member.asked - {name for name, target in self._config.targets.items() if target.only_reads}
 
-    def _add_stored(self, member: Member, routes: Routes) -> None:
+    def _add_stored(self, member: FamilyMember, routes: Routes) -> None:
         rounds = group_by(member.sent, lambda sent: (sent.delivery.target, sent.delivery.nr))
         self.stored += [Stored(member, routes, group) for group in rounds.values()]
 
 
-def _is_replaced(member: Member) -> bool:
+def _is_replaced(member: FamilyMember) -> bool:
     """Whether a message was a duplicate, or was corrected or superseded by another one."""
     return member.cause in ("duplicate", "corrected") or (member.state == "superseded" and not member.sent)
 
 
-def _has_doubtful_miss(member: Member) -> bool:
+def _has_doubtful_miss(member: FamilyMember) -> bool:
     """Whether a lookup of the message has got a web page in place of "not found"."""
     answers = (answer for of_step in member.message.answers.values() for answer in of_step.values())
     return any(answer.rejected and answer.status for answer in answers)
 
 
-def _check_release(member: Member, plan: ReplanResult) -> None:
+def _check_release(member: FamilyMember, plan: ReplanResult) -> None:
     """Raises LeftOut unless only the old configuration has stopped the message."""
     decisions = decisions_of(member.message)
     is_by_steps = member.state in ("dropped", "unmatched") or decisions.step or decisions.errors or member.cause
@@ -377,14 +377,14 @@ def _check_release(member: Member, plan: ReplanResult) -> None:
         check_plan(plan)
 
 
-def _check_only_delivers(member: Member, plan: ReplanResult) -> None:
+def _check_only_delivers(member: FamilyMember, plan: ReplanResult) -> None:
     """Raises LeftOut unless a dropped message lacks nothing but deliveries."""
     is_plain = plan.state == "open" and plan.deliveries and not plan.inner
     if member.is_held or not is_plain or _record_of(plan).once is not None:
         raise LeftOut(Cause.STOPPED)
 
 
-def _has_other_shape(member: Member, plan: ReplanResult) -> bool:
+def _has_other_shape(member: FamilyMember, plan: ReplanResult) -> bool:
     """Whether only one side has its deliveries in other messages."""
     staged = ("split", "gathered")
     is_undecided = plan.state == "open" and not plan.deliveries and not plan.tapped
@@ -427,7 +427,7 @@ def _plan_of_copy(new: NewMessage) -> ReplanResult:
     )
 
 
-def _kind_of_stored(member: Member) -> tuple[str, str]:
+def _kind_of_stored(member: FamilyMember) -> tuple[str, str]:
     is_copy = member.message.made == "tap" and member.sent
     return member.message.made, member.sent[0].delivery.target if is_copy else member.message.route
 
@@ -436,7 +436,7 @@ def _kind_of_planned(plan: ReplanResult) -> tuple[str, str]:
     return _record_of(plan).made, plan.deliveries[0].target if plan.tapped and plan.deliveries else plan.route
 
 
-def _list_wanted(member: Member, plan: ReplanResult, routes: Routes, start: Start | None) -> Iterator[Wanted]:
+def _list_wanted(member: FamilyMember, plan: ReplanResult, routes: Routes, start: Start | None) -> Iterator[Wanted]:
     record = _record_of(plan)
     for item in plan.deliveries:
         yield Wanted(

@@ -7,12 +7,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from esb.admin.repair.comparison import DeliveryDifference
-from esb.admin.repair.families import RESPONSE_KEYS, Family, Member, Sent, find_last
+from esb.admin.repair.families import RESPONSE_KEYS, Family, FamilyMember, Sent, find_last
 from esb.admin.repair.matching import list_other_marks
 from esb.admin.repair.pairing import Start, Wanted
 from esb.config.model import Config
 from esb.engine.staged.resume import decisions_of
-from esb.engine.store.outbox.reentry import Add, Output, PlanAgain, Replay, Update, Withdraw
+from esb.engine.store.outbox.reentry import Add, PlanAgain, ReplacementContent, Replay, Update, Withdraw
 from esb.engine.store.outbox.rows import DeliveryParams
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.groups import group_by
@@ -48,7 +48,7 @@ def _new_delivery(wanted: Wanted, config: Config) -> NewDelivery:
     return replace(wanted.delivery, body=body, order_key=wanted.line_key, values={**values, PROCESSED_KEY: config.hash})
 
 
-def output_of(new: NewDelivery, shared: bytes = b"") -> Output:
+def output_of(new: NewDelivery, shared: bytes = b"") -> ReplacementContent:
     """Converts a planned delivery to an output for `reenter`.
 
     A delivery without a body of its own has the `shared` one of its message.
@@ -56,7 +56,9 @@ def output_of(new: NewDelivery, shared: bytes = b"") -> Output:
     data = shared if new.body is None else new.body.data or b""
     body = NewBody(data=data, size=len(data), media=new.media)
     params = DeliveryParams(new.values, headers=new.headers, head=new.head)
-    return Output(body, params, target=new.target, nr=new.nr, order_key=new.order_key, due=new.due, expires=new.expires)
+    return ReplacementContent(
+        body, params, target=new.target, nr=new.nr, order_key=new.order_key, due=new.due, expires=new.expires
+    )
 
 
 def _in_place_of(sent: Sent, new: NewDelivery) -> NewDelivery:
@@ -70,7 +72,7 @@ def _in_place_of(sent: Sent, new: NewDelivery) -> NewDelivery:
     return replace(new, target="", values={**older, **new.values})
 
 
-def make_output(sent: Sent, wanted: Mapping[int, Wanted]) -> Output:
+def make_output(sent: Sent, wanted: Mapping[int, Wanted]) -> ReplacementContent:
     """The output that replaces a selected one, from its wanted rows by position. It has no target if it stays there.
 
     Any other delivery than that of a part has one row.
@@ -116,7 +118,7 @@ def _add_missing(wanted: Sequence[Wanted], start: Start | None, config: Config) 
     return Add(row, messages=[_with_only(start.record, group_by(wanted, lambda one: one.uid), config)])
 
 
-def _with_free_numbers(member: Member, deliveries: Sequence[NewDelivery]) -> Iterator[NewDelivery]:
+def _with_free_numbers(member: FamilyMember, deliveries: Sequence[NewDelivery]) -> Iterator[NewDelivery]:
     """Renumbers new deliveries so that each has an unused number.
 
     A further delivery to a target may have the number of one that is stored.
@@ -137,7 +139,7 @@ def _with_only(record: NewMessage, wanted: Mapping[str, Sequence[Wanted]], confi
     return replace(record, deliveries=deliveries, made_messages=made_messages, answer=None)
 
 
-def _repair_part(head: Member, found: Sequence[DeliveryDifference], config: Config) -> Iterator[Repair]:
+def _repair_part(head: FamilyMember, found: Sequence[DeliveryDifference], config: Config) -> Iterator[Repair]:
     """Keeps the rows together where they go alike, and gives each other row a message."""
     rounds = group_by(head.sent, lambda sent: (sent.delivery.target, sent.delivery.nr))
     for name, group in group_by(found, _delivery_name).items():
@@ -196,7 +198,7 @@ def _change_rows(sent: Sent, bodies: dict[int, bytes], withdrawn: Sequence[int])
     )
 
 
-def _join_missing(head: Member, deliveries: Sequence[NewDelivery], config: Config) -> NewDelivery | None:
+def _join_missing(head: FamilyMember, deliveries: Sequence[NewDelivery], config: Config) -> NewDelivery | None:
     """One delivery for the part, if all its rows go to a target alike."""
     rows = read_part_rows(head.message.trace)
     assert rows is not None

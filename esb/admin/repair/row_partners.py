@@ -11,7 +11,7 @@ from functools import cached_property
 from msgspec import Struct
 
 from esb.admin.repair.commands import Command
-from esb.admin.repair.families import Member, Sent, are_all_rows_done, read_split_members
+from esb.admin.repair.families import FamilyMember, Sent, are_all_rows_done, read_split_members
 from esb.admin.repair.kinds import Cause
 from esb.admin.repair.row_order import Pairs, RowMatch
 from esb.groups import group_by
@@ -31,7 +31,7 @@ class Partner(Struct, frozen=True):
 class RowPartners:
     """Finds the corrected row for each stored row of one split message. Its methods block."""
 
-    def __init__(self, whole: Member, match: RowMatch, count: int, *, is_strict: bool) -> None:
+    def __init__(self, whole: FamilyMember, match: RowMatch, count: int, *, is_strict: bool) -> None:
         self._whole = whole
         self._match = match
         self._count = count
@@ -102,7 +102,7 @@ class RowPartners:
         return fates
 
 
-def _list_fate(row: Member) -> Iterable[tuple[str, bool]]:
+def _list_fate(row: FamilyMember) -> Iterable[tuple[str, bool]]:
     for member in row.with_children():
         if member.state == "gathered" or member.message.made == "event" or member.is_edited:
             yield row.message.uid, True  # its fate is in other messages, so it equals that of no other row

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from esb.admin.repair.comparison import DeliveryDifference, Rules, compare
-from esb.admin.repair.families import Family, Member, Sent, divide_head
+from esb.admin.repair.families import Family, FamilyMember, Sent, divide_head
 from esb.admin.repair.inputs import LeftOut
 from esb.admin.repair.kinds import UNPAIRED, Cause
 from esb.admin.repair.pairing import Pairing
@@ -54,7 +54,7 @@ def _compare_rows(family: Family, sent: StoredDelivery, rules: Rules) -> list[De
     return compare(family, rules, heads)
 
 
-def find_owner(family: Family, sent: StoredDelivery) -> Member:
+def find_owner(family: Family, sent: StoredDelivery) -> FamilyMember:
     """The message of a delivery; for a row that has left its part, that part."""
     return next((one for one in family.head.with_children() if one.message.row == sent.message), family.head)
 

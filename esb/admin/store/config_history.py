@@ -13,24 +13,24 @@ from msgspec.structs import replace
 
 from esb.config.model import Config
 from esb.config.names.renames import find_renames
-from esb.engine.store.config_changes import LOOKUP_CHANGE, MOVED_TARGETS, Plan, RecordedChange, read_history
+from esb.engine.store.config_changes import LOOKUP_CHANGE, MOVED_TARGETS, PlannedChange, RecordedChange, read_history
 from esb.engine.store.journal_chain import OperatorAction, append_record, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
 
 
-def requested_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) -> Plan:
+def requested_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) -> PlannedChange:
     """A plan as operators name and sign it. New rows of a lookup database do not change it, because they are applied
     automatically."""
-    return Plan(running.stable_hash, wanted.stable_hash, dict(moved))
+    return PlannedChange(running.stable_hash, wanted.stable_hash, dict(moved))
 
 
-def actual_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) -> Plan:
+def actual_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) -> PlannedChange:
     """Returns the plan as the bus carries it out, with exact hashes and stored names. The argument `moved` has written
     names.
     """
     name = requested_plan(running, wanted, moved).hash
-    return Plan(running.hash, wanted.hash, stored_moves(running, wanted, moved), name)
+    return PlannedChange(running.hash, wanted.hash, stored_moves(running, wanted, moved), name)
 
 
 def stored_moves(running: Config, wanted: Config, moved: Mapping[str, str]) -> dict[str, str]:
@@ -55,13 +55,13 @@ _LAST = "SELECT at, what, object FROM plan_action WHERE what != 'approve' ORDER 
 _DEFINED = "SELECT hash, kind, body, at FROM definition WHERE hash = ?"
 
 
-def save_plan(transaction: Transaction, plan: Plan, act: OperatorAction) -> None:
+def save_plan(transaction: Transaction, plan: PlannedChange, act: OperatorAction) -> None:
     """Saves a plan with an action on it: the change itself, or a signature."""
     transaction.db.execute(_SAVE_PLAN, (plan.hash, msgspec.msgpack.encode(plan), transaction.now))
     append_record(transaction, transaction.now, act.actor, act.what, f"plan {plan.hash}", act.why, plan.hash)
 
 
-def save_change(transaction: Transaction, plan: Plan, act: OperatorAction, moved: Mapping[str, str]) -> None:
+def save_change(transaction: Transaction, plan: PlannedChange, act: OperatorAction, moved: Mapping[str, str]) -> None:
     """Saves a change to another configuration. `moved` is where deliveries for removed targets go, by all changes so
     far."""
     save_plan(transaction, plan, act)
@@ -69,15 +69,15 @@ def save_change(transaction: Transaction, plan: Plan, act: OperatorAction, moved
     cursor_table.delete(transaction.db, *_INTENT)
 
 
-def save_intent(transaction: Transaction, plan: Plan, act: OperatorAction) -> None:
+def save_intent(transaction: Transaction, plan: PlannedChange, act: OperatorAction) -> None:
     """Saves a change before its files are written. A start that completes it moves no deliveries."""
     cursor_table.save(transaction.db, *_INTENT, msgspec.msgpack.encode((replace(plan, moved={}), act)))
 
 
-def read_intent(db: sqlite3.Connection, before: str, after: str) -> tuple[Plan, OperatorAction] | None:
+def read_intent(db: sqlite3.Connection, before: str, after: str) -> tuple[PlannedChange, OperatorAction] | None:
     """The interrupted change from one configuration to another; None when there is none."""
     found = cursor_table.read(db, *_INTENT)
-    intent = None if found is None else msgspec.msgpack.decode(found, type=tuple[Plan, OperatorAction])
+    intent = None if found is None else msgspec.msgpack.decode(found, type=tuple[PlannedChange, OperatorAction])
     return intent if intent is not None and (intent[0].before, intent[0].after) == (before, after) else None
 
 
@@ -92,7 +92,7 @@ def read_signers(db: sqlite3.Connection, before: str, after: str) -> dict[str, s
     """The signers of the plans from one configuration to another, by the plan's hash."""
     found: dict[str, set[str]] = {}
     for name, actor, body in db.execute(_SIGNED):
-        plan = msgspec.msgpack.decode(body, type=Plan)
+        plan = msgspec.msgpack.decode(body, type=PlannedChange)
         if (plan.before, plan.after) == (before, after):
             found.setdefault(name, set()).add(actor)
     return found
@@ -155,7 +155,7 @@ def read_signatures(db: sqlite3.Connection, before: str) -> ChangeRecords:
     actions = []
     definitions = []
     for *action, name, kind, body, at in db.execute(_SIGNATURES):
-        if msgspec.msgpack.decode(body, type=Plan).before == before:
+        if msgspec.msgpack.decode(body, type=PlannedChange).before == before:
             actions.append(PlanAction(*action))
             definitions.append((name, kind, body, at))
     return ChangeRecords(actions, definitions)

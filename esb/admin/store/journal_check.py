@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from esb.engine.store import journal_chain as chain
 from esb.engine.store.journal_chain import Link, Record
-from esb.engine.store.journal_gaps import MIN_AGE_S, Gap, are_recorded, read_gaps
+from esb.engine.store.journal_gaps import MIN_AGE_S, JournalGap, are_recorded, read_gaps
 from esb.engine.store.reader import as_of_one_moment
 from esb.errors import StoreError
 
@@ -21,7 +21,7 @@ _CLOCK_TOLERANCE_S: Final = 86400.0
 FaultKind = Literal["changed", "removed", "inserted", "cut", "rewritten", "unproven"]
 
 
-class Fault(Struct, frozen=True):
+class ChainFault(Struct, frozen=True):
     """The first place where the chain is broken."""
 
     number: int
@@ -29,7 +29,7 @@ class Fault(Struct, frozen=True):
     text: str
 
 
-class Progress(Struct):
+class VerifiedChain(Struct):
     """The verification so far: up to `link`, which is in `row`. `expired` counts the records that retention has
     removed; `passed_saved` says that a record had the hash of the head that was saved elsewhere."""
 
@@ -39,16 +39,16 @@ class Progress(Struct):
     expired: int = 0
     redacted: list[int] = []
     passed_saved: bool = False
-    fault: Fault | None = None
+    fault: ChainFault | None = None
     is_done: bool = False
 
 
 class _Broken(Exception):
     def __init__(self, number: int, kind: FaultKind, text: str) -> None:
-        self.fault = Fault(number, kind, text)
+        self.fault = ChainFault(number, kind, text)
 
 
-def verify_step(db: sqlite3.Connection, progress: Progress, saved: Link | None, now: float) -> None:
+def verify_step(db: sqlite3.Connection, progress: VerifiedChain, saved: Link | None, now: float) -> None:
     """Advances `progress` by some records. `saved` is a head from an earlier verification."""
     try:
         with as_of_one_moment(db):
@@ -64,13 +64,13 @@ def verify_step(db: sqlite3.Connection, progress: Progress, saved: Link | None, 
 class _Step:
     """Verifies the next records of the chain, and raises `_Broken` at the first fault."""
 
-    def __init__(self, db: sqlite3.Connection, progress: Progress, saved: Link | None, now: float) -> None:
+    def __init__(self, db: sqlite3.Connection, progress: VerifiedChain, saved: Link | None, now: float) -> None:
         self._db = db
         self._progress = progress
         self._saved = saved
         self._now = now
-        self._gaps: Sequence[Gap] = read_gaps(db)
-        self._gap_at: Mapping[int, Gap] = {gap.first: gap for gap in self._gaps}
+        self._gaps: Sequence[JournalGap] = read_gaps(db)
+        self._gap_at: Mapping[int, JournalGap] = {gap.first: gap for gap in self._gaps}
 
     def run(self) -> None:
         progress = self._progress
@@ -110,7 +110,7 @@ class _Step:
                 raise _Broken(link.number, "changed", f"record {link.number} was changed")
             self._pass_gap(gap)
 
-    def _pass_gap(self, gap: Gap) -> None:
+    def _pass_gap(self, gap: JournalGap) -> None:
         if gap.last < gap.first or gap.at > self._now - MIN_AGE_S + _CLOCK_TOLERANCE_S:
             raise _Broken(gap.first, "removed", f"{_were_removed(gap.first, gap.last)}: too early for retention")
         self._progress.expired += gap.last - self._progress.link.number

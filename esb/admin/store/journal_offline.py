@@ -15,7 +15,7 @@ from esb.engine.store.encryption.sealing import SealingConnection, connection_cl
 from esb.engine.store.journal_chain import OperatorAction, is_chained, log_action
 from esb.engine.store.outbox.rows import RowNumbers
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.reader import Reader
+from esb.engine.store.reader import StoreReader
 from esb.engine.store.sqlite import migrations
 from esb.engine.store.sqlite.conversion_room import migration_bytes, require_room
 from esb.engine.store.sqlite.open_checks import (
@@ -51,12 +51,12 @@ def commit_offline(folder: Path, record: Callable[[Transaction], None], now: flo
 
 
 @contextmanager
-def open_as_migrated(folder: Path) -> Iterator[Reader]:
+def open_as_migrated(folder: Path) -> Iterator[StoreReader]:
     """Reads the store of an earlier release as a start would make it. That release can still open it afterwards. Raises
     StoreError."""
     with _connect(folder) as db:
         migrations.migrate_uncommitted(db)
-        yield Reader(db)
+        yield StoreReader(db)
 
 
 @contextmanager

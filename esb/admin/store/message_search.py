@@ -118,7 +118,7 @@ class Search(Struct, frozen=True, kw_only=True):
         return bool(self.uid or self.uid_part or self.keys)
 
 
-class Found(Struct, frozen=True):
+class FoundMessages(Struct, frozen=True):
     """Messages, the newest first, and the targets of each row with the states of their deliveries. For a `text` some
     may not contain it: compare with `read_texts`. `timed_out`: there may be more."""
 
@@ -157,7 +157,7 @@ _ANY_HELD: Final = [
 ]
 
 
-def find_messages(db: sqlite3.Connection, search: Search, limit: int, seconds: float) -> Found:
+def find_messages(db: sqlite3.Connection, search: Search, limit: int, seconds: float) -> FoundMessages:
     """The newest messages that meet the criteria, as far as they are found within the time."""
     deadline = time.monotonic() + seconds
     timed_out = False
@@ -177,7 +177,7 @@ def find_messages(db: sqlite3.Connection, search: Search, limit: int, seconds: f
     targets: dict[int, dict[str, str]] = {}
     for _, message, target, state in sorted(select_rows(db, "id, message, target, state", _DELIVERIES, (listed,))):
         targets.setdefault(message, {})[target] = state
-    return Found([message_row(row) for row in db.execute(query, (listed,))], targets, timed_out)
+    return FoundMessages([message_row(row) for row in db.execute(query, (listed,))], targets, timed_out)
 
 
 def _select(db: sqlite3.Connection, search: Search, limit: int) -> Iterator[int]:

@@ -17,7 +17,7 @@ from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import ordering, transitions
 from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, IS_TO_RECIPIENT, is_slip
 from esb.engine.store.outbox.newer_values import NewerValues, Planned
-from esb.engine.store.outbox.reentry import UNSENT, Output
+from esb.engine.store.outbox.reentry import UNSENT, ReplacementContent
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.staged import inherited, topic_events
 from esb.groups import group_pairs
@@ -133,7 +133,7 @@ def _to_groups(rows: Iterable[tuple[str, str, int, str]]) -> list[UnplannedGroup
 
 
 def find_conflicts(
-    db: sqlite3.Connection, guard: NewerValues, wanted: Mapping[str, Sequence[Output]]
+    db: sqlite3.Connection, guard: NewerValues, wanted: Mapping[str, Sequence[ReplacementContent]]
 ) -> dict[str, Conflict]:
     """The deliveries, by id, that these outputs must not replace."""
     rows = {name: row for name in wanted if (row := db.execute(_WAITING_CELLS, (find_delivery(db, name),)).fetchone())}
@@ -149,7 +149,7 @@ def _find_conflict(
     db: sqlite3.Connection,
     guard: NewerValues,
     row: tuple[int, str, str | None],
-    outputs: Sequence[Output],
+    outputs: Sequence[ReplacementContent],
     latest: Mapping[tuple[str, str | None], int],
 ) -> Conflict | None:
     message, target, key = row

@@ -23,7 +23,7 @@ _WATCHED: Final = f"""WITH RECURSIVE family (member, released) AS (SELECT value,
 UNION ALL SELECT id, released FROM family JOIN message ON parent = member WHERE id > :last_message),
 sent (member, released) AS (SELECT value, -value FROM json_each(:deliveries) UNION ALL SELECT id, released
 FROM family JOIN delivery ON message = member WHERE id > :last_delivery AND {IS_TO_RECIPIENT})"""
-_IS_UNDER_WAY: Final = f"""{_WATCHED} SELECT 1 FROM family JOIN message ON id = member
+_IS_IN_FLIGHT: Final = f"""{_WATCHED} SELECT 1 FROM family JOIN message ON id = member
 WHERE stage <> '' AND state = 'open' AND {IS_NOT_IN_TURN} UNION ALL SELECT 1 FROM sent JOIN delivery ON id = member
 WHERE state = 'due' AND attempts = 0 AND due <= :now AND target NOT IN (SELECT value FROM json_each(:halted)) LIMIT 1"""
 _HELD: Final = f"""{_WATCHED} SELECT 'message', id, released FROM family JOIN message ON id = member WHERE {IS_HELD}
@@ -64,10 +64,10 @@ def begin_watch(db: sqlite3.Connection) -> Watched:
     return Watched(*db.execute(_LAST_ROWS).fetchone())
 
 
-def is_under_way(db: sqlite3.Connection, watched: Watched, now: float, halted: Sequence[str]) -> bool:
+def is_in_flight(db: sqlite3.Connection, watched: Watched, now: float, halted: Sequence[str]) -> bool:
     """Whether a step is still to run, or a first attempt is due at a target that is not `halted`."""
     given = {**watched.as_parameters(), "now": now, "halted": json.dumps(halted)}
-    return db.execute(_IS_UNDER_WAY, given).fetchone() is not None
+    return db.execute(_IS_IN_FLIGHT, given).fetchone() is not None
 
 
 def read_held_again(db: sqlite3.Connection, watched: Watched) -> tuple[list[DeadLetter], int]:

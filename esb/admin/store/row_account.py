@@ -28,7 +28,7 @@ class RowAccount(TypedDict):
     deleted: NotRequired[int]
 
 
-class _Fate(IntEnum):
+class _RowOutcome(IntEnum):
     """The highest fate among its messages and deliveries counts for a row. `ENDED` and `SKIPPED` give way to a
     delivery, because a message that was passed on or replaced leaves the result to another one."""
 
@@ -41,18 +41,18 @@ class _Fate(IntEnum):
     HELD = 6
 
 
-_OF_MESSAGE: Final[Mapping[str, _Fate]] = {
-    **dict.fromkeys(("done", "split", "gathered"), _Fate.ENDED),
-    **dict.fromkeys(("dropped", "expired", "superseded"), _Fate.SKIPPED),
-    **dict.fromkeys(("quarantined", "unmatched", "dead"), _Fate.HELD),
-    "open": _Fate.WAITING,
+_OF_MESSAGE: Final[Mapping[str, _RowOutcome]] = {
+    **dict.fromkeys(("done", "split", "gathered"), _RowOutcome.ENDED),
+    **dict.fromkeys(("dropped", "expired", "superseded"), _RowOutcome.SKIPPED),
+    **dict.fromkeys(("quarantined", "unmatched", "dead"), _RowOutcome.HELD),
+    "open": _RowOutcome.WAITING,
 }
-_OF_DELIVERY: Final[Mapping[str, _Fate]] = {
-    **dict.fromkeys(("dropped", "expired"), _Fate.GIVEN_UP),
-    **dict.fromkeys(("due", "forwarded"), _Fate.WAITING),
-    **dict.fromkeys(("dead", "parked"), _Fate.HELD),
-    "delivered": _Fate.DELIVERED,
-    "superseded": _Fate.SKIPPED,
+_OF_DELIVERY: Final[Mapping[str, _RowOutcome]] = {
+    **dict.fromkeys(("dropped", "expired"), _RowOutcome.GIVEN_UP),
+    **dict.fromkeys(("due", "forwarded"), _RowOutcome.WAITING),
+    **dict.fromkeys(("dead", "parked"), _RowOutcome.HELD),
+    "delivered": _RowOutcome.DELIVERED,
+    "superseded": _RowOutcome.SKIPPED,
 }
 _WHOLE: Final = Columns("id, state, stage, reason, parts, trace")
 _MEMBER: Final = Columns("""family.part, m.state, d.state AS delivery_state, d.round, d.params,
@@ -70,22 +70,24 @@ def count_rows(db: sqlite3.Connection, uid: str) -> RowAccount | None:
     """The account of a message; None if it was not split. Reads each stored part once."""
     whole = _WHOLE.read(db.execute(f"SELECT {_WHOLE} FROM message WHERE id = {ROW_OF_UID}", (uid,)).fetchone())
     lists = [] if whole is None else db.execute(_OF_LISTS, (whole.id,)).fetchall()
-    if whole is None or not (whole.parts or whole.state == "split" or any(_fates_in_lists(lists))):
+    if whole is None or not (whole.parts or whole.state == "split" or any(_outcomes_in_lists(lists))):
         return None
-    fates = bytearray(whole.parts)
-    for numbers, fate in chain(_list_fates(db, _OF_PARTS, whole.id, uid, {}), _fates_in_lists(lists)):
+    outcomes = bytearray(whole.parts)
+    for numbers, outcome in chain(_list_outcomes(db, _OF_PARTS, whole.id, uid, {}), _outcomes_in_lists(lists)):
         for number in numbers:
             if number <= whole.parts:  # else the split has gone on since the first query
-                fates[number - 1] = max(fates[number - 1], fate)
+                outcomes[number - 1] = max(outcomes[number - 1], outcome)
     delivered, duplicates = unpack_values(whole.trace).get(UNSTORED_KEY, (0, 0))
-    duplicates = min(duplicates, fates.count(_Fate.UNKNOWN) - delivered)  # the rows of a whole list are not stored
+    duplicates = min(
+        duplicates, outcomes.count(_RowOutcome.UNKNOWN) - delivered
+    )  # the rows of a whole list are not stored
     account: RowAccount = {
         "read": whole.parts,
-        "delivered": fates.count(_Fate.ENDED) + fates.count(_Fate.DELIVERED) + delivered,
-        "waiting": fates.count(_Fate.WAITING),
-        "held": fates.count(_Fate.HELD),
-        "dropped": fates.count(_Fate.SKIPPED) + fates.count(_Fate.GIVEN_UP) + duplicates,
-        "pruned": fates.count(_Fate.UNKNOWN) - delivered - duplicates,
+        "delivered": outcomes.count(_RowOutcome.ENDED) + outcomes.count(_RowOutcome.DELIVERED) + delivered,
+        "waiting": outcomes.count(_RowOutcome.WAITING),
+        "held": outcomes.count(_RowOutcome.HELD),
+        "dropped": outcomes.count(_RowOutcome.SKIPPED) + outcomes.count(_RowOutcome.GIVEN_UP) + duplicates,
+        "pruned": outcomes.count(_RowOutcome.UNKNOWN) - delivered - duplicates,
         "read_to_end": whole.state == "split"
         or bool(lists)
         or (Stage.parse(whole.stage).kind == "parts" and not whole.reason),
@@ -95,28 +97,28 @@ def count_rows(db: sqlite3.Connection, uid: str) -> RowAccount | None:
     return account
 
 
-def _fates_in_lists(lists: Iterable[tuple[str, bytes | None]]) -> Iterator[tuple[Iterable[int], _Fate]]:
+def _outcomes_in_lists(lists: Iterable[tuple[str, bytes | None]]) -> Iterator[tuple[Iterable[int], _RowOutcome]]:
     """The numbers of the rows in each delivery of the split message itself, with their fate."""
     for state, params in lists:
         if (rows := DeliveryRows.of(read_params(params).values, LISTED_KEY)) is not None:
             yield accumulate(rows.index_steps), _OF_DELIVERY[state]
 
 
-def _list_fates(
-    db: sqlite3.Connection, query: str, start: int | str, whole: str, groups: dict[str, _Fate]
-) -> Iterator[tuple[Sequence[int], _Fate]]:
+def _list_outcomes(
+    db: sqlite3.Connection, query: str, start: int | str, whole: str, groups: dict[str, _RowOutcome]
+) -> Iterator[tuple[Sequence[int], _RowOutcome]]:
     """The numbers of rows with a fate, for each message and delivery that was made of them. `groups` remembers the
     fates of gathered messages."""
     for member in map(_MEMBER.read, db.execute(query, (start,))):
-        fate = _OF_DELIVERY.get(member.delivery_state, _Fate.UNKNOWN)
-        if member.round and fate is _Fate.GIVEN_UP:  # an earlier round has delivered it
-            fate = _Fate.SKIPPED
+        outcome = _OF_DELIVERY.get(member.delivery_state, _RowOutcome.UNKNOWN)
+        if member.round and outcome is _RowOutcome.GIVEN_UP:  # an earlier round has delivered it
+            outcome = _RowOutcome.SKIPPED
         group = member.gathered_into
         if group and group not in groups:
-            groups[group] = max((it for _, it in _list_fates(db, _OF_GROUP, group, whole, groups)), default=fate)
+            groups[group] = max((it for _, it in _list_outcomes(db, _OF_GROUP, group, whole, groups)), default=outcome)
         rows = DeliveryRows.of(read_params(member.params).values)
         if rows is not None and rows.layout is not None and rows.whole == whole:
             numbers = list(accumulate(rows.index_steps))
-            yield [numbers[at] for at in rows.sent_positions()], fate
+            yield [numbers[at] for at in rows.sent_positions()], outcome
         else:
-            yield [member.part], max(fate, _OF_MESSAGE[member.state], groups.get(group, fate))
+            yield [member.part], max(outcome, _OF_MESSAGE[member.state], groups.get(group, outcome))

@@ -31,7 +31,7 @@ from esb.config.specs.bus import BusSettings
 from esb.config.specs.routes import Defaults
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, EncodeError, EsbError, with_hint
-from esb.expressions import ExpressionProblems, Finding
+from esb.expressions import ExpressionFinding, ExpressionProblems
 from esb.expressions.library.conversions import to_string
 from esb.expressions.values import Optional
 from esb.message.config_format import LATEST_FORMAT
@@ -164,7 +164,7 @@ def evaluate(
 _NATIVE_TYPES = (bytes, datetime, timedelta)
 
 
-def _format_finding(text: str, finding: Finding) -> str:
+def _format_finding(text: str, finding: ExpressionFinding) -> str:
     return f"{text}\n{' ' * finding.offset}^ {finding.code} {with_hint(finding.message, finding.hint)}"
 
 

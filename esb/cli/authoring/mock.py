@@ -21,7 +21,7 @@ from esb.config.sections.tests import TARGET_ANSWER, TARGET_ANSWER_HINT
 from esb.config.specs.targets import TargetSpec
 from esb.plugin.registry import Registry
 from esb.redaction import printable
-from esb.testing.harness import Script
+from esb.testing.harness import AnswerScript
 from esb.testing.recordings.folder import Recorded, Recording, media_type_of, read_recording
 from esb.testing.recordings.playback import answer_from, play
 from esb.testing.recordings.serving import RecordedAnswers, find_listener, serve_framed
@@ -153,7 +153,7 @@ async def _serve_recording(
 
 
 async def _serve_script(port: int, script: tuple[str, ...], reply: str, count: int | None) -> None:
-    answers = Script(SystemClock(), script)
+    answers = AnswerScript(SystemClock(), script)
     requests = Countdown(count)
 
     async def answer(request: web.Request) -> web.StreamResponse:

@@ -21,7 +21,7 @@ from esb.network.tls import Tls
 from esb.plugin.context import Auth
 
 
-class Row(TypedDict):
+class SchemaRow(TypedDict):
     """A schema in the output of `esb schemas`."""
 
     id: int | None
@@ -39,11 +39,11 @@ def _open_login(file: Path | None, name: str) -> Auth:
         raise CommandError(error.problems[0].message, 2) from error
 
 
-def _row(found: Registered, state: str) -> Row:
+def _row(found: Registered, state: str) -> SchemaRow:
     return {"id": found.id, "subject": found.subject, "version": found.version, "state": state}
 
 
-def _download(registry: SchemaRegistry, subjects: tuple[str, ...], folder: Path) -> Iterator[Row]:
+def _download(registry: SchemaRegistry, subjects: tuple[str, ...], folder: Path) -> Iterator[SchemaRow]:
     for found in registry.list_versions(subjects):
         try:
             schema = registry.resolve(found)
@@ -78,7 +78,7 @@ def _read_schema(file: Path) -> Schema:
         raise CommandError(f"{file}: {describe(error)}", 2) from error
 
 
-def _register(registry: SchemaRegistry, subject: str, schema: Schema, *, is_dry_run: bool) -> Row:
+def _register(registry: SchemaRegistry, subject: str, schema: Schema, *, is_dry_run: bool) -> SchemaRow:
     try:
         return _row(registry.find(subject, schema), "there")
     except NotRegistered:

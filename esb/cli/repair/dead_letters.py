@@ -26,7 +26,14 @@ from esb.cli.monitoring.status_problems import STATE_OF_KIND, format_contacts, l
 from esb.cli.options import config_option, json_option, table_options, unmask_option
 from esb.cli.output import CommandError, print_next, print_response, print_with_next
 from esb.cli.repair.export_edit import body_text, edit_command, export_command
-from esb.cli.repair.release import MAX_NAMED, check_setbacks, choice_options, overwrite_option, run_release, take_choice
+from esb.cli.repair.release import (
+    MAX_NAMED,
+    check_failed_items,
+    choice_options,
+    overwrite_option,
+    run_release,
+    take_choice,
+)
 from esb.cli.repair.selection import (
     _describe_none,
     change_fields,
@@ -235,7 +242,7 @@ def waive_command(kind: str) -> click.Command:
             print_lines(response.get("warnings", ()), prefix="! ")
         # A message that breaks a further rule waits for the next waiver, which a script may give.
         failed = [item for item in response.get("held_again", ()) if item["kind"] != "quarantine"]
-        check_setbacks(kind, failed, response.get("outdated", []))
+        check_failed_items(kind, failed, response.get("outdated", []))
         if not response["waived"]:
             raise CommandError(f"no selected message is held because of {rule}: esb held show ID lists the rules", 1)
         print_next(response)

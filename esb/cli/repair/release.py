@@ -67,12 +67,12 @@ def run_release(file: Path | None, as_json: bool, request: Mapping[str, Any], ov
     outdated = response.get("outdated", [])
     responses = [response]
     if outdated and not can_ask:
-        check_setbacks(request["kind"], response.get("held_again", []), outdated)
+        check_failed_items(request["kind"], response.get("held_again", []), outdated)
     if outdated:
         responses += _release_outdated(file, {**careful, **request}, outdated)
     undecided = [item["id"] for one in responses for item in one.get("undecided", ())]
     if not undecided:
-        check_setbacks(request["kind"], [item for one in responses for item in one.get("held_again", ())], [])
+        check_failed_items(request["kind"], [item for one in responses for item in one.get("held_again", ())], [])
         has_found = response["released"] or outdated or response.get("dropped")
         if not has_found and (request.get("ids") or request.get("group")):
             raise CommandError(_describe_none(request["kind"], request.get("ids")), 1)
@@ -135,7 +135,7 @@ def _release_outdated(file: Path | None, request: Mapping[str, Any], ids: Sequen
         yield response
 
 
-def check_setbacks(kind: str, again: Sequence[HeldAgain], outdated: Sequence[str]) -> None:
+def check_failed_items(kind: str, again: Sequence[HeldAgain], outdated: Sequence[str]) -> None:
     """Reports the items that a release has held again, or has skipped because they would overwrite a newer value.
 
     Skipped items end the command with 1. Items that are held again end only `esb held` with 1, because scripts rely on

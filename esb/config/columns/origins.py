@@ -36,7 +36,7 @@ _CONVERTING: Final = {*LOOP_FORMS, "bind"} - {"filter"}
 """The loops whose result is made by their last expression. The others choose or order items."""
 
 
-class Origin(Struct, frozen=True):
+class TableOrigin(Struct, frozen=True):
     """Says from which tables a value, or the items of a list, may be a row.
 
     `tables` are the places of reads, lookups and decisions. `fields` are no columns: the configuration has put them
@@ -44,21 +44,21 @@ class Origin(Struct, frozen=True):
     """
 
     tables: frozenset[Place] = frozenset()
-    fields: Mapping[str, Origin] = {}
+    fields: Mapping[str, TableOrigin] = {}
     uncertain: frozenset[str] = frozenset()
     """The `fields` that only some messages get. In the others they are still columns."""
 
-    def with_field(self, keys: Sequence[str], value: Origin) -> Origin:
+    def with_field(self, keys: Sequence[str], value: TableOrigin) -> TableOrigin:
         """The origin with a value at this path."""
         if not keys:
             return value
         inner = self.fields.get(keys[0], NO_ROW).with_field(keys[1:], value)
-        return Origin(self.tables, {**self.fields, keys[0]: inner}, self.uncertain - {keys[0]})
+        return TableOrigin(self.tables, {**self.fields, keys[0]: inner}, self.uncertain - {keys[0]})
 
-    def with_item(self, item: Origin) -> Origin:
+    def with_item(self, item: TableOrigin) -> TableOrigin:
         """The scope within an `each`."""
         outer = self.fields.get("item") or self.fields.get("body", NO_ROW)
-        return Origin(fields={**self.fields, "item": item, "group": item, "outer": outer})
+        return TableOrigin(fields={**self.fields, "item": item, "group": item, "outer": outer})
 
     def tables_of(self, name: str) -> frozenset[Place]:
         """The tables of which this field may be a column."""
@@ -69,19 +69,19 @@ class Origin(Struct, frozen=True):
         return bool(self.tables) or any(field.has_rows for field in self.fields.values())
 
 
-NO_ROW: Final = Origin()
+NO_ROW: Final = TableOrigin()
 
 
-def row_of(*tables: Place) -> Origin:
-    return Origin(frozenset(tables))
+def row_of(*tables: Place) -> TableOrigin:
+    return TableOrigin(frozenset(tables))
 
 
-def any_of(*origins: Origin) -> Origin:
+def any_of(*origins: TableOrigin) -> TableOrigin:
     """The origin of a value that has one of these origins."""
     names = {name for origin in origins for name in origin.fields}
     fields = {name: any_of(*(origin.fields[name] for origin in origins if name in origin.fields)) for name in names}
     uncertain = frozenset(name for name in names if any(origin.tables_of(name) for origin in origins))
-    return Origin(frozenset(table for origin in origins for table in origin.tables), fields, uncertain)
+    return TableOrigin(frozenset(table for origin in origins for table in origin.tables), fields, uncertain)
 
 
 def _item_variable(node: Any) -> str:
@@ -122,7 +122,7 @@ class ColumnCollector:
         self.whole: set[Place] = set()
         self.in_raw: set[Place] = set()
 
-    def add_whole(self, *values: Origin) -> None:
+    def add_whole(self, *values: TableOrigin) -> None:
         """Notes that any column of these values may be used, because they are passed on or used in a way that names no
         columns.
         """
@@ -130,7 +130,7 @@ class ColumnCollector:
             self.whole |= value.tables
             self.add_whole(*value.fields.values())
 
-    def add_field(self, owner: Origin, name: str) -> Origin:
+    def add_field(self, owner: TableOrigin, name: str) -> TableOrigin:
         """Notes a field's name as a column of the tables that `owner` may be a row of, and returns the origin of the
         field.
         """
@@ -140,20 +140,20 @@ class ColumnCollector:
             self.named[table].add(name)
         return owner.fields.get(name, NO_ROW)
 
-    def add_path(self, owner: Origin, keys: Iterable[str]) -> Origin:
+    def add_path(self, owner: TableOrigin, keys: Iterable[str]) -> TableOrigin:
         return reduce(self.add_field, keys, owner)
 
-    def add_columns(self, body: Origin, names: Iterable[str]) -> None:
+    def add_columns(self, body: TableOrigin, names: Iterable[str]) -> None:
         """Notes these column names for a body that is one row, a list of rows, or `{"rows": [...]}`."""
         for name in names:
             self.add_field(body.fields.get("rows", body), name)
 
-    def add_shape(self, owner: Origin, shape: Shape) -> None:
+    def add_shape(self, owner: TableOrigin, shape: Shape) -> None:
         for name, field in shape.fields().items():
             if (inner := self.add_field(owner, name)).has_rows:
                 self.add_shape(inner, field.shape)
 
-    def add_template(self, text: str | None, scope: Origin) -> None:
+    def add_template(self, text: str | None, scope: TableOrigin) -> None:
         scopes = [scope]
         with suppress(OptionError):
             for token in template_tokens(text or ""):
@@ -165,14 +165,14 @@ class ColumnCollector:
                 elif token.kind == "end":
                     scopes = scopes[:-1] or scopes
 
-    def add_expression(self, text: str | None, scope: Origin) -> Origin:
+    def add_expression(self, text: str | None, scope: TableOrigin) -> TableOrigin:
         """Notes the columns that an expression names, and returns the origin of its result."""
         with suppress(ExpressionProblems):
             if text and (scope.has_rows or "lookup" in text or "raw" in text):
                 return self._add_node(parse(text), scope)
         return NO_ROW
 
-    def add_set_path(self, path: str, scope: Origin) -> None:
+    def add_set_path(self, path: str, scope: TableOrigin) -> None:
         """Notes the columns in a path to which a step assigns a value."""
         with suppress(ExpressionProblems):
             match parse(path):
@@ -181,7 +181,7 @@ class ColumnCollector:
                 case other:
                     self._add_node(other, scope)
 
-    def _add_node(self, node: Any, scope: Origin) -> Origin:
+    def _add_node(self, node: Any, scope: TableOrigin) -> TableOrigin:
         """Notes the columns that one node of an expression names, and returns the origin of its value."""
         if variable := _item_variable(node):
             first, *others = children(node)
@@ -211,5 +211,5 @@ class ColumnCollector:
                 self.add_columns(parts[0], [str(item.value) for item in names if isinstance(item, Constant)])
             case MapLiteral(entries=entries):
                 keys = [str(getattr(key, "value", "")) for key, _ in entries]
-                return Origin(fields=dict(zip(keys, parts[1::2], strict=True)))
+                return TableOrigin(fields=dict(zip(keys, parts[1::2], strict=True)))
         return any_of(*parts)

@@ -27,7 +27,7 @@ class StricterRule(Struct, frozen=True, eq=False):
     path: Path = ()
 
 
-class Inner(Struct, frozen=True):
+class InnerSchemas(Struct, frozen=True):
     """Two inner schemas that are still to be compared. An imported element is seldom the root of a document."""
 
     path: Path
@@ -77,7 +77,7 @@ _COMPARED: Final = frozenset(
 _ANYTHING: Final[ExpandedSchema] = {}
 
 
-def compare_value(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[StricterRule | Inner]:
+def compare_value(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[StricterRule | InnerSchemas]:
     """Yields the rules by which the new schema is stricter in types, values, limits and patterns, and the item schemas
     that are still to be compared. Fields are left to `compare_fields`.
     """
@@ -86,10 +86,10 @@ def compare_value(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Stricter
     yield from _compare_patterns(old, new)
     yield from _compare_keywords(old, new, sorted((old.keys() | new.keys()) - _COMPARED))
     if "items" in new:
-        yield Inner((), old.get("items", _ANYTHING), new["items"])
+        yield InnerSchemas((), old.get("items", _ANYTHING), new["items"])
 
 
-def compare_fields(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[StricterRule | Inner]:
+def compare_fields(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[StricterRule | InnerSchemas]:
     """Compares the fields of two maps. A field that the old schema does not name counts as never sent."""
     if _can_be_map(old) and _can_be_map(new):
         yield from _compare_keywords(old, new, ["choice"])
@@ -101,7 +101,7 @@ def compare_fields(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Stricte
     closed = new.get("additionalProperties") is False
     for name, schema in old_fields.items():
         if name in new_fields:
-            yield Inner((name,), schema, new_fields[name], name in old.get("imported roots", ()))
+            yield InnerSchemas((name,), schema, new_fields[name], name in old.get("imported roots", ()))
         elif closed:
             yield StricterRule("is not allowed", path=(name,))
     if closed and old.get("additionalProperties") is not False and _can_be_map(old):
@@ -111,7 +111,7 @@ def compare_fields(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Stricte
         return
     for name, schema in old.get("xsi types", {}).items():
         other = new["xsi types"].get(name)
-        yield StricterRule(f"cannot have the xsi:type {name}") if other is None else Inner((), schema, other)
+        yield StricterRule(f"cannot have the xsi:type {name}") if other is None else InnerSchemas((), schema, other)
 
 
 def _compare_keywords(old: ExpandedSchema, new: ExpandedSchema, keys: Sequence[str]) -> Iterator[StricterRule]:

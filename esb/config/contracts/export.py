@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from esb.config.contracts import openapi
 from esb.config.contracts.contract import Contract, hash_files
-from esb.config.contracts.field_list import Field, FieldList, is_blocking, length_keywords, object_keywords
+from esb.config.contracts.field_list import FieldList, ListedField, is_blocking, length_keywords, object_keywords
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.contracts.schema_bundle import SchemaBundle
 from esb.config.contracts.schema_expander import read_schema
@@ -65,7 +65,7 @@ def _export_field_list(field_list: FieldList) -> Any:
     return _export_field(field_list.root, closed=not field_list.allows_others)
 
 
-def _export_field(field: Field, *, closed: bool) -> dict[str, Any]:
+def _export_field(field: ListedField, *, closed: bool) -> dict[str, Any]:
     spec = field.spec
     schema: dict[str, Any] = {"description": spec.about} if spec.about else {}
     if is_blocking(spec.severity):
@@ -79,7 +79,7 @@ def _export_field(field: Field, *, closed: bool) -> dict[str, Any]:
     return schema | _export_subfields(field, schema, closed=closed) if field.subfields else schema
 
 
-def _export_subfields(field: Field, schema: Mapping[str, Any], *, closed: bool) -> dict[str, Any]:
+def _export_subfields(field: ListedField, schema: Mapping[str, Any], *, closed: bool) -> dict[str, Any]:
     """Returns the JSON Schema keywords for the fields below a field. For a list they describe each item. Without a type
     they describe the value, or each of its items.
     """

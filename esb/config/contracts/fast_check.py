@@ -8,12 +8,12 @@ from collections.abc import Callable
 from decimal import Decimal
 from typing import Any, Final
 
-from esb.config.contracts.field_list import Field
-from esb.config.contracts.value_types import NUMBER_PATTERN, Range, Reading
+from esb.config.contracts.field_list import ListedField
+from esb.config.contracts.value_types import NUMBER_PATTERN, Range, TypedReading
 from esb.expressions.program import load_function
 
 IsValid = Callable[[Any], bool]
-ExplainInvalid = Callable[[Field, Any, Reading], str]
+ExplainInvalid = Callable[[ListedField, Any, TypedReading], str]
 """Explains why a single value is invalid; "" when it is valid."""
 
 _SIMPLE_PATTERN: Final = re.compile(
@@ -25,7 +25,7 @@ _MAX_FAST_DIGITS: Final = 16
 """Numbers with this many digits or more go through the slower check."""
 
 
-def compile_check(field: Field, explain: ExplainInvalid, *, reading: Reading, closed: bool) -> IsValid:
+def compile_check(field: ListedField, explain: ExplainInvalid, *, reading: TypedReading, closed: bool) -> IsValid:
     """Compiles the check of a field and its subfields into one function, because a call for each value would cost more
     than the check itself.
 
@@ -51,7 +51,9 @@ def compile_check(field: Field, explain: ExplainInvalid, *, reading: Reading, cl
     return is_valid
 
 
-def _compile_value_check(field: Field, explain: ExplainInvalid, reading: Reading, *, closed: bool) -> IsValid:
+def _compile_value_check(
+    field: ListedField, explain: ExplainInvalid, reading: TypedReading, *, closed: bool
+) -> IsValid:
     """The check for one field and its subfields. When its type is not `list`, the check applies to each
     item of a list."""
     check_subfields = compile_check(field, explain, reading=reading, closed=closed) if field.subfields else None
@@ -69,11 +71,11 @@ def _compile_value_check(field: Field, explain: ExplainInvalid, reading: Reading
     return is_valid_value
 
 
-def _has_limits(field: Field) -> bool:
+def _has_limits(field: ListedField) -> bool:
     return any(limit is not None for limit in (field.range, field.length, field.pattern, field.allowed))
 
 
-def _inline_check(field: Field, typed: bool, suffix: str, namespace: dict[str, Any]) -> str:
+def _inline_check(field: ListedField, typed: bool, suffix: str, namespace: dict[str, Any]) -> str:
     """A Python condition that is true only for valid values `t`. Values that fail it go through the full check."""
     kind = field.spec.type
     if field.subfields:

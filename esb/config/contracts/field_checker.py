@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from esb.config.contracts.contract import field_path, has_cells
 from esb.config.contracts.fast_check import IsValid, compile_check
-from esb.config.contracts.field_list import Field, FieldLine, FieldList, Rule, Severity
+from esb.config.contracts.field_list import FieldLine, FieldList, FieldListRule, ListedField, Severity
 from esb.config.contracts.unused_lines import UnusedLines
-from esb.config.contracts.value_types import Reading
+from esb.config.contracts.value_types import TypedReading
 from esb.config.contracts.waivers import RULE_PREFIX
 from esb.errors import MessageError, MissingField, Problem
 from esb.expressions import Environment
@@ -43,7 +43,7 @@ _HIDDEN: Final = object()
 _MAX_VARIANTS: Final = 32
 
 
-def explain_invalid(field: Field, value: Any, reading: Reading) -> str:
+def explain_invalid(field: ListedField, value: Any, reading: TypedReading) -> str:
     """Explains why a single value is invalid; "" when it is valid."""
     is_number = field.spec.type in ("int", "decimal") or (field.spec.type is None and field.range is not None)
     if mark := decimal_mark_of(value):
@@ -57,7 +57,7 @@ def explain_invalid(field: Field, value: Any, reading: Reading) -> str:
     return with_point
 
 
-def _explain(field: Field, value: Any, reading: Reading) -> str:
+def _explain(field: ListedField, value: Any, reading: TypedReading) -> str:
     """Says which setting of its field a value breaks: the type, the codes, the range, the length or the pattern.
     Returns "" if it is valid.
     """
@@ -88,7 +88,7 @@ def _explain(field: Field, value: Any, reading: Reading) -> str:
     return ""
 
 
-def _explain_type(field: Field, value: Any, *, is_cell: bool) -> str:
+def _explain_type(field: ListedField, value: Any, *, is_cell: bool) -> str:
     """Says that a value lacks the type or date format of its field. A number or a date cell of a workbook looks like
     the text that the field list asks for, so it also gets advice.
     """
@@ -119,7 +119,7 @@ def _is_allowed(value: Any, allowed: frozenset[Any]) -> bool:
     return not isinstance(value, list) and (value in allowed or str(value) in allowed)
 
 
-def _check_length(field: Field, value: Any) -> str:
+def _check_length(field: ListedField, value: Any) -> str:
     assert field.length is not None
     size = len(value) if isinstance(value, (str, list)) else len(str(value))
     unit = "items" if isinstance(value, list) else "characters"
@@ -144,7 +144,7 @@ _TYPE_NAMES: Final = {
 }
 
 
-class Found(NamedTuple):
+class FoundValue(NamedTuple):
     """A value that was found in a body, with its path. `value` is None when it is missing. `choice` is the item
     selector that has matched no item.
     """
@@ -166,7 +166,7 @@ class ValueFinder:
         self._tree = tree
         self._rules = rules
         self._above = above
-        self._segments: dict[str, list[Found]] = defaultdict(list)
+        self._segments: dict[str, list[FoundValue]] = defaultdict(list)
         if rules.numbered:
             self._add_segments(tree, above)
 
@@ -176,7 +176,7 @@ class ValueFinder:
             return
         for name, value in tree.items():
             if type(value) in (dict, list) and self._is_segment(name):
-                for item in items_of(Found((*path, name), value)):
+                for item in items_of(FoundValue((*path, name), value)):
                     self._segments[name].append(item)
                     self._add_segments(item.value, item.path)
 
@@ -184,9 +184,9 @@ class ValueFinder:
         is_name = isinstance(name, str) and not is_position(name)
         return is_name and self._rules.of_message is not None and self._rules.of_message(name)
 
-    def find(self, steps: Steps) -> list[list[Found]]:
+    def find(self, steps: Steps) -> list[list[FoundValue]]:
         """The items at a path, in one list for each owner that is present."""
-        owners = [items_of(Found(self._above, self._tree))]
+        owners = [items_of(FoundValue(self._above, self._tree))]
         for depth, step in enumerate(steps):
             if isinstance(step, PathChoice):
                 owners = [self._chosen(items, step) for items in owners]
@@ -196,18 +196,18 @@ class ValueFinder:
                 owners = [self._field(item, step) for items in owners for item in items if self.is_present(item)]
         return owners
 
-    def is_present(self, found: Found) -> bool:
+    def is_present(self, found: FoundValue) -> bool:
         """Whether there is a value. In a format of texts an empty one is missing."""
         return found.value is not None and (self._rules.typed or found.value != "")
 
-    def _field(self, owner: Found, name: str) -> list[Found]:
+    def _field(self, owner: FoundValue, name: str) -> list[FoundValue]:
         fields = numbered_parts(owner.value) if self._rules.numbered and is_position(name) else owner.value
-        return items_of(Found((*owner.path, name), fields.get(name) if type(fields) is dict else None))
+        return items_of(FoundValue((*owner.path, name), fields.get(name) if type(fields) is dict else None))
 
-    def _chosen(self, items: list[Found], choice: PathChoice) -> list[Found]:
+    def _chosen(self, items: list[FoundValue], choice: PathChoice) -> list[FoundValue]:
         chosen = [items[at] for at in choice.chosen([item.value for item in items], numbered=self._rules.numbered)]
         path = items[0].path
-        missing = Found(path[:-1] if path and type(path[-1]) is int else path, None, f"[{choice.text}]")
+        missing = FoundValue(path[:-1] if path and type(path[-1]) is int else path, None, f"[{choice.text}]")
         return [item for item in chosen if self.is_present(item)] or [missing]
 
     def unknown_fields(self, paths: Iterable[tuple[str, ...]]) -> Iterator[FieldPath]:
@@ -230,11 +230,13 @@ class ValueFinder:
         return dict.fromkeys([*own, *self._segments])
 
 
-def items_of(found: Found) -> list[Found]:
+def items_of(found: FoundValue) -> list[FoundValue]:
     """The items of a list, or the value as its only item. An empty list is one missing value."""
     if type(found.value) is not list:
         return [found]
-    return [Found((*found.path, at), item) for at, item in enumerate(found.value)] or [Found(found.path, None)]
+    return [FoundValue((*found.path, at), item) for at, item in enumerate(found.value)] or [
+        FoundValue(found.path, None)
+    ]
 
 
 class FieldChecker:
@@ -252,7 +254,7 @@ class FieldChecker:
         self.secret = frozenset(field_list.data_classes()) - field_list.whole_names()
         self._chosen = [line for line in field_list.lines if line.chooses]
         self._numbered_lines: dict[str, list[FieldLine]] = {}
-        self._readings: dict[tuple[bool, str, bool], tuple[Reading, IsValid]] = {}
+        self._readings: dict[tuple[bool, str, bool], tuple[TypedReading, IsValid]] = {}
         self._whole_names = field_list.whole_names()
         self._has_body_prefix = field_list.has_body_prefix()
         self._variants: dict[tuple[frozenset[str], bool], FieldChecker] = {}
@@ -298,20 +300,20 @@ class FieldChecker:
         require_bus()  # each variant counts its own unused lines
         return self._variants[key]
 
-    def _reading(self, typed: bool, mark: str, is_changed: bool) -> tuple[Reading, IsValid]:
+    def _reading(self, typed: bool, mark: str, is_changed: bool) -> tuple[TypedReading, IsValid]:
         """Returns the value reader and the fast check for this kind of body. They are compiled on first use, since `esb
         check` does not need them.
         """
         found = self._readings.get((typed, mark, is_changed))
         if found is None:
             dates = DateFunctions(self._zone, self._environment.format, f"contracts/{self._name}.toml")
-            reading = Reading(typed, mark, dates, is_changed)
+            reading = TypedReading(typed, mark, dates, is_changed)
             fields = self._field_list
             is_valid = compile_check(fields.root, explain_invalid, reading=reading, closed=not fields.allows_others)
             found = self._readings[typed, mark, is_changed] = reading, is_valid
         return found
 
-    def _check_named(self, body: Any, rules: TreeRules, reading: Reading, is_valid: IsValid) -> list[Problem]:
+    def _check_named(self, body: Any, rules: TreeRules, reading: TypedReading, is_valid: IsValid) -> list[Problem]:
         problems: list[Problem] = []
         if not is_valid(body):
             self._check_fields(self._field_list.root, body, (), reading, problems)
@@ -319,7 +321,7 @@ class FieldChecker:
             problems += self._check_lines(self._chosen, ValueFinder(body, rules), reading)
         return problems
 
-    def _check_numbered(self, message: Message, rules: TreeRules, reading: Reading) -> list[Problem]:
+    def _check_numbered(self, message: Message, rules: TreeRules, reading: TypedReading) -> list[Problem]:
         """The problems of a body with numbered fields. Lines about one message hold for each message of the body."""
         lines = self._numbered_lines.get(message.format)
         if lines is None:
@@ -339,7 +341,7 @@ class FieldChecker:
             problems += [self._problem("is not allowed", None, path, None) for path in unknown]
         return problems
 
-    def _check_lines(self, lines: Sequence[FieldLine], finder: ValueFinder, reading: Reading) -> Iterator[Problem]:
+    def _check_lines(self, lines: Sequence[FieldLine], finder: ValueFinder, reading: TypedReading) -> Iterator[Problem]:
         for path, field in lines:
             for items in finder.find(path.steps):
                 present = [item for item in items if finder.is_present(item)]
@@ -348,7 +350,9 @@ class FieldChecker:
                     yield replace(missing, place=missing.place + items[0].choice)
                 if present and field.spec.type == "list":
                     place = present[0].path
-                    present = [Found(place[:-1] if type(place[-1]) is int else place, [one.value for one in present])]
+                    present = [
+                        FoundValue(place[:-1] if type(place[-1]) is int else place, [one.value for one in present])
+                    ]
                 for item in present:
                     if text := explain_invalid(field, item.value, reading):
                         value = _HIDDEN if self._is_hidden(path) else item.value
@@ -361,7 +365,7 @@ class FieldChecker:
         return any(keys[: len(path.keys)] == path.keys[: len(keys)] for keys in classed)
 
     def _check_fields(
-        self, field: Field, value: Any, path: FieldPath, reading: Reading, problems: list[Problem]
+        self, field: ListedField, value: Any, path: FieldPath, reading: TypedReading, problems: list[Problem]
     ) -> None:
         """Adds the problems below a field. The exact type comparisons are faster than `isinstance`, and a tree has only
         plain dicts and lists."""
@@ -384,7 +388,7 @@ class FieldChecker:
             problems += [self._problem("is not allowed", None, (*path, name), None) for name in unknown]
 
     def _check_field(
-        self, field: Field, value: Any, path: FieldPath, reading: Reading, problems: list[Problem]
+        self, field: ListedField, value: Any, path: FieldPath, reading: TypedReading, problems: list[Problem]
     ) -> None:
         """Adds the problems of one field and its subfields."""
         if type(value) is list and field.spec.type != "list":
@@ -419,7 +423,7 @@ class FieldChecker:
                     place = field_path((*above, *rule.path))
                     yield Problem("M371", text, place=place, severity=rule.spec.severity or "error")
 
-    def _check_rule(self, rule: Rule, scope: MessageScope) -> str:
+    def _check_rule(self, rule: FieldListRule, scope: MessageScope) -> str:
         """The message for a rule that is broken, or "". A rule that reads a missing field holds: `required` decides
         whether the field may be missing."""
         try:
@@ -439,7 +443,7 @@ _SEVERITY_ORDER: Final = ("reject", "quarantine", "error", "warn", "note")
 """The most severe problem comes first."""
 
 
-def _bodies_of(rule: Rule, message: Message) -> Sequence[tuple[FieldPath, Any]]:
+def _bodies_of(rule: FieldListRule, message: Message) -> Sequence[tuple[FieldPath, Any]]:
     """Returns the values that a rule sees as `body`, each with its path: the whole body, or each message within it."""
     rules = message.tree_rules
     body = message.body

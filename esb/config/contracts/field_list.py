@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from esb.config.contracts.value_types import Kind, Range
 from esb.errors import Problem
-from esb.expressions import Program
+from esb.expressions import ExpressionProgram
 from esb.message.trees.path_choice import PathChoice
 from esb.message.trees.positions import is_position
 from esb.message.trees.tree_path import TreePath
@@ -47,7 +47,7 @@ class RuleSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     severity: Severity | None = None
 
 
-class Field(Struct, frozen=True, kw_only=True):
+class ListedField(Struct, frozen=True, kw_only=True):
     """One field, with its settings parsed, and the fields below it. `allowed` are the values of its enum or its
     codes."""
 
@@ -57,14 +57,14 @@ class Field(Struct, frozen=True, kw_only=True):
     length: Range | None = None
     pattern: Any = None
     allowed: frozenset[Any] | None = None
-    subfields: dict[str, Field] = {}
+    subfields: dict[str, ListedField] = {}
 
 
 class FieldLine(NamedTuple):
     """One line of the list: its path as written, and its settings without subfields."""
 
     path: TreePath
-    field: Field
+    field: ListedField
 
     @property
     def chooses(self) -> bool:
@@ -72,11 +72,11 @@ class FieldLine(NamedTuple):
         return not all(choice.is_every for _, choice in self.path.choices)
 
 
-class Rule(Struct, frozen=True):
+class FieldListRule(Struct, frozen=True):
     """A compiled `[[rule]]` of a field list. `path` leads to the field that it names."""
 
     spec: RuleSpec
-    program: Program
+    program: ExpressionProgram
     path: tuple[str, ...]
 
 
@@ -87,8 +87,8 @@ class FieldList(Struct, frozen=True):
     written in the file. Of the `lines` that choose items, `root` has only the names.
     """
 
-    root: Field
-    rules: Sequence[Rule]
+    root: ListedField
+    rules: Sequence[FieldListRule]
     codes: Mapping[str, Any]
     allows_others: bool
     rule_specs: Sequence[RuleSpec]
@@ -172,7 +172,7 @@ _JSON_TYPES: Final[Mapping[Kind, Sequence[str]]] = {
 }
 
 
-def _field_schema(field: Field, *, closed: bool) -> dict[str, Any]:
+def _field_schema(field: ListedField, *, closed: bool) -> dict[str, Any]:
     """The JSON Schema of one field and its subfields. For a list it describes the items, as a field list does."""
     spec = field.spec
     schema: dict[str, Any] = {"description": spec.about} if spec.about else {}
@@ -188,13 +188,13 @@ def _field_schema(field: Field, *, closed: bool) -> dict[str, Any]:
     return {key: value for key, value in schema.items() if value is not None}
 
 
-def length_keywords(field: Field) -> dict[str, Any]:
+def length_keywords(field: ListedField) -> dict[str, Any]:
     """The length of a field in JSON Schema. An open end is None."""
     minimum, maximum = ("minItems", "maxItems") if field.spec.type == "list" else ("minLength", "maxLength")
     return {} if field.length is None else {minimum: field.length.low, maximum: field.length.high}
 
 
-def object_keywords(field: Field, schema_of: Callable[..., dict[str, Any]], *, closed: bool) -> dict[str, Any]:
+def object_keywords(field: ListedField, schema_of: Callable[..., dict[str, Any]], *, closed: bool) -> dict[str, Any]:
     """The subfields of a field in JSON Schema."""
     subfields = field.subfields.items()
     schema: dict[str, Any] = {"properties": {name: schema_of(one, closed=closed) for name, one in subfields}}
@@ -203,18 +203,18 @@ def object_keywords(field: Field, schema_of: Callable[..., dict[str, Any]], *, c
     return schema | {"additionalProperties": False} if closed else schema
 
 
-def root_of(lines: Iterable[FieldLine]) -> Field:
+def root_of(lines: Iterable[FieldLine]) -> ListedField:
     """Builds the tree of fields from the lines of a field list, and returns its root."""
-    root = Field()
+    root = ListedField()
     for line in sorted(lines, key=lambda line: not line.chooses):
         keys = line.path.keys
-        _insert(root, keys, Field(path=keys, subfields={}) if line.chooses else replace(line.field, subfields={}))
+        _insert(root, keys, ListedField(path=keys, subfields={}) if line.chooses else replace(line.field, subfields={}))
     return root
 
 
-def _insert(root: Field, path: Sequence[str], field: Field) -> None:
+def _insert(root: ListedField, path: Sequence[str], field: ListedField) -> None:
     """Adds a field at its path. Missing parent fields are created without settings."""
     for depth, key in enumerate(path[:-1], 1):
-        root = root.subfields.setdefault(key, Field(path=tuple(path[:depth]), subfields={}))
+        root = root.subfields.setdefault(key, ListedField(path=tuple(path[:depth]), subfields={}))
     existing = root.subfields.get(path[-1])
     root.subfields[path[-1]] = field if existing is None else replace(field, subfields=existing.subfields)

@@ -12,7 +12,15 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.contracts.field_list import Field, FieldLine, FieldList, FieldSpec, Rule, RuleSpec, root_of
+from esb.config.contracts.field_list import (
+    FieldLine,
+    FieldList,
+    FieldListRule,
+    FieldSpec,
+    ListedField,
+    RuleSpec,
+    root_of,
+)
 from esb.config.contracts.value_types import Kind, Range, parse_range
 from esb.config.specs.components import Place
 from esb.config.toml import structs as values
@@ -144,7 +152,7 @@ class FieldListParser:
             for form in filter(None, [spec.format] if isinstance(spec.format, str) else spec.format):
                 check_date_format(form, place, self._environment.format.version, self._diagnostics, is_read=True)
 
-    def _compile_rules(self, specs: Sequence[RuleSpec], environment: Environment) -> list[Rule]:
+    def _compile_rules(self, specs: Sequence[RuleSpec], environment: Environment) -> list[FieldListRule]:
         rules = [self._compile_rule(spec, ("rule", index), environment) for index, spec in enumerate(specs)]
         return [rule for rule in rules if rule is not None]
 
@@ -179,8 +187,8 @@ class FieldListParser:
         self._report(place, f'"{name}" names no field', """write "customer.name", "Order.@id", or '["Size [cm]"]'""")
         return None
 
-    def _build_field(self, spec: FieldSpec, place: Place, path: tuple[str, ...]) -> Field:
-        return Field(
+    def _build_field(self, spec: FieldSpec, place: Place, path: tuple[str, ...]) -> ListedField:
+        return ListedField(
             spec=spec,
             path=path,
             range=self._parse_range(spec.range, spec.type or "decimal", (*place, "range")) if spec.range else None,
@@ -211,11 +219,15 @@ class FieldListParser:
             return frozenset(self._codes.get(spec.lookup, ()))
         return frozenset(spec.enum) if spec.enum else None
 
-    def _compile_rule(self, spec: RuleSpec, place: Place, environment: Environment) -> Rule | None:
+    def _compile_rule(self, spec: RuleSpec, place: Place, environment: Environment) -> FieldListRule | None:
         try:
             steps = self._parse_path(spec.at, (*place, "at")) if spec.at else ()
             program = environment.compile(spec.holds).as_condition()
-            return None if steps is None else Rule(spec, program, tuple(one for one in steps if isinstance(one, str)))
+            return (
+                None
+                if steps is None
+                else FieldListRule(spec, program, tuple(one for one in steps if isinstance(one, str)))
+            )
         except ExpressionProblems as problems:
             for finding in problems.findings:
                 self._diagnostics.add(

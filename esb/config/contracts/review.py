@@ -31,13 +31,13 @@ from esb.redaction import one_line
 """The time before a version's last day in which it causes a warning."""
 
 
-class Codec(Protocol):
+class SampleDecoder(Protocol):
     """The part of a codec that decodes a sample file."""
 
     def decode(self, body: bytes, /) -> Any: ...
 
 
-def check_contracts(contracts: ContractFolder, codec: Callable[[str], Codec], today: date) -> list[Problem]:
+def check_contracts(contracts: ContractFolder, codec: Callable[[str], SampleDecoder], today: date) -> list[Problem]:
     """Checks the samples, end dates and compatibility of all contracts in a folder, and returns the problems by file.
     An invalid contract that a step uses is reported where the step opens it.
     """
@@ -64,7 +64,7 @@ def check_contracts(contracts: ContractFolder, codec: Callable[[str], Codec], to
 
 
 def _check_samples(
-    contracts: ContractFolder, name: str, files: Sequence[Path], codec: Callable[[str], Codec]
+    contracts: ContractFolder, name: str, files: Sequence[Path], codec: Callable[[str], SampleDecoder]
 ) -> Iterator[Problem]:
     """Checks the samples of a contract: `good-...` must be valid, `bad-...` must not."""
     try:
@@ -104,7 +104,7 @@ def _file_problem(file: Path, code: str, message: str, hint: str) -> Problem:
     return Problem(code, message, hint, file=str(file), line=1, column=1)
 
 
-def _check_sample(contract: Contract, file: Path, codec: Callable[[str], Codec]) -> Sequence[Problem]:
+def _check_sample(contract: Contract, file: Path, codec: Callable[[str], SampleDecoder]) -> Sequence[Problem]:
     """The problems of a sample file. A file that cannot be decoded is invalid."""
     data = file.read_bytes()
     format = file.suffix.removeprefix(".")

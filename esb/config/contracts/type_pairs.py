@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.config.contracts import compatibility
-from esb.config.contracts.compatibility import Inner, Path, SchemaReader, StricterRule
+from esb.config.contracts.compatibility import InnerSchemas, Path, SchemaReader, StricterRule
 from esb.config.contracts.contract import field_path
 from esb.config.contracts.schema_expander import IGNORED_KEYWORDS, ExpandedSchema
 
@@ -185,7 +185,7 @@ class _Pairs:
         fields = self._once(key, lambda: [[self._linked(compatibility.compare_fields(old, new))]])
         return [*self._linked(compatibility.compare_value(old, new)), _Link((), fields, case)]
 
-    def _linked(self, results: Iterator[StricterRule | Inner]) -> _Steps:
+    def _linked(self, results: Iterator[StricterRule | InnerSchemas]) -> _Steps:
         return [
             one if isinstance(one, StricterRule) else _Link(one.path, self.of(one.old, one.new), "", one.is_imported)
             for one in results

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from esb.config.contracts.contract import field_path
-from esb.config.contracts.field_list import Field, FieldList, Rule, Severity
+from esb.config.contracts.field_list import FieldList, FieldListRule, ListedField, Severity
 from esb.errors import Problem
 from esb.expressions.generation.repetition_codegen import body_fields
 from esb.message.bus_state import require_bus
@@ -95,7 +95,7 @@ class UnusedLines:
         for text in findings:
             self._log(f"{text}, so nothing is checked there (route {message.route})")
 
-    def count_skipped(self, rule: Rule) -> None:
+    def count_skipped(self, rule: FieldListRule) -> None:
         """Counts a message that lacks a field of the rule."""
         name = rule.spec.name
         self._skips[name] += 1
@@ -133,7 +133,7 @@ class UnusedLines:
             log.warning("contract %s: %s", self._contract, text)
 
 
-def _misspelled(field: Field, value: Any) -> Iterator[tuple[str, ...]]:
+def _misspelled(field: ListedField, value: Any) -> Iterator[tuple[str, ...]]:
     """The paths of fields that a value has only in other capitals, or with other spaces and signs."""
     value = value[0] if type(value) is list and value else value
     if type(value) is not dict:
@@ -146,7 +146,9 @@ def _misspelled(field: Field, value: Any) -> Iterator[tuple[str, ...]]:
             yield subfield.path
 
 
-def _misspelled_columns(field: Field, in_rules: Mapping[str, Severity | None], columns: list[str]) -> Iterator[Problem]:
+def _misspelled_columns(
+    field: ListedField, in_rules: Mapping[str, Severity | None], columns: list[str]
+) -> Iterator[Problem]:
     optional = {name: line.spec.severity for name, line in field.subfields.items() if not line.spec.required}
     for name, severity in {**optional, **in_rules}.items():
         if name in columns:

@@ -92,7 +92,7 @@ def from_text(kind: Kind, text: str) -> Any:
     return _BOOLEANS[text] if kind == "boolean" and text in _BOOLEANS else READERS[kind](text)
 
 
-class Reading(NamedTuple):
+class TypedReading(NamedTuple):
     """Converts the values of a body to the types of a field list, according to the body's format.
 
     `typed` says that the format tells numbers from texts. `decimal_mark` is that of its codec, "?" when it is unclear.

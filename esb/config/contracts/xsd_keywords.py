@@ -9,7 +9,7 @@ from functools import cache
 from math import inf
 from typing import Any, Final
 
-from esb.message.shapes.shape import Field, Shape
+from esb.message.shapes.shape import Shape, ShapeField
 from esb.message.xml.xsd_content import local_name
 from esb.message.xml.xsd_particles import ANY, Particle
 
@@ -82,7 +82,7 @@ class XsdKeywords:
             "xsi types": {local_name(tag): {"shape": subtype} for tag, subtype in subtypes.items()},
         }
 
-    def _part(self, field: Field, least: int) -> Keywords:
+    def _part(self, field: ShapeField, least: int) -> Keywords:
         """Returns the unexpanded schema of a field. Equal fields of several types are one object, and so are compared
         once.
         """

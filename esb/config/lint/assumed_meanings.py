@@ -21,7 +21,7 @@ from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import steps_of
 from esb.config.writes import may_change
-from esb.expressions.program import Program
+from esb.expressions.program import ExpressionProgram
 from esb.plugin.declarations.effects import UNKNOWN_EFFECT
 from esb.plugin.option_types import Expression
 
@@ -68,7 +68,7 @@ def _conditions_for_refusals(
     with example statuses for the hint.
     """
 
-    def without_status(text: str | None, scope: Scope = "answer") -> Program | None:
+    def without_status(text: str | None, scope: Scope = "answer") -> ExpressionProgram | None:
         program = None if text is None else expressions.parse_expression(text, scope)
         return None if program is None or program.reads("status") else program
 
@@ -89,7 +89,7 @@ def _conditions_for_refusals(
             yield (*target.place, "ask_first", "not_arrived"), "200, 404"
 
 
-def _has_choice(ok: Program) -> bool:
+def _has_choice(ok: ExpressionProgram) -> bool:
     """Whether an `ok` accepts several outcomes. `!has(reply.errors) || size(reply.errors) == 0` accepts only one."""
     if "||" in ok.text:
         return bool(_CODE.search(ok.text)) or not accepts_status(ok, 200)

@@ -15,7 +15,7 @@ from esb.config.specs.components import Place, StepSpec
 from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.config.ways import steps_of_config
-from esb.expressions import Program
+from esb.expressions import ExpressionProgram
 from esb.expressions.syntax.syntax_tree import Name
 from esb.expressions.values import type_name
 
@@ -98,7 +98,7 @@ class MapChecker:
             self._check_expression(key, "item", {**named, **item_variables(is_grouped=False)})
         self._check_map(each.map, "item", {**named, **item_variables(is_grouped=bool(each.by))})
 
-    def _check_expression(self, value: Computed, scope: Scope, named: Named) -> Program | None:
+    def _check_expression(self, value: Computed, scope: Scope, named: Named) -> ExpressionProgram | None:
         self._expressions.check(value.text, value.place, template=False, scope=scope, named=named)
         return self._expressions.parse_expression(value.text, scope, named)
 

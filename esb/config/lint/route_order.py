@@ -30,7 +30,7 @@ _ANY_ORDER: Final = 'or order_by = "none" if the order does not matter'
 ONE_NODE_HINT: Final = 'write the same node = "NAME" in the sources that lead here'
 
 
-class Way(Struct, frozen=True):
+class OrderedPath(Struct, frozen=True):
     """The path of a message so far, for the check of ordering.
 
     `steps` are those that it has passed. `wait` is the first one at which a later message can overtake it. `guard`
@@ -43,7 +43,7 @@ class Way(Struct, frozen=True):
     is_aside: bool = False
     """It is a request or a copy, for which only the order of its target counts."""
 
-    def after(self, steps: Sequence[StepSpec]) -> Way:
+    def after(self, steps: Sequence[StepSpec]) -> OrderedPath:
         waits = (step for step in steps if step.callees or step.effect.after_commit)
         return replace(self, steps=(*self.steps, *steps), wait=self.wait or next(waits, None))
 
@@ -145,7 +145,7 @@ def _source_key(source: SourceSpec) -> str | None:
 
 def _check_ways(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
     """Reports the first target that may get the messages of this route in another order than was asked for."""
-    ways = group_pairs(_ways(config, route, Way(), set()))
+    ways = group_pairs(_ways(config, route, OrderedPath(), set()))
     asked = next(filter(None, (_asked_order(config, source) for source in route.sources)), None)
     for target, found in ((config.targets[name], found) for name, found in ways.items() if name in config.targets):
         guards, way = {way.guard for way in found}, next((way for way in found if way.wait), found[0])
@@ -190,7 +190,7 @@ def _check_shared_places(config: Config, diagnostics: Diagnostics) -> None:
     places = group_pairs((place_of(target, key), target) for target, key in overwritten if key is not None)
     shared = [targets for targets in places.values() if len(targets) > 1]
     starts = [route for route in config.routes.values() if route.sources] if shared else []
-    ways = [found for route in starts for found in _ways(config, route, Way(), set())]
+    ways = [found for route in starts for found in _ways(config, route, OrderedPath(), set())]
     for targets in shared:
         guards = {target.name: {way.guard for name, way in ways if name == target.name} for target in targets}
         used = [target for target in targets if guards[target.name]]
@@ -215,7 +215,9 @@ def _target_key(target: TargetSpec) -> str | None:
     return "/".join(f"{{{text}}}" for text in key_values(target.overwrites) if text != MESSAGE_ID) or "all"
 
 
-def _ways(config: Config, route: RouteSpec, way: Way, seen: set[tuple[str, str, bool]]) -> Iterator[tuple[str, Way]]:
+def _ways(
+    config: Config, route: RouteSpec, way: OrderedPath, seen: set[tuple[str, str, bool]]
+) -> Iterator[tuple[str, OrderedPath]]:
     """Yields each target that a route's messages reach, also through other routes, with the path to it. A route is
     followed once for each guard, with and without a wait before it.
     """
@@ -236,7 +238,9 @@ def _ways(config: Config, route: RouteSpec, way: Way, seen: set[tuple[str, str, 
         yield aside.to.name, replace(at_entry.after(aside.before), is_aside=True)
 
 
-def _ways_to(config: Config, name: str, way: Way, seen: set[tuple[str, str, bool]]) -> Iterator[tuple[str, Way]]:
+def _ways_to(
+    config: Config, name: str, way: OrderedPath, seen: set[tuple[str, str, bool]]
+) -> Iterator[tuple[str, OrderedPath]]:
     route = requested_route(name)
     if route is None:
         yield name, way
@@ -254,7 +258,7 @@ def _asked_order(config: Config, source: SourceSpec) -> str | None:
     return None
 
 
-def _key_at_arrival(target: TargetSpec, way: Way) -> str | None:
+def _key_at_arrival(target: TargetSpec, way: OrderedPath) -> str | None:
     """Returns the target's order key if the route could use it too, because no step changes its fields after the
     arrival or the split. Otherwise returns None.
     """
@@ -273,7 +277,7 @@ def _key_at_arrival(target: TargetSpec, way: Way) -> str | None:
     return None if is_reshaped and any(root == "body" for root, _ in fields) else key
 
 
-def _hint(route: RouteSpec, way: Way, key: str | None, asked: str | None) -> str:
+def _hint(route: RouteSpec, way: OrderedPath, key: str | None, asked: str | None) -> str:
     line = f"order_by = '{key}'" if key and '"' in key else f'order_by = "{key or "all"}"'
     if (holding := next(filter(_holds_messages, way.steps), None)) is not None:
         return f"move what follows {holding.component.name} into another route with {line}, {_ANY_ORDER}"

@@ -14,9 +14,9 @@ from esb.config.sections.target_references import order_origin, slip_stops
 from esb.config.specs.components import Place, StepSpec
 from esb.config.specs.routes import RecipientSpec, RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import Way, ways_aside, ways_of, with_inner_steps
+from esb.config.ways import RecipientPath, ways_aside, ways_of, with_inner_steps
 from esb.errors import ExpressionError
-from esb.expressions.program import Program
+from esb.expressions.program import ExpressionProgram
 from esb.plugin.option_types import Expression
 
 _DUPLICATE_HINT = 'remove one. If two deliveries are meant, write one of them as { target = "NAME", do = [...] }'
@@ -91,7 +91,7 @@ def check_send_times(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def _check_each_way(
-    config: Config, diagnostics: Diagnostics, check: Callable[[Config, RouteSpec, Way, Diagnostics], None]
+    config: Config, diagnostics: Diagnostics, check: Callable[[Config, RouteSpec, RecipientPath, Diagnostics], None]
 ) -> None:
     """Runs a check for each item of a `to`, each copy and each request."""
     for route in config.routes.values():
@@ -102,7 +102,7 @@ def _check_each_way(
                 check(config, route, way, diagnostics)
 
 
-def _check_times_of_way(config: Config, route: RouteSpec, way: Way, diagnostics: Diagnostics) -> None:
+def _check_times_of_way(config: Config, route: RouteSpec, way: RecipientPath, diagnostics: Diagnostics) -> None:
     """Reports a delay or expiry before a topic, and a delay or routing slip that breaks the order of the target, on the
     path to one recipient.
     """
@@ -258,7 +258,7 @@ def check_packed_bodies(config: Config, diagnostics: Diagnostics) -> None:
     _check_each_way(config, diagnostics, _check_packed_body)
 
 
-def _check_packed_body(config: Config, route: RouteSpec, way: Way, diagnostics: Diagnostics) -> None:
+def _check_packed_body(config: Config, route: RouteSpec, way: RecipientPath, diagnostics: Diagnostics) -> None:
     """Checks the path to one target for a body in a format that cannot be concatenated. Reports a target that joins
     such bodies, and rows of one that are sent as JSON unasked.
     """
@@ -320,7 +320,7 @@ def check_accepted_outages(config: Config, diagnostics: Diagnostics, expressions
             diagnostics.warn((*target.place, "ok"), "W315", message, hint)
 
 
-def accepts_status(ok: Program, status: int) -> bool:
+def accepts_status(ok: ExpressionProgram, status: int) -> bool:
     """Whether `ok` is true for a response with this status and without any field."""
     try:
         return ok.evaluate({"status": status, "reply": {}}) is True

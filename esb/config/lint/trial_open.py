@@ -19,7 +19,7 @@ from esb.config.specs.components import ComponentSpec, StepSpec
 from esb.config.toml.diagnostics import message_prefix
 from esb.config.ways import steps_of, with_inner_steps
 from esb.errors import ConfigError, OptionError, Problem
-from esb.expressions import ExpressionProblems, Program
+from esb.expressions import ExpressionProblems, ExpressionProgram
 from esb.expressions.body_reads import ReadCollector
 from esb.groups import first_of_each
 from esb.plugin.members import StepMembers
@@ -52,7 +52,7 @@ async def try_open_steps(config: Config, opener: ComponentOpener) -> list[Proble
     return list(dict.fromkeys(ordered))
 
 
-def _doubts_about_template(config: Config, spec: StepSpec, programs: Sequence[Program]) -> Iterator[Problem]:
+def _doubts_about_template(config: Config, spec: StepSpec, programs: Sequence[ExpressionProgram]) -> Iterator[Problem]:
     """The problems of expressions that are known only when their step is opened."""
     for program in programs:
         warnings = warnings_of_written(program, config, as_text=True)
@@ -73,8 +73,8 @@ def _unknown_in_template(config: Config, spec: StepSpec, members: StepMembers) -
             yield config.locate((*spec.place, spec.component.name), problem, None)
 
 
-def _programs(members: StepMembers) -> list[Program]:
-    return [program for program in members.programs if isinstance(program, Program)]
+def _programs(members: StepMembers) -> list[ExpressionProgram]:
+    return [program for program in members.programs if isinstance(program, ExpressionProgram)]
 
 
 def _findings(config: Config, spec: StepSpec, members: StepMembers) -> Iterator[ConfigError]:

@@ -9,7 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec, item_variables
-from esb.config.maps.mapping import CompiledMap, Field, InnerMap, MappedList
+from esb.config.maps.mapping import CompiledMap, InnerMap, MappedField, MappedList
 from esb.errors import OptionError
 from esb.expressions import Environment
 from esb.expressions.generation.repetition_codegen import item_origin
@@ -61,7 +61,7 @@ class MapCompiler:
         """
         key = (name, is_for_items, frozenset(types.items()))
         if key not in self._maps:
-            fields: list[Field] = []
+            fields: list[MappedField] = []
             for entry in self._spec(name).entries:
                 field = self._compile_entry(entry, f"map.{name}", types, makers)
                 fields.append(field)
@@ -71,7 +71,7 @@ class MapCompiler:
             self._maps[key] = self._build(name, fields, is_for_items=is_for_items)
         return self._maps[key]
 
-    def _build(self, name: str, fields: list[Field], *, is_for_items: bool) -> CompiledMap:
+    def _build(self, name: str, fields: list[MappedField], *, is_for_items: bool) -> CompiledMap:
         environment = self._environment
         mapping = CompiledMap(name, fields, environment.functions, environment.budget, is_for_items=is_for_items)
         environment.add_group(mapping)
@@ -84,8 +84,8 @@ class MapCompiler:
 
     def _compile_entry(
         self, entry: MapEntry, prefix: str, types: Mapping[str, str], makers: Mapping[str, InnerMap | None]
-    ) -> Field:
-        field = Field(entry.role, entry.path, f"{prefix}.{entry.label}")
+    ) -> MappedField:
+        field = MappedField(entry.role, entry.path, f"{prefix}.{entry.label}")
         value = entry.value
         compiled = self._environment.compile
         if isinstance(value, Fixed):

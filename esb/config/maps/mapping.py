@@ -22,7 +22,7 @@ from esb.config.maps.scopes import (
     watched_path,
 )
 from esb.errors import ExpressionError, MissingField, StepTimeout
-from esb.expressions import Program
+from esb.expressions import ExpressionProgram
 from esb.expressions.error_mapping import LazyMissingField
 from esb.expressions.generation.codegen import ExpressionCompiler
 from esb.expressions.generation.invariants import ITEM_VARIABLES, InvariantParts, keep_result
@@ -45,7 +45,7 @@ _MAX_INLINE_DEPTH: Final = 3
 """Inner maps that are compiled into the function of the outer one. Python allows 20 nested blocks."""
 
 
-class Field(Struct, frozen=True, dict=True):
+class MappedField(Struct, frozen=True, dict=True):
     """One entry of a map (see `MapEntry`): a constant `value`, or the result of `program`. With `inner` that result is
     a list, and each element, or each group with the keys `by`, is mapped. `place` names the field in errors. `maker` is
     the map that has made the items of the value, here or in a named value."""
@@ -54,9 +54,9 @@ class Field(Struct, frozen=True, dict=True):
     path: tuple[str, ...]
     place: str
     value: Any = None
-    program: Program | None = None
+    program: ExpressionProgram | None = None
     inner: InnerMap | None = None
-    by: tuple[Program, ...] = ()
+    by: tuple[ExpressionProgram, ...] = ()
     maker: InnerMap | None = None
 
     @cached_property
@@ -140,7 +140,13 @@ class CompiledMap:
     """
 
     def __init__(
-        self, name: str, entries: Sequence[Field], functions: Mapping[str, Function], budget: int, *, is_for_items: bool
+        self,
+        name: str,
+        entries: Sequence[MappedField],
+        functions: Mapping[str, Function],
+        budget: int,
+        *,
+        is_for_items: bool,
     ) -> None:
         self.name = name
         self.programs = tuple(field.program for field in entries)
@@ -175,7 +181,7 @@ class CompiledMap:
             found |= self._reads_of(field, within)
         return frozenset(found)
 
-    def _reads_of(self, field: Field, within: frozenset[str]) -> frozenset[str]:
+    def _reads_of(self, field: MappedField, within: frozenset[str]) -> frozenset[str]:
         above = frozenset[str]() if field.program is None else field.program.fields
         if field.inner is None or self.name in within:
             return above
@@ -188,7 +194,7 @@ class CompiledMap:
         """The name of each named value, its function, and the path that it comes from."""
         return [(let.path[0], self._function_of(let), let.origin) for let in self.entries if let.role == "let"]
 
-    def _function_of(self, let: Field) -> EvaluateFunction:
+    def _function_of(self, let: MappedField) -> EvaluateFunction:
         """Returns the function that computes a named value. A list that does not use the item is made once for all
         items.
         """
@@ -274,7 +280,7 @@ class CompiledMap:
                 self._warn_of_attributes(field, list(copied.values()))
             owner.update((name, _texts_of(value)) for name, value in copied.items())
 
-    def _warn_of_attributes(self, field: Field, values: list[Any]) -> None:
+    def _warn_of_attributes(self, field: MappedField, values: list[Any]) -> None:
         """Logs the first attribute that a field leaves out and that no other field takes."""
         for key in (key for value in values if element_text(value) is not value for key in value):
             if is_attribute(key) and key not in self._expression_texts:
@@ -339,7 +345,7 @@ class MappedList:
         self.mapping.drop_attributes({self.KEY: items}, warn=warn)
 
 
-def _apply_to_item(mapping: CompiledMap, scope: ItemScope, items: Program) -> dict[str, Any]:
+def _apply_to_item(mapping: CompiledMap, scope: ItemScope, items: ExpressionProgram) -> dict[str, Any]:
     """Applies a map to one item or group, field by field. An error gets the number and the value of that item."""
     try:
         return mapping.apply_by_field(scope)
@@ -373,7 +379,7 @@ def _read_item(writer: ExpressionCompiler) -> dict[str, str]:
     return {"item": item}
 
 
-def _write_value(field: Field, writer: ExpressionCompiler) -> str:
+def _write_value(field: MappedField, writer: ExpressionCompiler) -> str:
     """Writes the lines that compute one field. Returns the name of its value."""
     if field.program is None:
         return writer.constant(field.value)
@@ -390,7 +396,7 @@ def _write_value(field: Field, writer: ExpressionCompiler) -> str:
     return result
 
 
-def _write_items(program: Program, inner: CompiledMap, writer: ExpressionCompiler) -> str:
+def _write_items(program: ExpressionProgram, inner: CompiledMap, writer: ExpressionCompiler) -> str:
     """Writes the lines that find the list of an `each`. Returns its name; it is None where `EachList` must decide."""
     items = writer.assign("None", None)
     use = writer.constant(each_use(program, inner.programs, known_origins(writer)))
@@ -401,7 +407,7 @@ def _write_items(program: Program, inner: CompiledMap, writer: ExpressionCompile
     return items
 
 
-def _write_loop(program: Program, inner: CompiledMap, writer: ExpressionCompiler, items: str) -> str:
+def _write_loop(program: ExpressionProgram, inner: CompiledMap, writer: ExpressionCompiler, items: str) -> str:
     """Writes the loop that maps each item. All items use one scope in turn. Returns the name of the new list."""
     item = writer.new_name("i")
     tree = writer.new_name("d")

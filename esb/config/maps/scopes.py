@@ -7,7 +7,7 @@ from itertools import compress, pairwise
 from typing import Any
 
 from esb.errors import ExpressionError, MissingField
-from esb.expressions import Program
+from esb.expressions import ExpressionProgram
 from esb.expressions.error_mapping import LazyMissingField
 from esb.expressions.generation.invariants import Failure, memo_of
 from esb.expressions.generation.path_codegen import field_chain
@@ -89,7 +89,12 @@ class EachList:
     keys of groups.
     """
 
-    def __init__(self, program: Program, users: Sequence[Program | None], by: Sequence[Program] = ()) -> None:
+    def __init__(
+        self,
+        program: ExpressionProgram,
+        users: Sequence[ExpressionProgram | None],
+        by: Sequence[ExpressionProgram] = (),
+    ) -> None:
         self._program = program
         self._use = each_use(program, [*users, *by], {})
         self._by = by
@@ -174,14 +179,14 @@ def _no_list_error(text: str) -> ExpressionError:
     return ExpressionError(f"each needs a list. Declare it with arrays = [{paths}] at the read", text=text)
 
 
-def _grouped(items: Sequence[Any], by: Sequence[Program], scope: ItemScope) -> list[list[Any]]:
+def _grouped(items: Sequence[Any], by: Sequence[ExpressionProgram], scope: ItemScope) -> list[list[Any]]:
     """The items of each group. The keys are evaluated in `scope`, which takes each item in turn."""
     columns = [_keys(program.for_items(), items, scope, is_only=len(by) == 1) for program in by]
     keys = zip(*columns, strict=True)
     return list(group_pairs(zip(keys, items, strict=True)).values())
 
 
-def _keys(program: Program, items: Sequence[Any], scope: ItemScope, *, is_only: bool) -> list[str]:
+def _keys(program: ExpressionProgram, items: Sequence[Any], scope: ItemScope, *, is_only: bool) -> list[str]:
     """Returns the grouping key of each item. An absent field has the key of an empty one. A field that all items lack
     raises MissingField: it is probably misspelt, and would make one group of them.
     """
@@ -223,7 +228,7 @@ def _are_only_in_first_rows(values: Sequence[Any], keys: Sequence[str]) -> bool:
     return has_key[0] and gaps > 1 and len(set(filled)) == len(filled)
 
 
-def watched_path(program: Program) -> Names:
+def watched_path(program: ExpressionProgram) -> Names:
     """The names below `body` that lead to the list of an `each`; none if the expression allows for its absence."""
     names = item_origin(program.tree, {})
     if names[:1] != ("body",) or any(word in program.text for word in ("default(", "?")):
@@ -238,20 +243,22 @@ def note_list(path: Names, scope: Scope, items: Any) -> None:
         watch.note_list(body_scope(scope), path, has_items=bool(items))
 
 
-def each_use(program: Program, users: Sequence[Program | None], known: Mapping[str, Names]) -> ListUse:
+def each_use(
+    program: ExpressionProgram, users: Sequence[ExpressionProgram | None], known: Mapping[str, Names]
+) -> ListUse:
     """Describes the value of `each`, with the fields that its map reads of an item."""
     trees = [one.tree for one in users if one is not None]
     return list_use(program.tree, known, kind="list", fields=fields_of_variable(trees, "item"))
 
 
-def program_in(program: Program, scope: Scope) -> Program:
+def program_in(program: ExpressionProgram, scope: Scope) -> ExpressionProgram:
     """Returns the variant of a program that suits a scope. Within an `each`, its parts that do not use the item are
     computed once.
     """
     return program.for_items() if hasattr(scope, "item_names") else program
 
 
-def _evaluate_list(program: Program, scope: Scope) -> Any:
+def _evaluate_list(program: ExpressionProgram, scope: Scope) -> Any:
     """The value of `each`. None when the last name of its path is absent, and no similar name stands beside it."""
     try:
         return program_in(program, scope).evaluate(scope)
@@ -271,7 +278,7 @@ def _evaluate_list(program: Program, scope: Scope) -> Any:
         return None
 
 
-def check_empty_list(program: Program, scope: Scope) -> None:
+def check_empty_list(program: ExpressionProgram, scope: Scope) -> None:
     """Treats the empty list of an `each` as a missing one, since `arrays` may have made it. Raises ExpressionError."""
     match program.tree:
         case Select(operand=operand, field=name) | Index(operand=operand, index=Constant(value=str(name))):

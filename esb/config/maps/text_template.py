@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from esb.config.map_fields import item_variables
 from esb.config.maps.scopes import EachList, program_in
 from esb.errors import ExpressionError, MessageError, OptionError, Problem
-from esb.expressions import Environment, ExpressionProblems, Program
+from esb.expressions import Environment, ExpressionProblems, ExpressionProgram
 from esb.expressions.body_reads import BODY, ReadCollector, Variables
 from esb.expressions.checks.double_escapes import double_escapes
 from esb.expressions.escaping import placeholder_text
@@ -46,21 +46,21 @@ class Token(Struct, frozen=True):
 class Placeholder(Struct, frozen=True):
     """A `{CEL}` in a text template: its program, and the function that writes its value in the text's format."""
 
-    program: Program
+    program: ExpressionProgram
     write: ValueWriter
 
 
-class Block(Struct, frozen=True, dict=True):
+class TemplateBlock(Struct, frozen=True, dict=True):
     """An `{each ...}` or `{if ...}` block of a text template. `otherwise` is for an empty list, or a false condition.
     `users` are the programs within.
     """
 
     kind: str
-    program: Program
+    program: ExpressionProgram
     nodes: Sequence[Node]
     otherwise: Sequence[Node]
     separator: str
-    users: Sequence[Program]
+    users: Sequence[ExpressionProgram]
 
     @cached_property
     def each(self) -> EachList:
@@ -68,7 +68,7 @@ class Block(Struct, frozen=True, dict=True):
         return EachList(self.program, self.users)
 
 
-Node = str | Placeholder | Block
+Node = str | Placeholder | TemplateBlock
 
 
 class TextTemplate:
@@ -85,7 +85,7 @@ class TextTemplate:
     ) -> None:
         if len(text) > MAX_TEMPLATE_CHARACTERS:
             raise OptionError("", f"the template has over {MAX_TEMPLATE_CHARACTERS} characters", code="E822")
-        self.programs: list[Program] = []
+        self.programs: list[ExpressionProgram] = []
         self.warnings: list[Problem] = []
         self._format = format
         self._environments = environments
@@ -122,7 +122,7 @@ class TextTemplate:
                 nodes.append(self._compile_block(token, depth + 1, has_item))
         return nodes, None
 
-    def _compile_block(self, tag: Token, depth: int, has_item: bool) -> Block:
+    def _compile_block(self, tag: Token, depth: int, has_item: bool) -> TemplateBlock:
         if depth > MAX_DEPTH:
             raise _fault(tag, f"more than {MAX_DEPTH} blocks within each other", "")
         program = self._program(tag, has_item)
@@ -143,9 +143,9 @@ class TextTemplate:
                 "open and close the tag or the quotes within the block",
             )
         program = program.with_all_matches(EVERY) if tag.kind == "each" else program
-        return Block(tag.kind, program, nodes, otherwise, self._format.separator, users)
+        return TemplateBlock(tag.kind, program, nodes, otherwise, self._format.separator, users)
 
-    def _program(self, token: Token, has_item: bool) -> Program:
+    def _program(self, token: Token, has_item: bool) -> ExpressionProgram:
         named = item_variables(is_grouped=False) if has_item else {}
         try:
             self.programs.append(self._environments[has_item].compile(token.text, named))
@@ -157,12 +157,12 @@ class TextTemplate:
 def _add_reads(nodes: Sequence[Node], collector: ReadCollector, variables: Variables) -> None:
     for node in (node for node in nodes if not isinstance(node, str)):
         inner = variables
-        if isinstance(node, Block) and node.kind == "each":
+        if isinstance(node, TemplateBlock) and node.kind == "each":
             outer = variables.get("item", BODY["body"])
             inner = {**variables, "item": collector.items(node.program.tree, variables), "outer": outer}
         else:
             collector.use(node.program.tree, variables)
-        if isinstance(node, Block):
+        if isinstance(node, TemplateBlock):
             _add_reads(node.nodes, collector, inner)
             _add_reads(node.otherwise, collector, variables)
 
@@ -220,7 +220,7 @@ def _fill(nodes: Sequence[Node], scope: Mapping[str, Any]) -> str:
     return _joined((node if isinstance(node, str) else _fill_node(node, scope) for node in nodes), "")
 
 
-def _fill_node(node: Placeholder | Block, scope: Mapping[str, Any]) -> str:
+def _fill_node(node: Placeholder | TemplateBlock, scope: Mapping[str, Any]) -> str:
     program = node.program
     if isinstance(node, Placeholder):
         value = program_in(program, scope).evaluate(scope)

@@ -95,7 +95,7 @@ class Failure(Struct, frozen=True):
     is_about_login: bool = False
 
 
-class History(Struct, frozen=True):
+class DeliveryHistory(Struct, frozen=True):
     """The delivery so far. `attempts` includes the failed one. `age` is in seconds since acceptance, without pauses."""
 
     id: str
@@ -159,7 +159,7 @@ def classify(error: BaseException) -> Failure:
             return Failure("fault", "D490", f"{type(error).__name__}: {error}")
 
 
-def decide(policy: RetryPolicy, failure: Failure, history: History, now: float) -> Disposition:
+def decide(policy: RetryPolicy, failure: Failure, history: DeliveryHistory, now: float) -> Disposition:
     """Decides what happens to a delivery after a failed attempt. The jitter is derived from its id and attempt."""
     match failure.kind:
         case "transient":
@@ -189,7 +189,7 @@ def decide(policy: RetryPolicy, failure: Failure, history: History, now: float) 
             return Park(failure.text) if policy.fault.then == "park" else Dead(failure.text)
 
 
-def _retry_or_give_up(policy: TransientPolicy, failure: Failure, history: History, now: float) -> Disposition:
+def _retry_or_give_up(policy: TransientPolicy, failure: Failure, history: DeliveryHistory, now: float) -> Disposition:
     if policy.attempts != "forever" and history.attempts >= policy.attempts:
         return Dead(f"{failure.text} (attempt {history.attempts} of {policy.attempts})")
     if history.age > policy.max_age:
@@ -197,7 +197,7 @@ def _retry_or_give_up(policy: TransientPolicy, failure: Failure, history: Histor
     return RetryAt(now + _backoff(policy, history))
 
 
-def _backoff(policy: TransientPolicy, history: History) -> float:
+def _backoff(policy: TransientPolicy, history: DeliveryHistory) -> float:
     """The wait in seconds: first * factor^(n-1), limited by `cap`, changed by the jitter. The exponent is bounded, so
     that the float does not overflow."""
     exponent = min(history.attempts - 1, 64)
@@ -205,7 +205,7 @@ def _backoff(policy: TransientPolicy, history: History) -> float:
     return delay * (1.0 + float(policy.jitter) * (2.0 * _jitter_position(history) - 1.0))
 
 
-def _jitter_position(history: History) -> float:
+def _jitter_position(history: DeliveryHistory) -> float:
     """A number from 0 to 1 that is always the same for this delivery and attempt."""
     digest = hashlib.blake2b(f"{history.id}/{history.attempts}".encode(), digest_size=4).digest()
     return int.from_bytes(digest) / 0xFFFFFFFF

@@ -20,7 +20,7 @@ from esb.config.sections.tables.lookups import expression_functions
 from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.toml.writer import format_key, format_value
-from esb.expressions import Environment, ExpressionProblems, Finding, Program, TemplateProgram
+from esb.expressions import Environment, ExpressionFinding, ExpressionProblems, ExpressionProgram, TemplateProgram
 from esb.expressions.checks.time_checks import review_written
 from esb.expressions.library.date_functions import DateFunctions
 from esb.expressions.secret_references import BRACED_REFERENCE
@@ -94,7 +94,7 @@ def environment_of(
     )
 
 
-def warnings_of_written(program: Program, config: Config, *, as_text: bool) -> list[Finding]:
+def warnings_of_written(program: ExpressionProgram, config: Config, *, as_text: bool) -> list[ExpressionFinding]:
     """The warnings for an expression whose value goes into a message, or with `as_text` into a text."""
     zone = bus_time_zone(config)
     format = ConfigFormat(config.format)
@@ -124,7 +124,7 @@ class ExpressionChecker:
         self._config = config
         self._diagnostics = diagnostics
         self._registry = registry
-        self.checked: list[tuple[Place, int, Program]] = []
+        self.checked: list[tuple[Place, int, ExpressionProgram]] = []
         """Each valid expression with its place, and its offset in the text there."""
         self.template_places: set[Place] = set()
         """The place of each template with a brace."""
@@ -138,10 +138,10 @@ class ExpressionChecker:
 
     def parse_expression(
         self, text: str, scope: Scope = "message", named: Mapping[str, str] | None = None
-    ) -> Program | None:
+    ) -> ExpressionProgram | None:
         """Compiles an expression; None when it is invalid. Without `named` it has the named values of its map."""
         found = self._compile(text, False, scope, self._named.get(text, {}) if named is None else named)
-        return found if isinstance(found, Program) else None
+        return found if isinstance(found, ExpressionProgram) else None
 
     def parse_template(self, text: str) -> TemplateProgram | None:
         """Compiles a template; None when it is invalid."""
@@ -155,7 +155,7 @@ class ExpressionChecker:
             return any(self._left_out_plugin(finding, text) for finding in found.findings)
         return BRACED_REFERENCE.search(text) is None
 
-    def parse_all(self, text: str, template: bool) -> list[Program]:
+    def parse_all(self, text: str, template: bool) -> list[ExpressionProgram]:
         """Compiles an expression, or all expressions of a template. Returns none for an invalid text."""
         if not template:
             found = self.parse_expression(text)
@@ -167,7 +167,7 @@ class ExpressionChecker:
         """A collector for the fields of the body that texts read."""
         return StepReads(self._config, self._environment(_VARIABLES["item"]))
 
-    def parse_in_any_scope(self, text: str, template: bool) -> list[Program]:
+    def parse_in_any_scope(self, text: str, template: bool) -> list[ExpressionProgram]:
         """Compiles an expression or all expressions of a template, like `parse_all`, but also accepts the variables of
         an item or of a response.
         """
@@ -211,14 +211,14 @@ class ExpressionChecker:
                     )
         else:
             self._report_warnings(problems, place)
-            if isinstance(problems, Program):
+            if isinstance(problems, ExpressionProgram):
                 check_calculated(problems, place, self._diagnostics, self._format)
 
-    def _report_warnings(self, compiled: Program | TemplateProgram, place: Place) -> None:
-        parts = [compiled] if isinstance(compiled, Program) else compiled.segments
+    def _report_warnings(self, compiled: ExpressionProgram | TemplateProgram, place: Place) -> None:
+        parts = [compiled] if isinstance(compiled, ExpressionProgram) else compiled.segments
         as_text = isinstance(compiled, TemplateProgram)
         is_written = as_text or _is_in_map(place) or "set" in place[2:-1]
-        for program in (part for part in parts if isinstance(part, Program)):
+        for program in (part for part in parts if isinstance(part, ExpressionProgram)):
             begin = max(compiled.text.find(program.text), 0)
             self.checked.append((place, begin, program))
             warnings = warnings_of_written(program, self._config, as_text=as_text) if is_written else program.warnings
@@ -233,7 +233,7 @@ class ExpressionChecker:
                 message = f"{message_prefix(place)}{item.message}"
                 self._diagnostics.warn(place, item.code, message, item.hint, offset=None if template else item.offset)
 
-    def _left_out_plugin(self, finding: Finding, text: str) -> str:
+    def _left_out_plugin(self, finding: ExpressionFinding, text: str) -> str:
         """The reason for leaving out the plugin of an unknown function; "" for any other problem."""
         word = _IDENTIFIER.match(text, finding.offset)
         plugin = self._registry.refused_plugin(word[0]) if finding.code == "E222" and word is not None else None
@@ -241,7 +241,7 @@ class ExpressionChecker:
 
     def _compile(
         self, text: str, template: bool, scope: Scope, named: Mapping[str, str] = {}
-    ) -> Program | TemplateProgram | ExpressionProblems:
+    ) -> ExpressionProgram | TemplateProgram | ExpressionProblems:
         key = (text, template, scope, frozenset(named.items()))
         if key in self._problems:
             return self._problems[key]

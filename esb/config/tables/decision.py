@@ -239,7 +239,7 @@ def _bound_covers(inner: Bound | None, outer: Bound | None, sign: int) -> bool:
     return order > 0 or (order == 0 and (outer.included or not inner.included))
 
 
-class Rule(Struct, frozen=True):
+class DecisionRule(Struct, frozen=True):
     """A row of a decision table: its conditions in the order of the columns, its outputs by column, its line and its
     text.
     """
@@ -260,7 +260,7 @@ class Decision(Struct, frozen=True):
     name: str
     when: Mapping[str, str]
     match: Literal["first", "all"]
-    rules: tuple[Rule, ...]
+    rules: tuple[DecisionRule, ...]
     text_columns: frozenset[str] = frozenset()
     """The columns that `types` calls texts. Their cells have no other spelling."""
     header: tuple[str, ...] = ()

@@ -9,11 +9,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.config.tables.condition_parser import list_items
-from esb.config.tables.decision import Bound, Condition, Rule
+from esb.config.tables.decision import Bound, Condition, DecisionRule
 from esb.config.tables.rule_index import ColumnIndex, limit_type, positions_in
 
 
-def find_unreachable(rules: Sequence[Rule]) -> Iterator[tuple[Rule, Rule]]:
+def find_unreachable(rules: Sequence[DecisionRule]) -> Iterator[tuple[DecisionRule, DecisionRule]]:
     """Rules that can never apply, each with the first earlier rule that covers it."""
     columns = [ColumnIndex(cells) for cells in zip(*(rule.conditions for rule in rules), strict=True)]
     for position, rule in enumerate(rules):
@@ -40,14 +40,16 @@ def _all_covered(conditions: Sequence[Condition], covering: Sequence[Condition])
     return all(one.covers(other) for one, other in zip(covering, conditions, strict=True))
 
 
-def find_gaps(rules: Sequence[Rule], text_columns: Collection[int] = ()) -> Iterator[tuple[Rule, int, str]]:
+def find_gaps(
+    rules: Sequence[DecisionRule], text_columns: Collection[int] = ()
+) -> Iterator[tuple[DecisionRule, int, str]]:
     """Gaps between the ranges of rules that are the same otherwise: the rule after the gap, its column, and the values
     that no rule covers."""
     for column in range(len(rules[0].conditions) if rules else 0):
         cells = [rule.conditions[column] for rule in rules]
         has_codes = column in text_columns or any(item.padded_to for cell in cells for item in (cell, *cell.ranges))
         has_codes = has_codes or any(cell.prefixes for cell in cells)
-        similar: dict[Any, list[Rule]] = {}
+        similar: dict[Any, list[DecisionRule]] = {}
         for rule in rules:
             cell = rule.conditions[column]
             before = rule.conditions[:column]
@@ -65,7 +67,7 @@ def find_gaps(rules: Sequence[Rule], text_columns: Collection[int] = ()) -> Iter
                     yield rule, column, _format_gap(gap)
 
 
-def _gaps_between(rules: Sequence[Rule], column: int) -> Iterator[tuple[Rule, Condition]]:
+def _gaps_between(rules: Sequence[DecisionRule], column: int) -> Iterator[tuple[DecisionRule, Condition]]:
     """The gaps between the ranges of these rules, the lowest first, each with the rule after it."""
     ordered = sorted(rules, key=lambda rule: _sort_key(rule.conditions[column].low))
     end = ordered[0].conditions[column].high

@@ -19,7 +19,7 @@ from esb.config.tables.decision import (
     Bound,
     Condition,
     Decision,
-    Rule,
+    DecisionRule,
     as_written,
     has_other_length,
     normalize,
@@ -42,7 +42,7 @@ _COUNT_WORDS: Final = ("one", "two", "three", "four", "five", "six", "seven", "e
 _PADDED_PREFIX: Final = re.compile(r"0\d*$")
 
 
-class Column:
+class ConditionColumn:
     """One condition column of a decision table. It converts the value of a message to the form in which its cells
     compare it.
     """
@@ -152,7 +152,7 @@ def _without_padded_numbers(condition: Condition) -> Condition:
     return replace(condition, values=frozenset(remaining))
 
 
-def _rule_without_padded_numbers(rule: Rule) -> Rule:
+def _rule_without_padded_numbers(rule: DecisionRule) -> DecisionRule:
     """Returns the rule itself if it has no code such as `007`, so that a large table is not in memory twice."""
     conditions = tuple(map(_without_padded_numbers, rule.conditions))
     return rule if conditions == rule.conditions else replace(rule, conditions=conditions)
@@ -179,7 +179,9 @@ class RuleFinder:
         self._text_columns = decision.text_columns
         self._place = f"{section}.{decision.name}"
         self._compared_rules = 1 if decision.match == "first" else None
-        self._columns = [Column([rule.conditions[at] for rule in rules], zone) for at in range(len(decision.when))]
+        self._columns = [
+            ConditionColumn([rule.conditions[at] for rule in rules], zone) for at in range(len(decision.when))
+        ]
         self._padded_columns = [at for at, column in enumerate(self._columns) if column.has_padded_ranges]
         self._padded_prefixes = [at for at, column in enumerate(self._columns) if column.has_padded_prefixes]
         self._index = RuleIndex(replace(decision, rules=rules), partial(_by_readings, zone))
@@ -188,7 +190,7 @@ class RuleFinder:
 
     def matching_rules(
         self, values: Sequence[Any], decimal_mark: str = "", typed_from: TypedFrom = ""
-    ) -> Iterator[Rule]:
+    ) -> Iterator[DecisionRule]:
         """The rules whose conditions all hold, in the order of the file. `typed_from` is that of the message. Raises
         MessageError."""
         values = [column.as_sent(value, typed_from) for column, value in zip(self._columns, values, strict=True)]
@@ -197,7 +199,7 @@ class RuleFinder:
                 meaning = "a number has no leading zeros, so it cannot meet a cell such as (starts with) 01"
                 remedy = 'write padLeft(x, 5, "0") in when, with the length of its codes'
                 note_guess(meaning, remedy, is_information="unless strict")
-        if all(map(Column.is_plain, self._columns, values)):
+        if all(map(ConditionColumn.is_plain, self._columns, values)):
             return self._own_index.match(values, values, values)
         if self._is_by_value:
             return self._match(values, decimal_mark)
@@ -209,7 +211,7 @@ class RuleFinder:
                 self._format.note("decision tables", self._place)
         return self._own_index.match(old, written, written)
 
-    def _match(self, values: Sequence[Any], mark: str) -> Iterator[Rule]:
+    def _match(self, values: Sequence[Any], mark: str) -> Iterator[DecisionRule]:
         """Returns the rules that match these values in format 2, which compares by value and not by spelling."""
         read = []
         for name, column, value in zip(self._names, self._columns, values, strict=True):
@@ -225,7 +227,7 @@ class RuleFinder:
         rules = self._index.match(listed, compared, values)
         return self._noting_lengths(rules, values) if self._padded_columns else rules
 
-    def _noting_lengths(self, rules: Iterator[Rule], values: Sequence[Any]) -> Iterator[Rule]:
+    def _noting_lengths(self, rules: Iterator[DecisionRule], values: Sequence[Any]) -> Iterator[DecisionRule]:
         """Yields the matching rules, and notes a guess if a string has matched a range of codes of another length. The
         string "1067" may have lost its zero, or be the postcode of another country.
         """
@@ -250,7 +252,7 @@ class RuleFinder:
         text = f"{column} {code} has {digits}, but the table expects {_spell_count(length)}"
         note_example(GuessExample(meaning, code, text))
 
-    def _lines(self, match: Callable[[], Iterator[Rule]]) -> list[int] | None:
+    def _lines(self, match: Callable[[], Iterator[DecisionRule]]) -> list[int] | None:
         """The lines of the rules that apply; None for a refusal."""
         try:
             return [rule.line for rule in islice(match(), self._compared_rules)]

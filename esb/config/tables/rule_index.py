@@ -19,8 +19,8 @@ from esb.config.tables.decision import (
     Bound,
     Condition,
     Decision,
+    DecisionRule,
     OrderKeys,
-    Rule,
     as_written,
     characters_of,
     finite_number,
@@ -248,12 +248,12 @@ class RuleIndex:
         self._all_rows = (1 << len(self._rules)) - 1
         self._columns = [ColumnIndex([rule.conditions[at] for rule in self._rules]) for at in range(len(self._names))]
 
-    def matching_rules(self, values: Sequence[Any]) -> Iterator[Rule]:
+    def matching_rules(self, values: Sequence[Any]) -> Iterator[DecisionRule]:
         """The rules whose conditions all hold, in the order of the file. `values` are the results of the `when`
         expressions. Raises MessageError."""
         return self.match([normalize(value) for value in values], values, values)
 
-    def match(self, normalized: Sequence[Any], values: Sequence[Any], sent: Sequence[Any]) -> Iterator[Rule]:
+    def match(self, normalized: Sequence[Any], values: Sequence[Any], sent: Sequence[Any]) -> Iterator[DecisionRule]:
         """Finds the matching rules for values that are already read. Cells that list values get the `normalized` ones,
         ranges get the `values`, and prefixes get them as they were `sent`."""
         rows = self._all_rows

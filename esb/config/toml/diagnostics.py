@@ -82,7 +82,7 @@ class TomlFile:
         return Positions(self.text)
 
 
-class Location(NamedTuple):
+class ValueLocation(NamedTuple):
     """The place of a value: a file, and the path of the value in that file."""
 
     file: TomlFile
@@ -101,8 +101,8 @@ class Expansion(NamedTuple):
     unchanged, so that an offset into its text is valid.
     """
 
-    template: Location
-    route: Location
+    template: ValueLocation
+    route: ValueLocation
     given: bool
     exact: bool
 
@@ -120,8 +120,8 @@ class SourceMap:
     """
 
     def __init__(self) -> None:
-        self._locations: dict[Place, Location] = {}
-        self._overridden: dict[Place, Location] = {}
+        self._locations: dict[Place, ValueLocation] = {}
+        self._overridden: dict[Place, ValueLocation] = {}
         self._expansions: dict[Place, Expansion] = {}
         self._folders: dict[Place, Path] = {}
         self._of_connections: set[tuple[str | None, int | None, int | None]] = set()
@@ -130,12 +130,12 @@ class SourceMap:
 
     def add(self, place: Place, file: TomlFile, path: Place | None = None, expansion: Expansion | None = None) -> None:
         """Records that `place` and everything below it comes from this file."""
-        self._locations[place] = Location(file, place if path is None else path)
+        self._locations[place] = ValueLocation(file, place if path is None else path)
         self._expansions.pop(place, None)
         if expansion is not None:
             self._expansions[place] = expansion
 
-    def override(self, place: Place, location: Location) -> None:
+    def override(self, place: Place, location: ValueLocation) -> None:
         """Records that another file replaces the value at a place. `overridden` returns the former location."""
         former = self.location(place)
         if former is not None and former.path in former.file.positions:
@@ -144,11 +144,11 @@ class SourceMap:
             del self._locations[inner]
         self.add(place, *location)
 
-    def overridden(self, place: Place) -> Location | None:
+    def overridden(self, place: Place) -> ValueLocation | None:
         """The location of the value that another file has replaced, or None."""
         return self._overridden.get(place)
 
-    def base_location(self, place: Place) -> Location | None:
+    def base_location(self, place: Place) -> ValueLocation | None:
         """The location of the connection's address to which the value at a place was added, or None."""
         found = self._expansions.get(place)
         return found.template if found and found.given and found.template.path[0] == "connection" else None
@@ -157,15 +157,15 @@ class SourceMap:
         """Resolves relative paths below a place against this folder, whichever file has the values."""
         self._folders[place] = folder
 
-    def location(self, place: Place) -> Location | None:
+    def location(self, place: Place) -> ValueLocation | None:
         """The location of a place; the main file when none is recorded; None without a main file."""
         known = self._nearest(place)
         if known is None:
-            return None if self.main is None else Location(self.main, place)
+            return None if self.main is None else ValueLocation(self.main, place)
         found = self._locations[known]
-        return Location(found.file, (*found.path, *place[len(known) :]))
+        return ValueLocation(found.file, (*found.path, *place[len(known) :]))
 
-    def require_location(self, place: Place) -> Location:
+    def require_location(self, place: Place) -> ValueLocation:
         """The location of a place that is known to have one."""
         found = self.location(place)
         assert found is not None, place

@@ -17,7 +17,7 @@ _TOKEN: Final = re.compile(
 _INDENT: Final = "  "
 
 
-class Line(NamedTuple):
+class TomlLine(NamedTuple):
     """A line of a TOML file: its code, the comment after it, and the column of that comment."""
 
     code: str
@@ -38,8 +38,8 @@ def format_toml(text: str, file: str) -> str:
     return formatted
 
 
-def _split_lines(text: str) -> Iterator[Line]:
-    """The lines with normalised spaces. A multi-line string stays in one `Line`."""
+def _split_lines(text: str) -> Iterator[TomlLine]:
+    """The lines with normalised spaces. A multi-line string stays in one `TomlLine`."""
     opened: list[int] = []  # the line number of each open bracket
     number = 0
     inside = False
@@ -51,7 +51,7 @@ def _split_lines(text: str) -> Iterator[Line]:
     for match in _TOKEN.finditer(text if text.endswith("\n") else f"{text}\n"):
         token = match[0]
         if token == "\n":
-            yield Line(code, comment, column, inside)
+            yield TomlLine(code, comment, column, inside)
             number, inside = number + 1, bool(opened)
             code = ""
             last = ""
@@ -85,17 +85,17 @@ def _separator(last: str, token: str, was_blank: bool) -> str:
     return " " if was_blank else ""
 
 
-def _space_sections(lines: list[Line]) -> list[Line]:
+def _space_sections(lines: list[TomlLine]) -> list[TomlLine]:
     """Puts one blank line before each section and its comment, never two in a row, none at the beginning
     and the end."""
-    spaced: list[Line] = []
+    spaced: list[TomlLine] = []
     for line in lines:
         if line.code.startswith("[") and not line.inside:
             index = len(spaced)
             while index and spaced[index - 1].code.startswith("#") and not spaced[index - 1].inside:
                 index -= 1
             if index and spaced[index - 1].code:
-                spaced.insert(index, Line(""))
+                spaced.insert(index, TomlLine(""))
         if line.code or (spaced and spaced[-1].code):
             spaced.append(line)
     while spaced and not spaced[-1].code:
@@ -103,7 +103,7 @@ def _space_sections(lines: list[Line]) -> list[Line]:
     return spaced
 
 
-def _align_comments(lines: list[Line]) -> Iterator[str]:
+def _align_comments(lines: list[TomlLine]) -> Iterator[str]:
     """Keeps comments after code in their column. When one line is too long for it, all comments of that column in
     neighbouring lines move together."""
     start = 0

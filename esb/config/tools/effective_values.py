@@ -16,7 +16,7 @@ from esb.config.sections.component_options import OPPOSITE_USE
 from esb.config.specs.components import ComponentSpec, OutcomeSpec, Place, SourceSpec, StepSpec
 from esb.config.specs.routes import RouteSpec
 from esb.config.specs.targets import TargetSpec
-from esb.config.toml.diagnostics import Location
+from esb.config.toml.diagnostics import ValueLocation
 from esb.config.toml.structs import fields_of
 from esb.config.ways import steps_of
 from esb.plugin.option_types import Duration, Percent, Rate, Size
@@ -125,7 +125,7 @@ class EffectiveConfigBuilder:
             self._format_location(source_map.overridden(place)),
         )
 
-    def _format_location(self, location: Location | None) -> str:
+    def _format_location(self, location: ValueLocation | None) -> str:
         """A location as `routes.toml:12`, relative to the folder of the configuration."""
         if location is None:
             return ""

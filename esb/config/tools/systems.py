@@ -34,7 +34,7 @@ _HOME_OF_USER: Final = re.compile(r"~[^/]+")
 _LOOKUP_CALL: Final = re.compile(r"""\blookup\(\s*["']([^"']+)""")
 
 
-class Use(Struct, frozen=True):
+class SystemUse(Struct, frozen=True):
     """One source, target or lookup by which a route itself uses a system."""
 
     system: str
@@ -61,7 +61,7 @@ class RouteSystems(Struct, frozen=True):
     before and behind other routes and topics."""
 
     name: str
-    uses: Sequence[Use]
+    uses: Sequence[SystemUse]
     onward: Sequence[Onward]
     takes_from: Sequence[str] = ()
     sends_to: Sequence[str] = ()
@@ -160,18 +160,18 @@ def limit_systems(whole: SystemMap, visible: Collection[str]) -> SystemMap:
     return replace(limited, shared_targets=sorted(shared & shown))
 
 
-def _list_uses(route: RouteSpec, config: Config, systems: Mapping[Place, System]) -> Iterator[Use]:
+def _list_uses(route: RouteSpec, config: Config, systems: Mapping[Place, System]) -> Iterator[SystemUse]:
     for position, source in enumerate(route.sources):
         if source.place in systems:
-            yield Use(systems[source.place].name, "from", position=position)
+            yield SystemUse(systems[source.place].name, "from", position=position)
     for link, name in dict.fromkeys(links_of(route, config.targets)):
         if link != "member" and name in config.targets:
             is_awaited = link == "request" or (link == "to" and _awaits(route, name))
-            yield from _uses_of_target(Use("", link, name, is_awaited=is_awaited), config, systems)
+            yield from _uses_of_target(SystemUse("", link, name, is_awaited=is_awaited), config, systems)
     from_databases = [name for name in config.lookups if ("lookup", name) in systems]
     if from_databases:
         for name in sorted(_list_lookups(route, config).intersection(from_databases)):
-            yield Use(systems["lookup", name].name, "lookup")
+            yield SystemUse(systems["lookup", name].name, "lookup")
 
 
 def _awaits(route: RouteSpec, target: str) -> bool:
@@ -180,7 +180,7 @@ def _awaits(route: RouteSpec, target: str) -> bool:
     return any(reply.kind != "stored" and reply.target in (None, target) for reply in replies)
 
 
-def _uses_of_target(use: Use, config: Config, systems: Mapping[Place, System]) -> Iterator[Use]:
+def _uses_of_target(use: SystemUse, config: Config, systems: Mapping[Place, System]) -> Iterator[SystemUse]:
     """Yields the use of a target with its system filled in, or one use for each member of a group. Then it yields the
     use of the system that answers `ask_first`.
     """
@@ -188,16 +188,16 @@ def _uses_of_target(use: Use, config: Config, systems: Mapping[Place, System]) -
     if target.place in systems:
         yield replace(use, system=systems[target.place].name)
     shadows = getattr(target.options, "shares", ()) if target.option("compare") else ()
-    of_members: list[Use] = []
+    of_members: list[SystemUse] = []
     for member in config.find_targets(target.members):
         if member.name in shadows:
-            yield from _uses_of_target(Use("", "copy", member.name), config, systems)
+            yield from _uses_of_target(SystemUse("", "copy", member.name), config, systems)
         else:
             of_members += _uses_of_target(replace(use, target=member.name), config, systems)
     has_standby = len({member.system for member in of_members if member.role == use.role}) > 1
     yield from (replace(member, has_standby=has_standby) for member in of_members)
     if target.ask_first is not None and target.ask_first.target in config.targets and use.role != "question":
-        yield from _uses_of_target(Use("", "question", target.ask_first.target), config, systems)
+        yield from _uses_of_target(SystemUse("", "question", target.ask_first.target), config, systems)
 
 
 def _list_lookups(route: RouteSpec, config: Config) -> set[str]:
@@ -315,11 +315,11 @@ class _Network:
         targets = sorted({target for _, target in uses if target})
         return Arrow(start, end, role, routes=sorted(routes), last_routes=last_routes, targets=targets)
 
-    def _outputs(self, name: str) -> list[Use]:
+    def _outputs(self, name: str) -> list[SystemUse]:
         """The uses of a route besides its sources. A route whose messages end in the bus has one without a system."""
         route = self._routes[name]
         outputs = [use for use in route.uses if use.role != "from"]
-        return outputs if outputs or route.onward else [Use("", "to")]
+        return outputs if outputs or route.onward else [SystemUse("", "to")]
 
     def _systems(self, routes: Iterable[str], roles: tuple[Role, ...]) -> list[str]:
         return sorted({use.system for name in routes for use in self._routes[name].uses if use.role in roles})

@@ -33,7 +33,7 @@ _POLL_S: Final = 0.05
 """The watchdog can interrupt a thread only between two waits."""
 
 
-class Reply(msgspec.Struct, frozen=True):
+class SaxonReply(msgspec.Struct, frozen=True):
     """The reply of the Saxon process: a `result`, or an `error` with the last `xsl:message` and the `report` that Saxon
     has printed.
     """
@@ -44,10 +44,10 @@ class Reply(msgspec.Struct, frozen=True):
     report: str = ""
 
 
-_ENDED: Final = Reply(error="the process of Saxon has ended, perhaps for lack of memory")
+_ENDED: Final = SaxonReply(error="the process of Saxon has ended, perhaps for lack of memory")
 
 
-class Program:
+class SaxonProgram:
     """A stylesheet for the Saxon process, as the texts of its files by address. It stays compiled while such an object
     lives.
     """
@@ -66,15 +66,15 @@ class SaxonProcess:
         self._time_zone = time_zone
         self._lock = threading.Lock()
         self._process: ChildProcess | None = None
-        self._programs: WeakSet[Program] = WeakSet()
+        self._programs: WeakSet[SaxonProgram] = WeakSet()
         self._compiled: set[str] = set()
 
-    def compile(self, program: Program) -> Reply:
+    def compile(self, program: SaxonProgram) -> SaxonReply:
         with self._lock:
             self._programs.add(program)
             return self._prepare(program)
 
-    def run(self, program: Program, document: str, params: Mapping[str, str], as_utf_8: bool) -> Reply:
+    def run(self, program: SaxonProgram, document: str, params: Mapping[str, str], as_utf_8: bool) -> SaxonReply:
         """Transforms a document with a stylesheet.
 
         An end of the process is no bad data, so the document gets a second process. Raises StepTimeout when that ends
@@ -98,7 +98,7 @@ class SaxonProcess:
             for pipe in (self._requests, self._replies):
                 pipe.close()
 
-    def _require(self, program: Program) -> None:
+    def _require(self, program: SaxonProgram) -> None:
         """Makes sure that the process runs and has compiled the program, or raises NotReady. The program has been
         compiled before, so each error is one of the machine.
         """
@@ -109,12 +109,12 @@ class SaxonProcess:
         if error:
             raise NotReady(f"Saxon cannot start: {error}")
 
-    def _prepare(self, program: Program) -> Reply:
+    def _prepare(self, program: SaxonProgram) -> SaxonReply:
         if self._process is None or self._process.poll() is not None:
             self.stop()
             self._start()
         if program.key in self._compiled:
-            return Reply()
+            return SaxonReply()
         self._compiled &= {item.key for item in self._programs}
         reply = self._ask({"key": program.key, "files": program.files, "keep": self._compiled}, MAX_COMPILE_S)
         if not reply.error:
@@ -135,7 +135,7 @@ class SaxonProcess:
                 has_own_session=True,  # Ctrl-C is for the bus, which then finishes its messages
             )
 
-    def _ask(self, request: dict[str, Any], limit_s: float) -> Reply:
+    def _ask(self, request: dict[str, Any], limit_s: float) -> SaxonReply:
         assert self._process is not None
         clock = ProcessClock(self._process.pid)
         try:
@@ -143,8 +143,8 @@ class SaxonProcess:
             while not self._replies.poll(_POLL_S):
                 if clock.seconds() > limit_s:
                     self.stop()
-                    return Reply(error=f"Saxon has not finished within {limit_s:g} s")
-            return msgspec.msgpack.decode(self._replies.recv_bytes(), type=Reply)
+                    return SaxonReply(error=f"Saxon has not finished within {limit_s:g} s")
+            return msgspec.msgpack.decode(self._replies.recv_bytes(), type=SaxonReply)
         except (EOFError, OSError):
             self.stop()
             return _ENDED

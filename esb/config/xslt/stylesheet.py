@@ -13,7 +13,7 @@ from urllib.parse import quote, unquote
 from lxml import etree
 
 from esb.config.xslt.files import XSL, XmlFiles
-from esb.config.xslt.saxon_process import Program, Reply, shared_process
+from esb.config.xslt.saxon_process import SaxonProgram, SaxonReply, shared_process
 from esb.errors import MessageError, OptionError
 from esb.plugin.extras import install_hint
 from esb.redaction import one_line
@@ -203,7 +203,7 @@ class SaxonTransform:
         self._lines = {
             address.rpartition("/")[2]: _source_lines(texts[address], files[address]) for address in reversed(texts)
         }
-        self._program = Program(texts)
+        self._program = SaxonProgram(texts)
         self._saxon = shared_process(time_zone)
         encoding = output("encoding").strip().upper()
         self._wide_encoding = encoding if encoding.startswith(("UTF-16", "UTF-32")) else ""
@@ -227,7 +227,7 @@ class SaxonTransform:
         declared = re.sub(r'\A(<\?xml [^>]*encoding=")UTF-8', rf"\g<1>{self._wide_encoding}", text)
         return declared.encode(self._wide_encoding)
 
-    def _describe(self, reply: Reply) -> str:
+    def _describe(self, reply: SaxonReply) -> str:
         """The first error, with its line in the user's file."""
         found = _PLACE.search(reply.error) or _PLACE.search(reply.report)
         is_static = found is not None and found.string is reply.error

@@ -32,7 +32,7 @@ ENDED_DURING_ATTEMPT = "outcome unknown: the process ended during the delivery"
 DEFERRED = "the target is unreachable (circuit open). The delivery is sent when a probe succeeds"
 
 
-class Attempt(Struct, frozen=True):
+class AdmittedBatch(Struct, frozen=True):
     """A batch that is recorded as under way, and the function that sends it."""
 
     batch: Batch
@@ -55,7 +55,7 @@ class Admission:
         self._load = load
         self._is_pooled = settings.spec.component.pooled
 
-    def admit(self, batch: Batch, now: float) -> Attempt | None:
+    def admit(self, batch: Batch, now: float) -> AdmittedBatch | None:
         """Records the sendable deliveries of a batch as in flight, and returns their attempt, or None if there are
         none. The others are settled, for example as expired, parked or deferred.
         """
@@ -83,8 +83,8 @@ class Admission:
             self._grouping.failed(batch, NotAttempted(describe(error)), now, self._outcomes)
             return None
         if is_crash_suspect:
-            return Attempt(batch, self._send_watched)
-        return Attempt(batch, self._send_pooled if self._is_pooled else self._grouping.send)
+            return AdmittedBatch(batch, self._send_watched)
+        return AdmittedBatch(batch, self._send_pooled if self._is_pooled else self._grouping.send)
 
     def _without_ended(self, batch: Batch, now: float) -> Batch:
         """Settles the deliveries that must not be sent, and returns a batch of the others.

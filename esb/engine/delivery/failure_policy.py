@@ -8,7 +8,16 @@ from typing import Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.policies.retry import Dead, Disposition, Failure, History, RetryAt, RetryPolicy, UnknownPolicy, decide
+from esb.config.policies.retry import (
+    Dead,
+    DeliveryHistory,
+    Disposition,
+    Failure,
+    RetryAt,
+    RetryPolicy,
+    UnknownPolicy,
+    decide,
+)
 from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.store.records import AttemptRecord, StoredDelivery
@@ -56,7 +65,7 @@ class FailurePolicy(Protocol):
         """The age of a delivery in seconds, without the time in which its target was paused."""
 
     def decide(
-        self, row: StoredDelivery, failure: Failure, history: History, now: float, /, *, counts: bool = True
+        self, row: StoredDelivery, failure: Failure, history: DeliveryHistory, now: float, /, *, counts: bool = True
     ) -> Disposition:
         """Decides the consequence of a failure. The failure counts against the target unless `counts` is false."""
 
@@ -104,7 +113,7 @@ class TargetFailurePolicy:
         return self._flow.age(since, now)
 
     def decide(
-        self, row: StoredDelivery, failure: Failure, history: History, now: float, *, counts: bool = True
+        self, row: StoredDelivery, failure: Failure, history: DeliveryHistory, now: float, *, counts: bool = True
     ) -> Disposition:
         """Counts the failure against the target, and applies the retry policy.
 

@@ -13,7 +13,7 @@ from typing import Any, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.policies.retry import Dead, Disposition, Failure, History, Park, PauseTarget, RetryAt, classify
+from esb.config.policies.retry import Dead, DeliveryHistory, Disposition, Failure, Park, PauseTarget, RetryAt, classify
 from esb.engine.delivery.delivery_builder import NeedsAttention, ValueMissing
 from esb.engine.delivery.delivery_doubts import is_doubted
 from esb.engine.delivery.expected_misses import DataEvidence
@@ -164,7 +164,7 @@ class FailureWriter:
             batch=error.batch if isinstance(error, RefusedInBatch) else "",
         )
         age = 0.0 if self._settings.expiry_suspended else self.age(row, now)
-        history = History(id=batch.id or row.id, attempts=row.attempts + 1, age=age)
+        history = DeliveryHistory(id=batch.id or row.id, attempts=row.attempts + 1, age=age)
         disposition = self.policy.decide(row, failure, history, now, counts=batch.counts)
         if isinstance(error, UnexpectedResponse):
             disposition = Park(f"outcome unknown: {failure.text}")

@@ -51,7 +51,7 @@ FAULTS = (Exception, SystemExit, KeyboardInterrupt, GeneratorExit)
 """The errors of an adapter that a lane survives. A plugin's `sys.exit()` must not end the bus."""
 
 
-class Question(Protocol):
+class ArrivalCheck(Protocol):
     """Finds out whether deliveries with an unknown outcome have arrived, before the lane repeats them."""
 
     def applies_to(self, row: StoredDelivery, /) -> bool:
@@ -94,7 +94,7 @@ class Lane:
         self.flow = flow
         self.wrapper = wrapper
         self.outcomes = outcomes
-        self.question: Question | None = None
+        self.question: ArrivalCheck | None = None
         """Set for a target with `ask_first`."""
         self._grouping = grouping
         self._context = context
@@ -314,12 +314,12 @@ class Lane:
         if self.flow.pause is not None:
             await self.flow.wait_until_open()
 
-    async def _ask_first(self, question: Question, rows: Sequence[StoredDelivery], task: asyncio.Task[Any]) -> None:
+    async def _ask_first(self, question: ArrivalCheck, rows: Sequence[StoredDelivery], task: asyncio.Task[Any]) -> None:
         """Asks whether deliveries have arrived, instead of sending them.
 
         A delivery that has not arrived comes back from the store.
         """
-        self.load.under_way += 1
+        self.load.in_flight += 1
         try:
             record_outcomes = await question.ask(rows, task)
         except BaseException:
@@ -328,7 +328,7 @@ class Lane:
         else:
             record_outcomes()
         finally:
-            self.load.under_way -= 1
+            self.load.in_flight -= 1
             self._notify_if_idle()
 
     async def _try_alone(self, batch: Batch, task: asyncio.Task[Any]) -> None:
@@ -396,7 +396,7 @@ class Lane:
         if attempt is None:
             return
         batch = attempt.batch
-        self.load.under_way += 1
+        self.load.in_flight += 1
         try:
             results = await attempt.send(batch, task)
         except asyncio.CancelledError:
@@ -410,7 +410,7 @@ class Lane:
         else:
             await self.outcomes.record(batch.rows, results, started)
         finally:
-            self.load.under_way -= 1
+            self.load.in_flight -= 1
             if self._draining or self.flow.switch.is_off:
                 self._notify_if_idle()
 
@@ -458,7 +458,7 @@ class Lane:
 
     async def send_for_group(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
         """Sends a delivery of a group, or the question of another target, within the rate limit of this target."""
-        self.load.under_way += 1
+        self.load.in_flight += 1
         outer_work = WORK.get()
         try:
             WORK.set(self.connection.work)
@@ -469,13 +469,13 @@ class Lane:
                 return await self._grouping.sender.send(row, task)
         finally:
             WORK.set(outer_work)
-            self.load.under_way -= 1
+            self.load.in_flight -= 1
             self._notify_if_idle()
 
     @property
     def is_idle(self) -> bool:
         """Whether nothing is under way and every outcome is on disk."""
-        return self.load.under_way == 0 and self.outcomes.commits.is_idle
+        return self.load.in_flight == 0 and self.outcomes.commits.is_idle
 
     def _notify_if_idle(self) -> None:
         if (self._draining or self.flow.switch.is_off) and self.is_idle:

@@ -15,7 +15,7 @@ class LaneLoad:
     def __init__(self, queue: DeliveryQueue) -> None:
         self._queue = queue
         self.workers = 1
-        self.under_way = 0
+        self.in_flight = 0
         """The running attempts."""
         self.wanting_slot = 0
         """The workers that wait for a slot of the target's `concurrency`, or hold one."""
@@ -26,14 +26,14 @@ class LaneLoad:
     @property
     def waits_for_rate(self) -> bool:
         """Whether a worker has a slot, but may not start its attempt yet."""
-        return self.holding_slot > self.under_way
+        return self.holding_slot > self.in_flight
 
     def is_saturated(self) -> bool:
         """Whether a delivery waits for nothing but the end of another attempt, in this process or another."""
         waits_for_pool = not all(attempt.is_recorded for attempt in self.pooled.values())
         if self.waits_for_rate or waits_for_pool:
             return False
-        return self.wanting_slot > self.holding_slot or (self.under_way >= self.workers and self._has_ready_row())
+        return self.wanting_slot > self.holding_slot or (self.in_flight >= self.workers and self._has_ready_row())
 
     def _has_ready_row(self) -> bool:
         """Whether a delivery is ready in the queue, which is left as it was.

@@ -51,7 +51,7 @@ class OutcomeCommits:
         return self._pending_writes == 0
 
     @property
-    def under_way(self) -> Collection[int]:
+    def in_flight(self) -> Collection[int]:
         """The rows of the attempts whose outcomes are not on disk yet."""
         return self._inflight_slots.keys()
 

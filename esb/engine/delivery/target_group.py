@@ -10,7 +10,7 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.policies.retry import Disposition, ErrorClass, Failure, History, RetryAt
+from esb.config.policies.retry import DeliveryHistory, Disposition, ErrorClass, Failure, RetryAt
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.delivery_builder import DeliveryBuilder, NeedsAttention
 from esb.engine.delivery.failure_policy import LaneSettings, TargetFailurePolicy
@@ -32,7 +32,7 @@ MEMBER_HOLDS: Final = "D493"
 """The error code when the member that may have the delivery cannot be tried."""
 
 
-class Attempt(Struct, frozen=True):
+class MemberAttempt(Struct, frozen=True):
     """The member that a delivery is sent to."""
 
     member: str
@@ -69,7 +69,7 @@ class TargetGroup:
         self._lanes = lanes
         self._has_journal = has_journal
         self._shares_ids = bool(settings.spec.option("share_ids"))
-        self._attempts: dict[int, Attempt] = {}  # by row: a request in memory has the id of its repeat
+        self._attempts: dict[int, MemberAttempt] = {}  # by row: a request in memory has the id of its repeat
         self._tried: dict[str, set[str]] = {}
         """For each delivery's id the members that have failed since its last wait."""
         self._inflight_slots: dict[int, int] = {}
@@ -123,7 +123,7 @@ class TargetGroup:
             if not is_admitted:
                 reason = f"{self._as_written(holder)} may have it already, and is not available now"
                 raise self._not_attempted(row, reason, MEMBER_HOLDS)
-            self._attempts[row.row] = Attempt(holder, repeated=True)
+            self._attempts[row.row] = MemberAttempt(holder, repeated=True)
             return holder
         tried = self._tried.get(row.id, ())
         for name in names:
@@ -131,7 +131,7 @@ class TargetGroup:
                 continue
             is_admitted = self._admit(name)
             if is_admitted:
-                self._attempts[row.row] = Attempt(name)
+                self._attempts[row.row] = MemberAttempt(name)
                 return name
         listed = ", ".join(map(self._as_written, names))
         raise self._not_attempted(row, f"none of {listed} is available now", NO_MEMBER)
@@ -183,7 +183,7 @@ class TargetGroup:
         return self._flow.age(since, now) - total_seconds(all_paused) + total_seconds(counted_already)
 
     def decide(
-        self, row: StoredDelivery, failure: Failure, history: History, now: float, *, counts: bool = True
+        self, row: StoredDelivery, failure: Failure, history: DeliveryHistory, now: float, *, counts: bool = True
     ) -> Disposition:
         """Decides for another member at once, where that is safe.
 

@@ -7,7 +7,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from esb.engine.store.staged.stages import Progress
+from esb.engine.store.staged.stages import StageProgress
 from esb.errors import Busy
 from esb.plugin.sources import Accepted, Incoming, PlanResult
 
@@ -30,7 +30,7 @@ class Forwarding(Protocol):
         """Returns the other worker that must accept a planned message, given its idempotency key."""
         ...
 
-    async def claim_at_owner(self, progress: Progress, /) -> Progress:
+    async def claim_at_owner(self, progress: StageProgress, /) -> StageProgress:
         """Claims the key of a released message at the worker that owns it. Raises StoreError while that one is away."""
         ...
 
@@ -60,7 +60,7 @@ class NoForwarding:
         """Returns None, which means that this process commits the message."""
         return None
 
-    async def claim_at_owner(self, progress: Progress) -> Progress:
+    async def claim_at_owner(self, progress: StageProgress) -> StageProgress:
         """Returns `progress` unchanged: in a single process, the commit of the message claims its key."""
         return progress
 

@@ -79,7 +79,7 @@ class PlanRunner:
 
     async def plan(self, planning: Planning) -> Plan:
         """Plans a message. Raises the errors of `Planner.plan`."""
-        if not (self._order.under_way or self._pool.is_candidate(planning.planner, planning.body.size)):
+        if not (self._order.in_flight or self._pool.is_candidate(planning.planner, planning.body.size)):
             return await self._plan_in_bus(planning)
         candidates = self._enter([planning])
         try:
@@ -139,7 +139,7 @@ class PlanRunner:
 
     async def _offer(self, plannings: Sequence[Planning], candidates: Sequence[Planning]) -> None:
         """Offers the candidates to the pool. Returns when all earlier messages of the route are back from it."""
-        if self._order.under_way or (candidates and self._pool.is_needed):
+        if self._order.in_flight or (candidates and self._pool.is_needed):
             await self._context.watchdog.wait_for(self._order.keep(self._ask_pool(candidates)))
             for planning in plannings:
                 planning.renew(planning)

@@ -145,7 +145,7 @@ class ReadingRequests:
             return open_reply(uid)
         lane = self._outbound.lanes.get(target)
         if lane is not None:
-            if not unsent.isdisjoint(lane.outcomes.commits.under_way) or any(
+            if not unsent.isdisjoint(lane.outcomes.commits.in_flight) or any(
                 row.state == "forwarded" for row in to_target
             ):
                 return None
@@ -231,7 +231,7 @@ class ReadingRequests:
         expires_first = row.expires is not None and row.expires < message.accepted_at + reading.timeout_s
         if expires_first and self._may_miss(row):
             return False
-        if row.id in self._outbound.lanes[row.target].outcomes.commits.under_way:
+        if row.id in self._outbound.lanes[row.target].outcomes.commits.in_flight:
             return self._is_down(row.target) and self._clock.now() >= message.accepted_at + PROBE_WAIT_S
         is_hopeless = row.code in NOT_CONNECTED or row.kind == "throttled" or row.state == "parked"
         return is_hopeless or self._is_down(row.target)

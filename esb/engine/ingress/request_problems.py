@@ -36,7 +36,7 @@ class Backend(Struct, frozen=True):
     @property
     def is_still_busy(self) -> bool:
         """Whether the target still works on a delivery that it had when the request ended."""
-        return not self.rows.isdisjoint(self.lane.outcomes.commits.under_way)
+        return not self.rows.isdisjoint(self.lane.outcomes.commits.in_flight)
 
 
 class FailedRead(Struct, frozen=True, kw_only=True):
@@ -149,7 +149,7 @@ class RequestProblems:
         """Returns the present state of these targets."""
         lanes = [self._outbound.lanes[name] for name in targets]
         return [
-            Backend(lane=lane, answers=lane.outcomes.outage.answers, rows=frozenset(lane.outcomes.commits.under_way))
+            Backend(lane=lane, answers=lane.outcomes.outage.answers, rows=frozenset(lane.outcomes.commits.in_flight))
             for lane in lanes
         ]
 

@@ -42,7 +42,7 @@ _OUTER_LOGIN: Final[ContextVar[object]] = ContextVar("outer_login", default=None
 """A login within another one, such as the request for its token, is a part of that."""
 
 
-class Use(Protocol):
+class LoginClient(Protocol):
     """A source, target or lookup that logs in, as its `Login` sees it: it can be paused and continued."""
 
     component: str
@@ -66,7 +66,7 @@ class Login:
     def __init__(
         self, clock: Clock, peers: LoginPeers, read_secrets: Callable[[], object] | None = None, *, is_key: bool = False
     ) -> None:
-        self.uses: list[Use] = []
+        self.uses: list[LoginClient] = []
         self.has_secrets = read_secrets is not None
         self.reason = ""
         self.holds_all = False
@@ -77,8 +77,8 @@ class Login:
         self._read_secrets = read_secrets or tuple
         self._refused_secrets: object = None
         self._refusals = 0
-        self._refused: list[Use] = []
-        self._lacking_rights: set[Use] = set()
+        self._refused: list[LoginClient] = []
+        self._lacking_rights: set[LoginClient] = set()
         self._probe_at = 0.0
         self._proven_until = 0.0
         self._quiet_until = 0.0
@@ -87,10 +87,10 @@ class Login:
         self._logged_in_at = 0.0
         self._session_refusal: Unauthorized | None = None
         """The last refusal within `guard`, until a login succeeds."""
-        self._without_session: set[Use] = set()
+        self._without_session: set[LoginClient] = set()
         self._changed = asyncio.Event()
 
-    def leave(self, use: Use) -> None:
+    def leave(self, use: LoginClient) -> None:
         self.uses.remove(use)
         self._lacking_rights.discard(use)
 
@@ -108,14 +108,14 @@ class Login:
         """Whether an attempt must call `acquire_permit` first."""
         return len(self.uses) > 1 and monotonic() >= self._proven_until and self._session_refusal is None
 
-    def due_at(self, use: Use) -> float:
+    def due_at(self, use: LoginClient) -> float:
         """The time from which the use may make an attempt."""
         if self._session_refusal is None:
             return self._login_due_at(use) if len(self.uses) > 1 else 0.0
         may_be_open = self._logged_in_at > 0 or self._peers.count > 1
         return 0.0 if may_be_open and use not in self._without_session else self._login_due_at(use)
 
-    def _login_due_at(self, use: Use) -> float:
+    def _login_due_at(self, use: LoginClient) -> float:
         """Returns the time from which the use may send the password again, or 0 if it need not wait."""
         if self._refusals < REFUSED_LOGINS_LIMIT:
             return 0.0
@@ -123,11 +123,11 @@ class Login:
             return self._probe_at + (self._refused.index(use) + 1) * PROBE_STAGGER * self.probe_s
         return self._probe_at if self.holds_all else 0.0
 
-    def is_holding(self, use: Use) -> bool:
+    def is_holding(self, use: LoginClient) -> bool:
         """Whether the use must still wait before its next attempt."""
         return self._clock.now() < self.due_at(use)
 
-    async def acquire_permit(self, use: Use, attempt: object, *, is_urgent: bool = False) -> bool:
+    async def acquire_permit(self, use: LoginClient, attempt: object, *, is_urgent: bool = False) -> bool:
         """Gets the permission for one attempt, and returns False if the use is held instead.
 
         It waits while the attempts in flight could use up the remaining refusals. An urgent attempt waits only after a
@@ -144,18 +144,18 @@ class Login:
         use.hold()
         return False
 
-    def _seconds_until_room(self, under_way: dict[object, float]) -> float:
-        """Returns how long another attempt must wait beside those in `under_way`, or 0 if the remaining refusals allow
+    def _seconds_until_room(self, in_flight: dict[object, float]) -> float:
+        """Returns how long another attempt must wait beside those in `in_flight`, or 0 if the remaining refusals allow
         it now.
         """
         now = monotonic()
         if self._refusals and now < self._quiet_until:
             return self._quiet_until - now
-        ends = [end for end in under_way.values() if end > now]
+        ends = [end for end in in_flight.values() if end > now]
         room = max(1, (REFUSED_LOGINS_LIMIT - self._refusals) // self._peers.count)
         return 0.0 if len(ends) < room else min(ends) - now
 
-    async def wait_for_permit(self, use: Use, clock: Clock) -> None:
+    async def wait_for_permit(self, use: LoginClient, clock: Clock) -> None:
         """Waits until the use is no longer held, and may make an attempt. It is `acquire_permit` for a use with one
         attempt at a time.
         """
@@ -171,7 +171,7 @@ class Login:
         self._changed = asyncio.Event()
 
     @asynccontextmanager
-    async def guard(self, use: Use, *, probe_s: float, timeout_s: float = math.inf) -> AsyncIterator[None]:
+    async def guard(self, use: LoginClient, *, probe_s: float, timeout_s: float = math.inf) -> AsyncIterator[None]:
         """Wraps the opening of a session: limits simultaneous logins, and records their success or refusal. Raises
         Unauthorized while the password must not be sent.
         """
@@ -198,7 +198,7 @@ class Login:
             del self._logins[attempt]
             self._notify()
 
-    async def _wait_for_turn(self, use: Use, patience_s: float) -> None:
+    async def _wait_for_turn(self, use: LoginClient, patience_s: float) -> None:
         """Waits while the logins under way could use up the remaining refusals, or until one has succeeded."""
         since = monotonic()
         while True:
@@ -214,7 +214,7 @@ class Login:
                 return
             await wait_for_event(self._changed, min(wait_s, left_s))
 
-    def _record_refused_session(self, use: Use, error: Unauthorized, probe_s: float) -> None:
+    def _record_refused_session(self, use: LoginClient, error: Unauthorized, probe_s: float) -> None:
         if self._lacks_right(use):
             return
         if self._logged_in_at and self._session_refusal is None:
@@ -224,7 +224,7 @@ class Login:
         self._peers.send(use.component, reason, probe_s, session_code=error.code)
         self.count_refusal(use, reason, probe_s, of_session=_copy_refusal(error))
 
-    def record_success(self, use: Use) -> None:
+    def record_success(self, use: LoginClient) -> None:
         """Records a successful delivery or poll, which clears the refusals. After a refused session it clears none,
         because it may have used an older session.
         """
@@ -234,13 +234,13 @@ class Login:
             self._without_session.discard(use)
             self._lacking_rights.discard(use)
 
-    def _share_proof(self, use: Use) -> None:
+    def _share_proof(self, use: LoginClient) -> None:
         """Records that the login works, and tells the other workers and nodes if they may know of refusals."""
         if self._refusals and (len(self.uses) > 1 or self._session_refusal is not None):
             self._peers.send(use.component)
         self.accept_proof(use)
 
-    def accept_proof(self, use: Use) -> None:
+    def accept_proof(self, use: LoginClient) -> None:
         """Records that the login works for this use, and clears the refusals. Other uses that were refused only lack a
         right then, so their refusals do not count until they have succeeded.
         """
@@ -252,7 +252,7 @@ class Login:
         if self._lacking_rights:
             self._lacking_rights.discard(use)
 
-    def record_refusal(self, use: Use, reason: str, probe_s: float) -> None:
+    def record_refusal(self, use: LoginClient, reason: str, probe_s: float) -> None:
         """Records a delivery or a poll whose login was refused, and tells the other workers and nodes."""
         if self._session_refusal is not None:
             self._without_session.add(use)
@@ -267,11 +267,13 @@ class Login:
             self._peers.send(use.component, reason, probe_s)
         self.count_refusal(use, reason, probe_s)
 
-    def _lacks_right(self, use: Use) -> bool:
+    def _lacks_right(self, use: LoginClient) -> bool:
         """Whether the use is refused although the login works for others, so that its refusals do not count."""
         return use in self._lacking_rights and not self.holds_all
 
-    def count_refusal(self, use: Use, reason: str, probe_s: float, *, of_session: Unauthorized | None = None) -> None:
+    def count_refusal(
+        self, use: LoginClient, reason: str, probe_s: float, *, of_session: Unauthorized | None = None
+    ) -> None:
         """Counts a refusal from this or another worker or node, and holds uses once the limit is reached."""
         if self._lacks_right(use):
             return

@@ -9,7 +9,7 @@ from weakref import WeakValueDictionary
 
 from esb.clock import Clock
 from esb.engine.logins.account import Account
-from esb.engine.logins.login import Login, Use
+from esb.engine.logins.login import Login, LoginClient
 from esb.engine.logins.news import MESSAGE_KIND, LoginPeers
 from esb.engine.peers import Peers
 from esb.errors import SecretMissing, Unauthorized
@@ -26,7 +26,7 @@ class Logins:
         self.listeners: dict[str, Callable[[str], None]] = {}
         self._clock = clock
         self._shared: WeakValueDictionary[object, Login] = WeakValueDictionary()
-        self._joined: dict[Use, Login] = {}
+        self._joined: dict[LoginClient, Login] = {}
         self._peers = LoginPeers()
 
     def share_with(self, group: Peers) -> None:
@@ -59,7 +59,7 @@ class Logins:
         return self._shared.setdefault(key, login)
 
     @contextmanager
-    def joined(self, use: Use, login: Login) -> Iterator[None]:
+    def joined(self, use: LoginClient, login: Login) -> Iterator[None]:
         """Registers a use with its login during the block, so that the login counts its refusals and can hold it."""
         self._joined[use] = login
         login.uses.append(use)

@@ -30,7 +30,7 @@ CHECK_INTERVAL_S: Final = 1.0
 MAX_VERIFIED_FOLDERS: Final = 10_000
 
 
-class Loss(Struct, frozen=True):
+class LostShare(Struct, frozen=True):
     """Describes a folder that has lost its share: the mount that it is on `now`, and the reason for the status."""
 
     now: Mount
@@ -80,7 +80,7 @@ class MountGuard(Mounts):
         self._bus = bus
         self._known = bus.known
         self._verified: dict[Path, tuple[int, ...]] = {}
-        self._losses: dict[Path, Loss] = {}
+        self._losses: dict[Path, LostShare] = {}
         self._changed = asyncio.Event()
         self._reported: object = None
         self._may_have_waiting = True
@@ -148,7 +148,7 @@ class MountGuard(Mounts):
             self._note(folder, before)  # the accepted move of another component must not count for this one
         self._may_have_waiting = True
         is_new = folder not in self._losses
-        self._losses[folder] = Loss(now, reason)
+        self._losses[folder] = LostShare(now, reason)
         if is_new:
             self._wake()
         raise Unmounted(reason)

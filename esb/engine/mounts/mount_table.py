@@ -28,7 +28,7 @@ class Mount(Struct, frozen=True):
     kind: str
 
 
-class Origin(Struct, frozen=True):
+class MountOrigin(Struct, frozen=True):
     """The device of a mount, and the folder of that device which it shows. A mount `is_inherited` if it follows a
     mount of another namespace, as all mounts of the machine do in a service of systemd."""
 
@@ -41,7 +41,7 @@ class MountTable(Struct, frozen=True):
     """The mounts of a process: the topmost one at each mount point, and its origin."""
 
     mounts: Mapping[Path, Mount]
-    origins: Mapping[Path, Origin] = {}
+    origins: Mapping[Path, MountOrigin] = {}
 
     def find(self, folder: Path) -> Mount:
         """The mount on which a folder is, or would be created. Follows links, and so blocks."""
@@ -62,7 +62,7 @@ class _Line(Struct, frozen=True):
 
     id: str
     parent: str
-    origin: Origin
+    origin: MountOrigin
     mount: Mount
 
     def repeats(self, parent: _Line) -> bool:
@@ -85,7 +85,7 @@ def parse_mounts(text: str) -> MountTable:
     """Parses the text of `mountinfo`."""
     lines = {line.id: line for line in map(_parse_line, filter(None, text.split("\n")))}
     mounts: dict[Path, Mount] = {}
-    origins: dict[Path, Origin] = {}
+    origins: dict[Path, MountOrigin] = {}
     for line in sorted(lines.values(), key=lambda item: _count_parents(item, lines)):
         parent = lines.get(line.parent, line)
         if parent is line or not line.repeats(parent):
@@ -109,7 +109,7 @@ def _parse_line(text: str) -> _Line:
     left, _, right = text.partition(" - ")
     number, parent, device, root, point, *options = left.split(" ")
     mount = Mount(_unescape(point), kind=right.partition(" ")[0])
-    origin = Origin(device, _unescape(root), is_inherited=any(item.startswith("master:") for item in options))
+    origin = MountOrigin(device, _unescape(root), is_inherited=any(item.startswith("master:") for item in options))
     return _Line(id=number, parent=parent, origin=origin, mount=mount)
 
 

@@ -23,7 +23,7 @@ class ArrivalOrder:
     """Lets tasks work at the same time, and go on in the order in which they have begun."""
 
     def __init__(self) -> None:
-        self.under_way = 0
+        self.in_flight = 0
         """The tasks that have not gone on yet. A new message must not pass them, wherever it is planned."""
         self._tickets: deque[_Ticket] = deque()
 
@@ -31,17 +31,17 @@ class ArrivalOrder:
         """Awaits the work, and returns its result only after all earlier calls have ended."""
         ticket = _Ticket(asyncio.get_running_loop().create_future())
         self._tickets.append(ticket)
-        self.under_way += 1
+        self.in_flight += 1
         try:
             result = await work
-            if self.under_way == 1:
+            if self.in_flight == 1:
                 self._release(ticket)
             else:  # an earlier task may have got its turn without having run yet
                 asyncio.get_running_loop().call_soon(self._release, ticket)
             await ticket.turn
             return result
         finally:
-            self.under_way -= 1
+            self.in_flight -= 1
             if not ticket.is_ready:
                 self._release(ticket)
 

@@ -52,7 +52,7 @@ class Setups:
         return self._handlers[key](question)
 
 
-class Line:
+class BusSocket:
     """A pool process's socket to the bus, on which it receives requests and sends responses.
 
     While further questions wait, several responses go out together. The bus then saves and delivers their messages
@@ -96,7 +96,7 @@ class Line:
         return bool(readable)
 
 
-async def _respond(setups: Setups, request: bytes, line: Line) -> bytes:
+async def _respond(setups: Setups, request: bytes, line: BusSocket) -> bytes:
     """Runs one request of the bus, and returns the pickled pair of a failure text and a result. The text of an error
     stays here, because it may quote a body or a secret.
     """
@@ -109,7 +109,7 @@ async def _respond(setups: Setups, request: bytes, line: Line) -> bytes:
         return pickle.dumps((f"a process failed with {type(error).__name__}", None))
 
 
-async def _serve(line: Line, code: CodeCheck) -> None:
+async def _serve(line: BusSocket, code: CodeCheck) -> None:
     setups = Setups()
     while request := line.receive():
         response = await _respond(setups, request, line)
@@ -136,7 +136,7 @@ def main() -> None:
     _forbid_core_dumps()
     release_large_blocks_at_once()
     code = CodeCheck(*map(int, sys.argv[1:]))
-    asyncio.run(_serve(Line(socket.socket(fileno=os.dup(0))), code))
+    asyncio.run(_serve(BusSocket(socket.socket(fileno=os.dup(0))), code))
 
 
 if __name__ == "__main__":

@@ -30,7 +30,7 @@ class PoolDemand:
 
     def __init__(self) -> None:
         self._has_started = False
-        self._under_way = 0
+        self._in_flight = 0
         self._alone_in_a_row = ALONE_IN_A_ROW
         self._surplus_s = 0.0
         self._counted_at = 0.0
@@ -49,8 +49,8 @@ class PoolDemand:
         """Records that the planning of `count` costly messages begins, and decides whether the load lasts. Call `leave`
         when it has ended.
         """
-        self._under_way += count
-        self._alone_in_a_row = 0 if self._under_way > 1 else self._alone_in_a_row + 1
+        self._in_flight += count
+        self._alone_in_a_row = 0 if self._in_flight > 1 else self._alone_in_a_row + 1
         self.add_work(0.0, now)
         if self.is_lasting(now):
             self._loaded_at = now
@@ -60,7 +60,7 @@ class PoolDemand:
             self._has_started = False
 
     def leave(self, count: int) -> None:
-        self._under_way -= count
+        self._in_flight -= count
 
     def add_work(self, used_s: float, now: float) -> None:
         """Counts the processor time of costly plans that have just ended, in the bus or in the pool."""

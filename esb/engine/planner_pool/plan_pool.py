@@ -19,7 +19,7 @@ from esb.engine.planner_pool.config_copy import encode_copy, without_code_of_oth
 from esb.engine.planner_pool.demand import PoolDemand
 from esb.engine.planner_pool.process import NoAnswer
 from esb.engine.planner_pool.processes import ProcessPool
-from esb.engine.planner_pool.questions import PooledPlan, Question, Request, Returned, find_tallies
+from esb.engine.planner_pool.questions import PlanQuestion, PooledPlan, Request, Returned, find_tallies
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.guesses.guess_places import MadeGuess
 from esb.engine.routing.planner import Plan, Planner
@@ -94,7 +94,7 @@ class PooledConfig:
         return [answer for answers in answered for answer in answers]
 
     async def _ask_one_process(self, requests: Sequence[Request]) -> Sequence[PooledPlan | Returned]:
-        question = Question(requests, self.services.secrets.known_values())
+        question = PlanQuestion(requests, self.services.secrets.known_values())
         try:
             answers: Sequence[PooledPlan | Returned] = await self._processes.ask(self._key, question)
         except NoAnswer:

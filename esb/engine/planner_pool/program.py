@@ -24,7 +24,7 @@ from esb.config.model import Config
 from esb.config.sections.files.config_files import compute_hashes
 from esb.config.specs.components import ComponentSpec
 from esb.engine.planner_pool.config_copy import ConfigCopy, decode_copy
-from esb.engine.planner_pool.questions import PartRequest, PooledPlan, Question, Request, Returned, find_tallies
+from esb.engine.planner_pool.questions import PartRequest, PlanQuestion, PooledPlan, Request, Returned, find_tallies
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.guesses.doubts import DoubtWarnings
 from esb.engine.routing.guesses.guess_places import MadeGuess, add_origin
@@ -116,7 +116,7 @@ class PoolPlanners:
         for route in planners:
             self._take_counts(route)
 
-    def answer(self, question: Question) -> list[PooledPlan | Returned]:
+    def answer(self, question: PlanQuestion) -> list[PooledPlan | Returned]:
         self._secrets.set_known_values(question.hidden_secrets)
         return [self._answer_one(request) for request in question.requests]
 
@@ -170,7 +170,7 @@ class PoolPlanners:
 
 
 @asynccontextmanager
-async def open_planners(encoded: bytes) -> AsyncIterator[Callable[[Question], list[PooledPlan | Returned]]]:
+async def open_planners(encoded: bytes) -> AsyncIterator[Callable[[PlanQuestion], list[PooledPlan | Returned]]]:
     """Opens the routes of a `ConfigCopy`, and yields the function that answers questions. Raises ChangedFiles."""
     shipped = load_shipped_plugins()
     copy = decode_copy(encoded, shipped)

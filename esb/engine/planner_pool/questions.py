@@ -44,7 +44,7 @@ class PartRequest(Struct, frozen=True):
 Request = PlanRequest | PartRequest
 
 
-class Question(Struct, frozen=True):
+class PlanQuestion(Struct, frozen=True):
     """Asks for the plans of some messages. The answer has a `PooledPlan` or a `Returned` for each."""
 
     requests: Sequence[Request]

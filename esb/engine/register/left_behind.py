@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
-from esb.engine.register.losses import Loss, list_losses
+from esb.engine.register.losses import OrphanedState, list_losses
 from esb.engine.store.memory_kinds import MEMORY_KINDS, SHARED_MEMORY, count_by_user, read_subscribed
 from esb.engine.store.reader import open_any_format
 from esb.engine.store.shared_checkpoints import read_shared_checkpoint
@@ -75,12 +75,12 @@ def find_left_behind(
     found += _find_ended_pauses(before, after, folders, now, moved)
     for item in left_stores:
         name = after.names.shown(item.kind, item.stored)
-        counts = _count(Loss(item.kind, item.stored, name, dict.fromkeys(item.kinds)), [item.folder], now)
+        counts = _count(OrphanedState(item.kind, item.stored, name, dict.fromkeys(item.kinds)), [item.folder], now)
         found.append(LeftBehind(item.kind, name, counts, item.hint))
     return found
 
 
-def count_losses(losses: Sequence[Loss], folders: Sequence[Path], now: float) -> list[LeftBehind]:
+def count_losses(losses: Sequence[OrphanedState], folders: Sequence[Path], now: float) -> list[LeftBehind]:
     """Counts the stored state of each loss in the stores in `folders`, and leaves out the losses that have none."""
     found = [LeftBehind(loss.kind, loss.name, _count(loss, folders, now), loss.hint) for loss in losses]
     return [item for item in found if item.counts != {}]
@@ -94,7 +94,7 @@ def _find_ended_pauses(
     """
 
     def count(memory: str, target: str) -> int:
-        counts = _count(Loss("target", target, target, {memory: None}), folders, now)
+        counts = _count(OrphanedState("target", target, target, {memory: None}), folders, now)
         return sum(counts.values()) if counts else 0
 
     def is_paused(config: Config, target: str) -> bool:
@@ -107,7 +107,7 @@ def _find_ended_pauses(
             yield LeftBehind("target", before.names.shown("target", old), {"pauses": 1}, hint)
 
 
-def _count(loss: Loss, folders: Sequence[Path], now: float) -> dict[str, int] | None:
+def _count(loss: OrphanedState, folders: Sequence[Path], now: float) -> dict[str, int] | None:
     found = Counter[tuple[str, str]]()
     try:
         for folder in folders:
@@ -122,7 +122,7 @@ def _count(loss: Loss, folders: Sequence[Path], now: float) -> dict[str, int] | 
     return dict(sums)
 
 
-def _count_in_store(db: sqlite3.Connection, loss: Loss, now: float) -> Iterator[tuple[tuple[str, str], int]]:
+def _count_in_store(db: sqlite3.Connection, loss: OrphanedState, now: float) -> Iterator[tuple[tuple[str, str], int]]:
     for memory, users in loss.users.items():
         for user, count in count_by_user(db, memory, loss.kind, loss.stored, now).items():
             if users is None or user in users:

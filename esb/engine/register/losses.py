@@ -34,7 +34,7 @@ _PARKED: Final = "messages that wait there keep the removed target {}, and can b
 _MOVED_LATE: Final = "messages that wait there keep the target {} until they are moved, so later ones can overtake them"
 
 
-class Loss(Struct, frozen=True):
+class OrphanedState(Struct, frozen=True):
     """Names the stored state of a route or target that a change leaves without an owner, if the stores have any. `name`
     is the written name.
     """
@@ -48,11 +48,11 @@ class Loss(Struct, frozen=True):
     subscriptions: Collection[str] = ()
 
 
-def list_losses(before: Config, after: Config, moved: Collection[str] = ()) -> list[Loss]:
+def list_losses(before: Config, after: Config, moved: Collection[str] = ()) -> list[OrphanedState]:
     """Lists the stored state of routes and targets that `before` uses and `after` does not. One that this machine
     cannot run keeps its state, and so does a target whose deliveries are `moved`.
     """
-    losses: list[Loss] = []
+    losses: list[OrphanedState] = []
     for name in before.routes:
         if name not in after.stopped_routes:
             losses += _list_of_route(before, after, name)
@@ -65,13 +65,13 @@ def list_losses(before: Config, after: Config, moved: Collection[str] = ()) -> l
     return [*losses, *_list_of_changed_names(before, after)]
 
 
-def _list_of_changed_names(before: Config, after: Config) -> Iterator[Loss]:
+def _list_of_changed_names(before: Config, after: Config) -> Iterator[OrphanedState]:
     keyed = dict.fromkeys(("keys", "groups", "order", "newest values"))
     for (kind, stored), field in find_name_readers(before, after).items():
-        yield Loss(kind, stored, after.names.shown(kind, stored), keyed, _COMPUTED_KEY.format(field))
+        yield OrphanedState(kind, stored, after.names.shown(kind, stored), keyed, _COMPUTED_KEY.format(field))
 
 
-def list_unused(register: Register, config: Config) -> list[Loss]:
+def list_unused(register: Register, config: Config) -> list[OrphanedState]:
     """Lists a loss for each route and target of the register that the configuration lacks. It serves a start that does
     not know the configuration before it.
     """
@@ -79,14 +79,16 @@ def list_unused(register: Register, config: Config) -> list[Loss]:
     for stored in sorted(register.routes.keys() - config.routes.keys() - config.stopped_routes.keys()):
         sources = [source_name(stored, number) for number in register.sources.get(stored, RouteSources()).numbers]
         name = register.routes[stored].name
-        losses.append(Loss("route", stored, name, ALL_MEMORY, _IF_RENAMED.format(name, "the new route"), sources))
+        losses.append(
+            OrphanedState("route", stored, name, ALL_MEMORY, _IF_RENAMED.format(name, "the new route"), sources)
+        )
     for stored in sorted(register.targets.keys() - config.targets.keys() - config.absent_targets.keys()):
         name = register.targets[stored].name
-        losses.append(Loss("target", stored, name, ALL_MEMORY, _IF_RENAMED.format(name, "the new target")))
+        losses.append(OrphanedState("target", stored, name, ALL_MEMORY, _IF_RENAMED.format(name, "the new target")))
     return losses
 
 
-def _list_of_route(before: Config, after: Config, route: str) -> Iterator[Loss]:
+def _list_of_route(before: Config, after: Config, route: str) -> Iterator[OrphanedState]:
     """Yields the losses of one route: all its state if it is removed, else that of its removed sources, steps and keys,
     and of changed queries.
     """
@@ -94,21 +96,23 @@ def _list_of_route(before: Config, after: Config, route: str) -> Iterator[Loss]:
     if route not in after.routes:
         name = before.names.shown("route", route)
         hint = _suggest_was("route", route, before, after)
-        yield Loss("route", route, name, ALL_MEMORY, hint, list(before.named_sources(route)), subscriptions)
+        yield OrphanedState("route", route, name, ALL_MEMORY, hint, list(before.named_sources(route)), subscriptions)
         return
     name = after.names.shown("route", route)
     staying = _list_users(after, route)
     gone = {memory: users - staying[memory] for memory, users in _list_users(before, route).items()}
     lost = {memory: users for memory, users in gone.items() if users}
     if lost or subscriptions:
-        yield Loss("route", route, name, lost, _NOT_PASSED_ON, gone["positions"], subscriptions)
+        yield OrphanedState("route", route, name, lost, _NOT_PASSED_ON, gone["positions"], subscriptions)
     old = before.named_sources(route)
     changed = [key for key, new in after.named_sources(route).items() if _query_of(old.get(key, new)) != _query_of(new)]
     if changed:
-        yield Loss("route", route, name, {"source IDs": changed}, _OTHER_QUERY)
+        yield OrphanedState("route", route, name, {"source IDs": changed}, _OTHER_QUERY)
 
 
-def _list_groups_without_target(before: Config, after: Config, route: str, moved: Collection[str]) -> Iterator[Loss]:
+def _list_groups_without_target(
+    before: Config, after: Config, route: str, moved: Collection[str]
+) -> Iterator[OrphanedState]:
     """Yields a loss for each removed target that messages in the route's open groups may still go to. A message leaves
     its group with the configuration that accepted it.
     """
@@ -120,16 +124,16 @@ def _list_groups_without_target(before: Config, after: Config, route: str, moved
     for target in sorted(removed & recipients):
         effect = _MOVED_LATE if target in moved else _PARKED
         hint = effect.format(before.names.shown("target", target))
-        yield Loss("route", route, after.names.shown("route", route), {"groups": steps}, hint)
+        yield OrphanedState("route", route, after.names.shown("route", route), {"groups": steps}, hint)
 
 
-def _list_of_target(before: Config, after: Config, target: str) -> Iterator[Loss]:
+def _list_of_target(before: Config, after: Config, target: str) -> Iterator[OrphanedState]:
     if target not in after.targets:
         name = before.names.shown("target", target)
-        yield Loss("target", target, name, ALL_MEMORY, _suggest_was("target", target, before, after))
+        yield OrphanedState("target", target, name, ALL_MEMORY, _suggest_was("target", target, before, after))
     elif before.targets[target].keeps_order and not after.targets[target].keeps_order:
         name = after.names.shown("target", target)
-        yield Loss("target", target, name, {"order": None}, "new deliveries can overtake those that wait")
+        yield OrphanedState("target", target, name, {"order": None}, "new deliveries can overtake those that wait")
 
 
 def _find_removed_subscriptions(before: Config, after: Config, route: RouteSpec) -> set[str]:

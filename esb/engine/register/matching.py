@@ -34,7 +34,7 @@ class Marks(Struct, frozen=True):
     other_options: str = ""
 
 
-class Entry(Struct, frozen=True):
+class RegisteredSource(Struct, frozen=True):
     """One source in the register: its permanent number within its route, and its fingerprints."""
 
     number: int
@@ -50,7 +50,7 @@ class Match(NamedTuple):
     them.
     """
 
-    entry: Entry
+    entry: RegisteredSource
     rule: Rule
 
 
@@ -60,8 +60,8 @@ class RouteSources(Struct, frozen=True):
     `revision` counts the changes of `numbers`. With `had_common_ids` it had several sources before 0.9.
     """
 
-    present: tuple[Entry, ...] = ()
-    left_behind: tuple[Entry, ...] = ()
+    present: tuple[RegisteredSource, ...] = ()
+    left_behind: tuple[RegisteredSource, ...] = ()
     revision: int = 0
     had_common_ids: bool = False
 
@@ -70,7 +70,7 @@ class RouteSources(Struct, frozen=True):
         return tuple(entry.number for entry in self.present)
 
 
-_Search = Callable[[RouteSources, Sequence[Marks], int], list[Entry]]
+_Search = Callable[[RouteSources, Sequence[Marks], int], list[RegisteredSource]]
 
 
 class Register(Struct, frozen=True):
@@ -148,7 +148,7 @@ def match_sources(before: RouteSources, wanted: Sequence[Marks]) -> RouteSources
     unused = count(len(known))
     present = []
     for place, marks in enumerate(wanted):
-        present.append(Entry(numbers[place] if place in numbers else next(unused), marks))
+        present.append(RegisteredSource(numbers[place] if place in numbers else next(unused), marks))
     left_behind = tuple(entry for entry in known if entry.number not in numbers.values())
     after = replace(before, present=tuple(present), left_behind=left_behind)
     return after if after.numbers == before.numbers else replace(after, revision=before.revision + 1)
@@ -177,18 +177,18 @@ def find_matches(before: RouteSources, wanted: Sequence[Marks]) -> dict[int, Mat
 
 def find_rule(old: Marks, new: Marks) -> Rule:
     """The rule that would match two sources if each were the only one of a route."""
-    return find_matches(RouteSources(present=(Entry(0, old),)), [new])[0].rule
+    return find_matches(RouteSources(present=(RegisteredSource(0, old),)), [new])[0].rule
 
 
-def _with_equal_settings(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
+def _with_equal_settings(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[RegisteredSource]:
     return [entry for entry in (*before.present, *before.left_behind) if entry.marks == wanted[place]]
 
 
-def _with_equal_options(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
+def _with_equal_options(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[RegisteredSource]:
     return [entry for entry in (*before.present, *before.left_behind) if entry.marks.options == wanted[place].options]
 
 
-def _with_sole_address(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
+def _with_sole_address(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[RegisteredSource]:
     """Returns the known source with the address of the wanted one, if no other source has that address, before or after
     the change.
     """
@@ -198,7 +198,7 @@ def _with_sole_address(before: RouteSources, wanted: Sequence[Marks], place: int
     return found if is_sole else []
 
 
-def _edited_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
+def _edited_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[RegisteredSource]:
     """Returns the known source at the same position in `from`, so that a source with a new address continues, as after
     the move of a server.
 
@@ -211,7 +211,7 @@ def _edited_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) 
     return [before.present[place]] if has_same_shape else []
 
 
-def _moved_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
+def _moved_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[RegisteredSource]:
     """Returns the known source at the same position in `from`, if only its address has changed and its other options
     tell it from all other sources. It serves a list of another shape.
     """

@@ -37,7 +37,7 @@ def source_message_owner(source_id: str, count: int) -> int:
     return int.from_bytes(hashlib.sha256(source_id.encode()).digest()[:8], "big") % count + 1
 
 
-class Place(Struct, frozen=True):
+class OwningStores(Struct, frozen=True):
     """Says which stores of a machine have a route's messages: either the one `store`, or those of the workers 1 to
     `count`.
     """
@@ -68,7 +68,7 @@ class FormerPlace(Struct, frozen=True):
     expire.
     """
 
-    place: Place
+    place: OwningStores
     keys_until: float
     ids_until: float
 
@@ -76,7 +76,7 @@ class FormerPlace(Struct, frozen=True):
 class RoutePlaces(Struct, frozen=True):
     """The stores that have a route's messages now, and those that had them before."""
 
-    place: Place
+    place: OwningStores
     key_lifetime_s: float
     """The greatest `once_for` that the route has had."""
     former: tuple[FormerPlace, ...] = ()

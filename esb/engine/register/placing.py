@@ -15,10 +15,10 @@ from msgspec.structs import replace
 from esb.config.earlier_groups import earlier_worker_groups, find_home_groups
 from esb.config.model import Config
 from esb.config.route_groups import RouteGroup, find_worker_groups
-from esb.engine.register.owners import FormerPlace, Owners, Place, RoutePlaces, group_owner
+from esb.engine.register.owners import FormerPlace, Owners, OwningStores, RoutePlaces, group_owner
 from esb.engine.store.outbox.idempotency.source_ids import SOURCE_ID_LIFETIME_S
 
-_NOWHERE: Final = Place()
+_NOWHERE: Final = OwningStores()
 _UNPLACED: Final = RoutePlaces(_NOWHERE, key_lifetime_s=0.0)
 
 
@@ -32,16 +32,16 @@ def place_routes(owners: Owners, config: Config, count: int, now: float) -> Owne
     """Assigns each route of a configuration to one store or to all `count` workers, and returns the updated record. A
     second call changes nothing.
     """
-    places = dict.fromkeys(config.routes, Place(count=count))
+    places = dict.fromkeys(config.routes, OwningStores(count=count))
     resources = dict(owners.resources)
     apart = []
     for group in list_groups(config):
         if is_apart(owners, config, group):
             apart.append(_digest(config, group))
-            places |= {route: Place(store) for route, store in owners.find_stores(group.routes).items()}
+            places |= {route: OwningStores(store) for route, store in owners.find_stores(group.routes).items()}
         else:
             store = _choose_store(owners, group, count)
-            places |= dict.fromkeys(group.routes, Place(store))
+            places |= dict.fromkeys(group.routes, OwningStores(store))
             resources |= dict.fromkeys(group.resources, store)
     routes = dict(owners.routes)
     for name, place in places.items():
@@ -76,7 +76,7 @@ def _choose_store(owners: Owners, group: RouteGroup, count: int) -> int:
     return max(sorted(candidates), key=weigh, default=group_owner(group.resources[0], count))
 
 
-def _move(route: RoutePlaces, place: Place, now: float) -> RoutePlaces:
+def _move(route: RoutePlaces, place: OwningStores, now: float) -> RoutePlaces:
     keys_until = now + route.key_lifetime_s
     left = FormerPlace(route.place, keys_until, ids_until=max(keys_until, now + SOURCE_ID_LIFETIME_S))
     live = [item for item in (*route.former, left) if item.ids_until > now]
@@ -106,7 +106,7 @@ def release_group(owners: Owners, group: RouteGroup, now: float) -> Owners:
 def keep_stores(owners: Owners, stores: Collection[int]) -> Owners:
     """Returns the record without the places in other stores than these."""
 
-    def exists(place: Place) -> bool:
+    def exists(place: OwningStores) -> bool:
         return place.store is None or place.store in stores
 
     routes = {}
@@ -121,7 +121,7 @@ def derive_from_single_store(configs: Iterable[Config], earlier_routes: Iterable
     """Builds the record of owners for a bus that has run without workers. Store 0 has everything of these
     configurations, and the keys of the `earlier_routes`, which may come back.
     """
-    in_first_store = RoutePlaces(Place(0), key_lifetime_s=0.0)
+    in_first_store = RoutePlaces(OwningStores(0), key_lifetime_s=0.0)
     routes = dict.fromkeys(earlier_routes, in_first_store)
     resources: dict[str, int] = {}
     for config in configs:
@@ -136,11 +136,11 @@ def derive_from_hashes(config: Config, count: int, *, has_mark: bool) -> Owners:
     """Builds the record of owners for `count` workers that have run this configuration before 0.9, when each start
     computed it from hashes.
     """
-    places = dict.fromkeys(config.routes, Place(count=count))
+    places = dict.fromkeys(config.routes, OwningStores(count=count))
     resources: dict[str, int] = {}
     for name, group in earlier_worker_groups(config, has_mark).items():
         store = group_owner(group.resources[0], count)
-        places[name] = Place(store)
+        places[name] = OwningStores(store)
         resources |= dict.fromkeys(group.resources, store)
 
     def is_divided(group: RouteGroup) -> bool:

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions
 from esb.config.specs.components import SourceSpec
-from esb.engine.register.matching import Entry, Match, Register, RouteSources, find_matches
+from esb.engine.register.matching import Match, Register, RegisteredSource, RouteSources, find_matches
 from esb.engine.register.saved_positions import SavedPositions
 from esb.engine.register.source_inputs import (
+    ConfiguredSource,
     FolderChange,
     Inputs,
-    Reader,
-    Source,
+    KnownSource,
     has_same_table,
     leaves_files,
     needs_position,
@@ -60,9 +60,9 @@ class Forecast(Struct, frozen=True):
     the source that has read its input so far.
     """
 
-    source: Source
+    source: ConfiguredSource
     outcome: Outcome
-    other: Reader | None = None
+    other: KnownSource | None = None
     was_paused: bool = False
     """An earlier change has paused its route, so it has not read what the configuration before this change says."""
 
@@ -85,9 +85,9 @@ def forecast_sources(
     return [forecast for route in after.routes for forecast in change.forecast_route(route)]
 
 
-def _list_sources(config: Config, route: str) -> list[Source]:
+def _list_sources(config: Config, route: str) -> list[ConfiguredSource]:
     named = config.named_sources(route).items()
-    return [Source(route, name, marks_of(spec), spec) for name, spec in named]
+    return [ConfiguredSource(route, name, marks_of(spec), spec) for name, spec in named]
 
 
 class _Change:
@@ -101,7 +101,7 @@ class _Change:
         self._saved = saved
         self._before = before
         self._after = with_numbers(after, match_config(register, after))
-        self._old: dict[str, Source] = {}
+        self._old: dict[str, ConfiguredSource] = {}
         if before is not None:
             before, self._after, _ = number_both(register, before, after)
             self._register = match_config(register, before)
@@ -126,7 +126,7 @@ class _Change:
     def _has_run(self, route: str) -> bool:
         return self._before is not None and route in self._before.routes
 
-    def _forecast(self, source: Source, match: Match | None) -> Forecast:
+    def _forecast(self, source: ConfiguredSource, match: Match | None) -> Forecast:
         old = self._old.get(source.name)
         if match is None or old is None:
             return self._forecast_joining(source, match)
@@ -138,7 +138,7 @@ class _Change:
             return self._ask_component(source, "continues")
         return self._forecast_redirected(source, old)
 
-    def _forecast_without_position(self, source: Source, old: Source) -> Forecast:
+    def _forecast_without_position(self, source: ConfiguredSource, old: ConfiguredSource) -> Forecast:
         """Returns the forecast for a source that has left its input in place so far, and now removes or marks what it
         reads.
         """
@@ -150,7 +150,7 @@ class _Change:
             is_same = has_same_table(old.spec, source.spec)
         return Forecast(source, "drops position" if is_same else "continues")
 
-    def _forecast_joining(self, source: Source, match: Match | None) -> Forecast:
+    def _forecast_joining(self, source: ConfiguredSource, match: Match | None) -> Forecast:
         """Returns the forecast for a source that has not run just before the change. It may have a position from an
         earlier time.
         """
@@ -175,7 +175,7 @@ class _Change:
             return Forecast(source, "continues")
         return self._ask_component(source, "foreign position" if match.rule == "place" else "continues")
 
-    def _forecast_redirected(self, source: Source, old: Source) -> Forecast:
+    def _forecast_redirected(self, source: ConfiguredSource, old: ConfiguredSource) -> Forecast:
         """Returns the forecast for a source that keeps its name and its position, but may get another input."""
         for other in self._list_predecessors(source):
             is_taken_over = other.name in self._old and not self._inputs.is_same(other, old)
@@ -188,7 +188,7 @@ class _Change:
             return self._forecast_joining(source, None)
         return self._ask_component(source, "foreign position")
 
-    def _ask_component(self, source: Source, outcome: Outcome) -> Forecast:
+    def _ask_component(self, source: ConfiguredSource, outcome: Outcome) -> Forecast:
         """Checks the saved checkpoint with the source's component, and returns a forecast with this `outcome`. It is
         "void position" if the component refuses the checkpoint, and "continues" if there is no position.
         """
@@ -209,7 +209,7 @@ class _Change:
             return Forecast(source, outcome)
         return Forecast(source, "continues" if is_at_start else outcome)
 
-    def _list_predecessors(self, source: Source) -> Iterator[Reader]:
+    def _list_predecessors(self, source: ConfiguredSource) -> Iterator[KnownSource]:
         """Yields the other sources that have read the same input, and give it up or have given their route's name to
         this one.
 
@@ -229,32 +229,32 @@ class _Change:
             if is_predecessor:
                 yield other
 
-    def _list_lost_twins(self, source: Source) -> Iterator[Reader]:
+    def _list_lost_twins(self, source: ConfiguredSource) -> Iterator[KnownSource]:
         """The sources that the same route loses in this change, and that differ from this one only in their address."""
         if needs_position(source.spec) and "subscription" not in source.spec.traits:
             lost = [old for old in self._old.values() if old.route == source.route and old.name not in self._new]
             yield from (old for old in lost if old.marks.other_options == source.marks.other_options)
 
     @cached_property
-    def _readers(self) -> list[Reader]:
+    def _readers(self) -> list[KnownSource]:
         """All sources that have run before the change."""
-        readers: list[Reader] = []
+        readers: list[KnownSource] = []
         for route, sources in self._register.sources.items():
             if route not in self._after.stopped_routes:
                 readers += [self._reader_of(route, entry) for entry in (*sources.present, *sources.left_behind)]
         return readers
 
-    def _reader_of(self, route: str, entry: Entry) -> Reader:
+    def _reader_of(self, route: str, entry: RegisteredSource) -> KnownSource:
         name = source_name(route, entry.number)
-        return self._old.get(name) or Reader(route, name, entry.marks)
+        return self._old.get(name) or KnownSource(route, name, entry.marks)
 
-    def _gives_up_input(self, other: Reader) -> bool:
+    def _gives_up_input(self, other: KnownSource) -> bool:
         later = self._new.get(other.name)
         if later is None:
             return True
         return later.marks != other.marks and not self._inputs.is_same(other, later)
 
-    def _has_passed_name(self, other: Reader, source: Source) -> bool:
+    def _has_passed_name(self, other: KnownSource, source: ConfiguredSource) -> bool:
         """Whether the route of `source` has a name that the route of `other` had before a `was`."""
         naming = self._register.routes.get(other.route)
         if naming is None or not naming.former or other.route == source.route:
@@ -264,11 +264,11 @@ class _Change:
     def _is_subscribed(self, name: str) -> bool:
         return any(spec.name == name for _, spec in local_subscriptions(self._after))
 
-    def _is_displaced(self, other: Reader, source: Source) -> bool:
+    def _is_displaced(self, other: KnownSource, source: ConfiguredSource) -> bool:
         naming = self._register.routes.get(other.route)
         return naming is not None and naming.displaced_by == source.route and not self._has_run(source.route)
 
-    def _has_read(self, other: Reader, source: Source, *, only_here: bool = False) -> bool:
+    def _has_read(self, other: KnownSource, source: ConfiguredSource, *, only_here: bool = False) -> bool:
         """Whether `other` has read the input of `source`. A removed route that had started paused has read nothing."""
         if other.route not in self._after.routes and self._saved.is_paused(other.route):
             return False

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from esb.config.model import Config
 from esb.config.tools.describe import describe_value
 from esb.engine.register.rereading import Forecast
-from esb.engine.register.source_inputs import Reader, Source
+from esb.engine.register.source_inputs import ConfiguredSource, KnownSource
 from esb.message.masking import Mask
 from esb.message.source_names import source_name, source_number
 from esb.redaction import mask_login
@@ -26,13 +26,13 @@ def explain_forecast(config: Config, forecast: Forecast) -> str:
     return " ".join(sentences)
 
 
-def show_source(config: Config, source: Reader) -> str:
+def show_source(config: Config, source: KnownSource) -> str:
     """The name of a source as commands take it, such as `orders.1`."""
     route = config.names.shown("route", source.route)
     return source_name(route, source_number(source.name, source.route)).removeprefix("route.")
 
 
-def _show_address(config: Config, source: Source) -> str:
+def _show_address(config: Config, source: ConfiguredSource) -> str:
     return mask_login(Mask(config.hidden_fields).text(describe_value(source.spec.main_value)))
 
 

@@ -13,7 +13,7 @@ from esb.config.locations import bus_data_folder
 from esb.config.model import Config
 from esb.config.specs.components import SourceSpec
 from esb.engine.register.left_behind import has_shared_position
-from esb.engine.register.source_inputs import Reader
+from esb.engine.register.source_inputs import KnownSource
 from esb.engine.store.memory_kinds import count_by_user, read_subscribed
 from esb.engine.store.pause_table import read_pauses
 from esb.engine.store.reader import open_any_format
@@ -43,14 +43,14 @@ class SavedPositions:
     def _folders(self) -> list[Path]:
         return list(find_stores(self._data).values())
 
-    def may_have_read(self, source: Reader, spec: SourceSpec) -> bool:
+    def may_have_read(self, source: KnownSource, spec: SourceSpec) -> bool:
         """Whether a source has a position here or at another node. `spec` is that of a source of the same kind."""
         return self.may_be_elsewhere(spec) or self.has_position(source, spec)
 
     def may_be_elsewhere(self, spec: SourceSpec) -> bool:
         return self._counts_on_nodes and spec.has_shared_position
 
-    def has_position(self, source: Reader, spec: SourceSpec) -> bool:
+    def has_position(self, source: KnownSource, spec: SourceSpec) -> bool:
         if "subscription" in spec.traits:
             return any(topics.get(source.route) == spec.main_value for topics in self._query(read_subscribed))
         with suppress(StoreError, OSError):
@@ -58,7 +58,7 @@ class SavedPositions:
                 return True
         return any(self._query(partial(_has_read, source=source, spec=spec)))
 
-    def read_checkpoint(self, source: Reader, name: str = "") -> bytes | None:
+    def read_checkpoint(self, source: KnownSource, name: str = "") -> bytes | None:
         """A checkpoint of a source. The one that workers share is newer than those in their stores."""
         with suppress(StoreError, OSError):
             shared = None if name else read_shared_checkpoint(self._data, source.name)
@@ -79,7 +79,7 @@ class SavedPositions:
         return results
 
 
-def _has_read(db: sqlite3.Connection, source: Reader, spec: SourceSpec) -> bool:
+def _has_read(db: sqlite3.Connection, source: KnownSource, spec: SourceSpec) -> bool:
     """Whether this store shows that the source has read something: a position, or the IDs of the files that it leaves
     in place.
     """

@@ -26,7 +26,7 @@ FolderChange = Literal["none", "server", "folder", "unknown"]
 """What differs between the folders of two sources. "unknown": their server could not be asked."""
 
 
-class Reader(Struct, frozen=True):
+class KnownSource(Struct, frozen=True):
     """A source that the register knows. `route` and `name` are stored names."""
 
     route: str
@@ -34,7 +34,7 @@ class Reader(Struct, frozen=True):
     marks: Marks
 
 
-class Source(Reader, frozen=True):
+class ConfiguredSource(KnownSource, frozen=True):
     """A source of the configuration before or after a change, with its spec in addition to what the register knows."""
 
     spec: SourceSpec
@@ -64,7 +64,7 @@ class Inputs:
         self._registry = registry
         self._real_folders: dict[tuple[str, Marks], Location | None] = {}
 
-    def is_same(self, old: Reader, new: Source, rule: Rule | None = None) -> bool:
+    def is_same(self, old: KnownSource, new: ConfiguredSource, rule: Rule | None = None) -> bool:
         """Whether the source `new` reads the input that `old` has read. `rule` is the one that has matched them, if
         they have one name.
         """
@@ -73,13 +73,13 @@ class Inputs:
             return True
         if rule == "address":
             names_only_server = new.spec.component.locations is not None and not new.spec.locations
-            return not names_only_server or (isinstance(old, Source) and _has_same_query(old.spec, new.spec))
-        if not isinstance(old, Source) or not (leaves_files(old.spec) and leaves_files(new.spec)):
+            return not names_only_server or (isinstance(old, ConfiguredSource) and _has_same_query(old.spec, new.spec))
+        if not isinstance(old, ConfiguredSource) or not (leaves_files(old.spec) and leaves_files(new.spec)):
             return False
         shares_names = bool(_list_patterns(old.spec) & _list_patterns(new.spec))
         return shares_names and self.compare_folders(old, new) == "none"
 
-    def compare_folders(self, old: Source, new: Source) -> FolderChange:
+    def compare_folders(self, old: ConfiguredSource, new: ConfiguredSource) -> FolderChange:
         """Returns what differs between the folders of two sources: "none", "server", "folder" or "unknown". It asks a
         server only if both sources name it, so that no login goes to a server for which it was not meant.
         """
@@ -100,7 +100,7 @@ class Inputs:
             return "folder"
         return "none" if earlier.server == later.server else "server"
 
-    def _find_real_folder(self, source: Source) -> Location | None:
+    def _find_real_folder(self, source: ConfiguredSource) -> Location | None:
         key = (source.name, source.marks)
         if key not in self._real_folders:
             try:
@@ -109,7 +109,7 @@ class Inputs:
                 self._real_folders[key] = None
         return self._real_folders[key]
 
-    async def _ask_adapter(self, source: Source) -> Location | None:
+    async def _ask_adapter(self, source: ConfiguredSource) -> Location | None:
         ask = source.spec.component.real_location
         if ask is None:
             return None

@@ -7,7 +7,7 @@ Read the way of one message in this order:
 2. `step_runner.py` runs the steps, and `route_keys.py` computes `once`, `keys` and `order_by`.
 3. `content_router.py` finds the true cases.
 4. `recipient_list.py` makes the deliveries and the copies.
-5. `fate.py` decides the state, and `plan_record.py` builds the record for the store.
+5. `planning_outcome.py` decides the state, and `plan_record.py` builds the record for the store.
 
 The other modules serve that way. Begin each subject with the module that is named here:
 

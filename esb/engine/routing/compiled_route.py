@@ -21,7 +21,7 @@ from esb.engine.routing.held_row_keys import HeldRowKey
 from esb.engine.routing.overwrite_key import FindKey
 from esb.engine.routing.topic_publisher import CompiledTopic
 from esb.engine.routing.watches.indexed_reads import Path
-from esb.expressions import Environment, Program, TemplateProgram
+from esb.expressions import Environment, ExpressionProgram, TemplateProgram
 from esb.expressions.address_parts import AddressPart, address_parts
 from esb.expressions.body_reads import Read
 from esb.expressions.key_template import KeyTemplate
@@ -54,7 +54,7 @@ class CompiledStep(Struct, frozen=True, kw_only=True):
     kind: StepKind
     step: Any
     """The object that the step's plugin has opened."""
-    condition: Program | None = None
+    condition: ExpressionProgram | None = None
     """The `if` of the step."""
     bad: OutcomeSpec | None = None
     """The outcome for bad data; None: that of the route."""
@@ -87,7 +87,7 @@ class Placeholder(Struct, frozen=True):
 
     key: str
     """The name of its value in the delivery, made of its text and quoting."""
-    program: Program
+    program: ExpressionProgram
     quote: str | None
     as_key: KeyTemplate | None = None
     """Computes the value where the target uses it as a key."""

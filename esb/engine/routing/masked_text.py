@@ -8,7 +8,7 @@ from typing import Any
 
 from esb.config.specs.routes import RouteSpec
 from esb.engine.routing.compiled_route import CompiledRoute
-from esb.expressions import Program, TemplateProgram
+from esb.expressions import ExpressionProgram, TemplateProgram
 from esb.message.masking import Mask, searchable_text
 from esb.message.message import Message
 
@@ -73,14 +73,14 @@ def fill_masked(template: TemplateProgram, scope: Mapping[str, Any], message: Me
     """Fills a template without hidden values, also those that a step has copied into another field."""
     mask = with_message(mask, message)
     match template.segments:
-        case (Program() as only,):
+        case (ExpressionProgram() as only,):
             return _hide(only, template.fill(scope), mask)
     return "".join(
         part if isinstance(part, str) else _hide(part, part.text_value(scope, None), mask) for part in template.segments
     )
 
 
-def _hide(placeholder: Program, value: Any, mask: Mask) -> str:
+def _hide(placeholder: ExpressionProgram, value: Any, mask: Mask) -> str:
     """The text of a placeholder's value, as a log may show it."""
     field = mask.hidden_field_in(placeholder.text)
     if field is not None:

@@ -11,8 +11,8 @@ from msgspec import Struct
 from esb.config.contracts.waivers import Waiver
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep
 from esb.engine.routing.content_router import RoutingDecision
-from esb.engine.routing.fate import Fate
 from esb.engine.routing.guesses.doubts import Doubt, add_doubt
+from esb.engine.routing.planning_outcome import PlanningOutcome
 from esb.engine.store.records import BusinessKeys, MessageState, NewBody, NewDelivery, NewMessage, Turn
 from esb.errors import Problem
 from esb.message.csv.joined_rows import PartRows
@@ -152,7 +152,7 @@ NO_POSITION: PartPosition = (None, None, False)
 class RecipientFailure(Struct, frozen=True):
     """The reason why one of several recipients gets nothing."""
 
-    ending: Fate
+    ending: PlanningOutcome
     is_plain: bool
     """Whether the item of `to` is a single name without steps."""
 

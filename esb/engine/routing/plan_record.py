@@ -13,9 +13,9 @@ from esb.engine.routing.compiled_route import (
     CompiledRoute,
     all_steps,
 )
-from esb.engine.routing.fate import Fate
 from esb.engine.routing.masked_text import mask_for
 from esb.engine.routing.plan_context import DecisionEncoder, PlanContext
+from esb.engine.routing.planning_outcome import PlanningOutcome
 from esb.engine.routing.recipient_list import RecipientList
 from esb.engine.routing.reply_correlation import refusal_answer
 from esb.engine.routing.step_runner import PlanEnded, StepRunner
@@ -76,14 +76,14 @@ class PlanRecorder:
         stores_bodies = any(step.members.stores_bodies for step in all_steps(route))
         self._must_store = has_responses or stores_bodies or has_order(route.spec)
 
-    def record(self, pending: Unplanned, fate: Fate, stage: str = "") -> NewMessage:
+    def record(self, pending: Unplanned, outcome: PlanningOutcome, stage: str = "") -> NewMessage:
         """Builds the record of a message, with its deliveries and all messages that were made of it.
 
         With a `stage` the message waits there for the rest of its planning."""
         message = pending.message
         context = pending.context
-        state = fate.state
-        reason = fate.reason if fate.step is None else self._note_reason(pending, fate)
+        state = outcome.state
+        reason = outcome.reason if outcome.step is None else self._note_reason(pending, outcome)
         made_messages = context.handed_over
         if context.copies:
             made_messages = [*made_messages, *self._recipients.make_copies(context, is_held=state in HELD_STATES)]
@@ -106,9 +106,9 @@ class PlanRecorder:
             config_hash=self._route.config_hash,
             deliveries=context.deliveries,
         )
-        if reason or fate.cause or made_messages or stage or context.keys:
+        if reason or outcome.cause or made_messages or stage or context.keys:
             new = replace(
-                new, reason=reason, cause=fate.cause, made_messages=made_messages, stage=stage, keys=context.keys
+                new, reason=reason, cause=outcome.cause, made_messages=made_messages, stage=stage, keys=context.keys
             )
         lifetime_s = self._spec.expires
         if lifetime_s is None and context.reply is None and not self._must_store:
@@ -151,10 +151,10 @@ class PlanRecorder:
         refusal.args = (mask.values(str(refusal)),)
         refusal.errors = tuple(replace(error, message=mask.values(error.message)) for error in refusal.errors)
 
-    def _note_reason(self, pending: Unplanned, fate: Fate) -> str:
+    def _note_reason(self, pending: Unplanned, outcome: PlanningOutcome) -> str:
         """Adds the step and the errors of a fate to the decisions, and returns its reason. Hidden values are masked."""
         mask = mask_for(self._route, pending.message, pending.context.failed_message)
         decisions = pending.context.decisions
-        decisions.step = fate.step or ""
-        decisions.errors = tuple(replace(error, message=mask.values(error.message)) for error in fate.errors)
-        return mask.values(fate.reason) if fate.has_values else fate.reason
+        decisions.step = outcome.step or ""
+        decisions.errors = tuple(replace(error, message=mask.values(error.message)) for error in outcome.errors)
+        return mask.values(outcome.reason) if outcome.has_values else outcome.reason

@@ -14,7 +14,7 @@ from esb.clock import Clock
 from esb.config.specs.components import ReplySpec
 from esb.engine.store.outbox.rows import HELD_STATES, unpack_response
 from esb.engine.store.records import AWAITED_ORIGINS, MessageOrigin, NewDelivery, NewMessage
-from esb.engine.store.staged.stages import Progress
+from esb.engine.store.staged.stages import StageProgress
 from esb.errors import Invalid
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.message.refusal_words import without_words
@@ -156,7 +156,7 @@ def limit_made_messages(
 
 
 def immediate_reply(
-    spec: ReplySpec, uid: str, planned: NewMessage | Progress, made_messages: Sequence[NewMessage]
+    spec: ReplySpec, uid: str, planned: NewMessage | StageProgress, made_messages: Sequence[NewMessage]
 ) -> Reply | None:
     """The reply that is known as soon as a message is planned.
 

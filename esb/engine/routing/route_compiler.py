@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from msgspec.structs import replace
 
 from esb.config.lint.fields.step_reads import reads_of_step
-from esb.config.lint.fields.variables import Reading, route_readings
+from esb.config.lint.fields.variables import VariableUse, route_readings
 from esb.config.maps.attributes import with_attribute_defaults
 from esb.config.maps.compiler import MapCompiler
 from esb.config.model import Config
@@ -183,7 +183,7 @@ class RouteCompiler:
         }
 
     @cached_property
-    def _readings(self) -> dict[str, list[Reading]]:
+    def _readings(self) -> dict[str, list[VariableUse]]:
         """The expressions and steps that a message passes, by route."""
         by_route = groupby(route_readings(self._config), key=lambda item: item[0].name)
         return {name: [reading for _, reading in items] for name, items in by_route}

@@ -17,14 +17,13 @@ from esb.config.maps.composed_texts import (
 )
 from esb.config.maps.mapping import CompiledMap, MappedList
 from esb.config.model import Config
-from esb.config.tables.decision import Decision, Rule
+from esb.config.tables.decision import Decision, DecisionRule
 from esb.config.tables.rule_finder import RuleFinder
 from esb.engine.routing.masked_text import fill_masked
 from esb.engine.routing.row_use import RowCounter
 from esb.engine.routing.table_rules import TableRules
 from esb.errors import MissingField
-from esb.expressions import Program as Compiled
-from esb.expressions import TemplateProgram
+from esb.expressions import ExpressionProgram, TemplateProgram
 from esb.expressions.case_list import Cases
 from esb.expressions.key_template import KeyTemplate, value_or_null
 from esb.expressions.missing_fields import refuse_misspelt
@@ -71,7 +70,7 @@ class ScopeServices(Protocol):
 class ScopedProgram(Program):
     """A compiled expression over a message, or over plain variables for options such as `ok`."""
 
-    def __init__(self, program: Compiled, services: ScopeServices) -> None:
+    def __init__(self, program: ExpressionProgram, services: ScopeServices) -> None:
         self.text = program.text
         self.program = program
         self._truth = program.evaluate if program.type == "bool" else program.truth
@@ -114,7 +113,7 @@ class ScopedProgram(Program):
         return self.program.reads(variable)
 
     @cached_property
-    def _condition(self) -> Compiled:
+    def _condition(self) -> ExpressionProgram:
         return self.program.as_condition()
 
     def evaluate_item(self, message: Message, item: Any, names: tuple[str, ...] = (), /) -> Any:
@@ -212,9 +211,9 @@ class ScopedDecision(DecisionTable):
         finder = RuleFinder(decision, services.format, services.zone)
         self._rules = TableRules(decision, ("decision", decision.name), self._when, finder)
         self._services = services
-        self._evaluate = value_or_null if services.format.applies("no value in tables") else Compiled.evaluate
+        self._evaluate = value_or_null if services.format.applies("no value in tables") else ExpressionProgram.evaluate
 
-    def matching_rules(self, message: Message, /) -> Iterator[Rule]:
+    def matching_rules(self, message: Message, /) -> Iterator[DecisionRule]:
         """Yields the rules that are true for the message, in order."""
         scope = self._services.scope(message)
         values = [operand_text(self._evaluate(program, scope)) for program in self._when]

@@ -15,7 +15,7 @@ from esb.config.lint.fields.step_reads import StepReads
 from esb.config.model import Config
 from esb.config.specs.components import StepSpec
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, RecipientItem
-from esb.expressions import Environment, ExpressionProblems, Program, TemplateProgram
+from esb.expressions import Environment, ExpressionProblems, ExpressionProgram, TemplateProgram
 from esb.expressions.body_reads import COMPUTED, Value, Variables
 from esb.expressions.key_template import KeyTemplate
 from esb.expressions.syntax.syntax_tree import Call, Constant, Index, Name, Select, children
@@ -130,10 +130,10 @@ class _PathCollector(StepReads):
                     raise WholeTreeNeeded
                 self.paths.add(path.steps[0])
 
-    def _add_texts(self, texts: Iterable[Program | TemplateProgram | KeyTemplate | None]) -> None:
+    def _add_texts(self, texts: Iterable[ExpressionProgram | TemplateProgram | KeyTemplate | None]) -> None:
         for text in texts:
             if text is not None:
-                self.add_programs([text] if isinstance(text, Program) else text.segments)
+                self.add_programs([text] if isinstance(text, ExpressionProgram) else text.segments)
 
     def _follow_text(
         self, text: str, variables: Variables, types: Mapping[str, str] = {}, *, is_list: bool = False

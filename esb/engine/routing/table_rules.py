@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from esb.config.hidden_rows import name_row
 from esb.config.specs.components import Place
 from esb.config.specs.routes import RouteSpec
-from esb.config.tables.decision import Condition, Decision, Rule
+from esb.config.tables.decision import Condition, Decision, DecisionRule
 from esb.config.tables.rule_finder import RuleFinder
 from esb.engine.routing.row_use import note_missed
 from esb.errors import MessageError, MissingField
-from esb.expressions import Environment, Program
-from esb.expressions.case_list import Choice
+from esb.expressions import Environment, ExpressionProgram
+from esb.expressions.case_list import CaseResult
 from esb.expressions.evaluation_trace import LeafResult
 from esb.expressions.key_template import value_or_null
 from esb.expressions.missing_fields import check_missing, note_compared, refuse_misspelt
@@ -35,13 +35,15 @@ class TableRules:
     place in the configuration, and `programs` give the values of its columns.
     """
 
-    def __init__(self, decision: Decision, section: Place, programs: Sequence[Program], finder: RuleFinder) -> None:
+    def __init__(
+        self, decision: Decision, section: Place, programs: Sequence[ExpressionProgram], finder: RuleFinder
+    ) -> None:
         self._columns = tuple(decision.when)
         self._section = section
         self._programs = programs
         self._finder = finder
 
-    def matching(self, values: list[Any], scope: MessageScope) -> Iterator[Rule]:
+    def matching(self, values: list[Any], scope: MessageScope) -> Iterator[DecisionRule]:
         """Yields the rules that these values of a message meet, in order. Raises MessageError."""
         if list in map(type, values):
             self._check_lists(values, scope)
@@ -85,18 +87,18 @@ class RuleCases:
         self._rules = TableRules(decision, route.place, self.programs, self._build_finder(decision))
         self._index_by_line = {rule.line: index for index, rule in enumerate(decision.rules)}
         self._otherwise = tuple(range(len(decision.rules), len(route.cases)))
-        self._usual = [Choice((index,), usual=True) for index in range(len(route.cases))]
+        self._usual = [CaseResult((index,), usual=True) for index in range(len(route.cases))]
         self._needed_columns = list(find_needed_columns(decision))
         self._finders_without: dict[tuple[int, ...], RuleFinder] = {}
 
     def _build_finder(self, decision: Decision) -> RuleFinder:
         return RuleFinder(decision, self._environment.format, self._environment.zone, section="route")
 
-    def choose(self, scope: MessageScope) -> Choice:
+    def choose(self, scope: MessageScope) -> CaseResult:
         """Finds the first row that matches. Raises MessageError."""
         return self._choose(scope, limit=1)
 
-    def matching(self, scope: MessageScope) -> Choice:
+    def matching(self, scope: MessageScope) -> CaseResult:
         """Finds all rows that match. Raises MessageError."""
         return self._choose(scope, limit=None)
 
@@ -107,24 +109,24 @@ class RuleCases:
         when = self._cases[index].when
         return () if when is None else (LeafResult(f"{name_row(index)} ({when})", held),)
 
-    def _choose(self, scope: MessageScope, limit: int | None) -> Choice:
+    def _choose(self, scope: MessageScope, limit: int | None) -> CaseResult:
         try:
             values = [self._evaluate(program, scope) for program in self.programs]
         except MissingField as error:  # a key that a lookup lacks
-            return Choice(self._otherwise, ((0, error),))
+            return CaseResult(self._otherwise, ((0, error),))
         missing = self._find_undecided(values, scope, limit) if self.is_strict else ()
         if missing:
             _, lack = missing[0]
-            return Choice((), missing, lacks=str(lack.place))
+            return CaseResult((), missing, lacks=str(lack.place))
         rules = islice(self._rules.matching(values, scope), limit)
         rows = tuple([self._index_by_line[rule.line] for rule in rules])
         if not rows:
             with suppress(MessageError):  # the search only explains the miss
-                return Choice(self._otherwise, self._find_undecided(values, scope, limit))
+                return CaseResult(self._otherwise, self._find_undecided(values, scope, limit))
         elif not self.is_strict:
             self._note_passed_ranges(values, scope, limit)
         cases = rows or self._otherwise
-        return self._usual[cases[0]] if len(cases) == 1 else Choice(cases)
+        return self._usual[cases[0]] if len(cases) == 1 else CaseResult(cases)
 
     def _note_passed_ranges(self, values: Sequence[Any], scope: MessageScope, limit: int | None) -> None:
         """Gives a notice if a row with a range is skipped only because a field has no value. It is the notice that `<`
@@ -139,7 +141,7 @@ class RuleCases:
                 if (cell.is_range or cell.ranges) and has_no_value(values[column]):
                     note_compared(str(self.programs[column].text))
 
-    def _evaluate(self, program: Program, scope: MessageScope) -> Any:
+    def _evaluate(self, program: ExpressionProgram, scope: MessageScope) -> Any:
         """The value of a column. An absent field is null, and its name is checked as in any other case."""
         value = value_or_null(program, scope)
         if value is None:
@@ -155,7 +157,7 @@ class RuleCases:
         self, values: Sequence[Any], scope: MessageScope, limit: int | None
     ) -> tuple[tuple[int, MissingField], ...]:
         """Finds the first row that could apply if no value were missing. Returns its index with the missing field, as
-        in `Choice.missing`, or nothing.
+        in `CaseResult.missing`, or nothing.
         """
         empty = tuple([column for column in self._needed_columns if has_no_value(values[column])])
         if not empty:

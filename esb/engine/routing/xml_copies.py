@@ -17,7 +17,7 @@ from esb.message.message import Message
 from esb.message.time_limit import EXTRA_S_PER_BYTE, extra_time
 from esb.message.xml.stored_xml import StoredTree, join_losses
 from esb.message.xml.xml_document import XmlDocument
-from esb.message.xml.xml_losses import Loss, Losses, Markup
+from esb.message.xml.xml_losses import Losses, Markup, XmlLoss
 
 NAMESPACE_LOSSES: Final = ("attribute namespaces", "element namespaces")
 _ALL_LOSSES: Final = frozenset(("order", *NAMESPACE_LOSSES))
@@ -57,7 +57,7 @@ def list_possible_losses(message: Message, tree: Any, more: Sequence[XmlDocument
         return ()
     sources = [document for document in (*documents, *more) if not document.is_written]
     stored = StoredTree.of(tree)
-    losses: list[Loss] = []
+    losses: list[XmlLoss] = []
     with extra_time(sum(len(source.raw) for source in sources) * EXTRA_S_PER_BYTE):
         for source, names, meant in _list_copies(stored, sources, ()):
             if isinstance(source, StoredTree):
@@ -76,7 +76,7 @@ def list_written_losses(message: Message) -> Losses:
     if len(documents) < 2:
         return ()
     sources = [document for document in documents if not document.is_written]
-    losses: list[Loss] = []
+    losses: list[XmlLoss] = []
     with extra_time(sum(len(document.raw) for document in documents) * EXTRA_S_PER_BYTE):
         for written in documents:
             copies = list(_list_copies(written, sources, ())) if written.is_written else []
@@ -132,7 +132,7 @@ def note_xml_losses(
             _note_losses(_list_losses(copies, result, sources), written.place, is_final=is_final)
 
 
-def _note_losses(losses: Iterator[Loss], place: tuple[str | int, ...], *, is_final: bool) -> None:
+def _note_losses(losses: Iterator[XmlLoss], place: tuple[str | int, ...], *, is_final: bool) -> None:
     work = replace(WORK.get(), place=place, is_strict=is_final and WORK.get().is_strict)
     for loss in _first_of_each_kind(losses):
         call_with(WORK, work, _note_loss, loss)
@@ -143,15 +143,15 @@ def _tree_of(message: Message) -> Any:
     return message.body if message.tree is None else message.tree
 
 
-def _list_losses(copies: Sequence[_Copy], result: Markup, sources: Sequence[XmlDocument]) -> Iterator[Loss]:
+def _list_losses(copies: Sequence[_Copy], result: Markup, sources: Sequence[XmlDocument]) -> Iterator[XmlLoss]:
     """Yields the losses of copied XML in `result`, except those that the configuration has declared as intended."""
     inherited = {uri for uri in result.uris if not uri or any(source.has_namespace(uri) for source in sources)}
     for source, names, meant in copies:
         yield from (loss for loss in source.find_losses(result, names, inherited) if loss.kind not in meant)
 
 
-def _first_of_each_kind(losses: Iterator[Loss]) -> Collection[Loss]:
-    first: dict[str, Loss] = {}
+def _first_of_each_kind(losses: Iterator[XmlLoss]) -> Collection[XmlLoss]:
+    first: dict[str, XmlLoss] = {}
     for loss in losses:
         first.setdefault(loss.kind, loss)
     return first.values()
@@ -185,7 +185,7 @@ def _find_result(written: XmlDocument, message: Message, sent: bytes, values: Ma
     return None
 
 
-def _note_loss(loss: Loss) -> None:
+def _note_loss(loss: XmlLoss) -> None:
     name = loss.names[0][:60]
     if loss.kind == "order":
         meaning = "copied elements lose their order among those of other names"

@@ -34,7 +34,7 @@ from esb.engine.store.outbox.rows import HELD_STATES, pack
 from esb.engine.store.records import MessageState, NewBody, NewMessage
 from esb.engine.store.staged.aggregates import AggregationCommit, AggregationGroup, GroupItem, GroupKey
 from esb.engine.store.staged.awaited_parts import PartCounts
-from esb.engine.store.staged.stages import OpenMessage, Progress
+from esb.engine.store.staged.stages import OpenMessage, StageProgress
 from esb.errors import MessageError
 from esb.expressions.key_template import former_text
 from esb.message.delivery_marks import UNATTENDED_KEY, without_times
@@ -85,7 +85,7 @@ class FinishedGroup(Struct, frozen=True, kw_only=True):
     error: MessageError | None = None
 
 
-def find_arrival(planner: Planner, row: OpenMessage, json: Codec) -> Arrival | Progress:
+def find_arrival(planner: Planner, row: OpenMessage, json: Codec) -> Arrival | StageProgress:
     """Restores a message at its aggregating step, and computes the name of its group. Returns its progress instead if
     the message skips the step or ends in front of it.
     """
@@ -105,7 +105,7 @@ def find_arrival(planner: Planner, row: OpenMessage, json: Codec) -> Arrival | P
     return Arrival(row, planner, waiting.stop, waiting.message, *names)
 
 
-def mark_known(progress: Progress, step: str) -> Progress:
+def mark_known(progress: StageProgress, step: str) -> StageProgress:
     """Records in the trace that this step has seen the message, so that a release does not make it its own duplicate.
     Changes only the progress of a message that is held or may still be held.
     """
@@ -188,7 +188,7 @@ class AggregationBatch:
         listener: PlanListener | None = None,
     ) -> None:
         self.finished: list[FinishedGroup] = []
-        self.progress: list[Progress] = []
+        self.progress: list[StageProgress] = []
         self._json = json
         self._now = now
         self._groups = dict(groups)
@@ -278,23 +278,23 @@ class AggregationBatch:
         types = encode_types(tree, marks_of(message))
         return data + TYPES_MARK + types if types else data
 
-    def _progress_of(self, arrival: Arrival, folded: Folded, uid: str) -> Progress:
+    def _progress_of(self, arrival: Arrival, folded: Folded, uid: str) -> StageProgress:
         """Turns the step's decision into the progress of the message: it is gathered, waits, continues, or is dropped
         or parked.
         """
         row = arrival.row
         step = arrival.name.step
         if folded.fate == "taken":
-            return Progress(message=row, state="gathered", reason=f"gathered into {uid}", gathered_into=uid)
+            return StageProgress(message=row, state="gathered", reason=f"gathered into {uid}", gathered_into=uid)
         if folded.fate == "waits":
-            return Progress(message=row, stays_open=True, reason=folded.reason)
+            return StageProgress(message=row, stays_open=True, reason=folded.reason)
         was_seen = _was_seen(arrival) if folded.is_duplicate else "no"
         if folded.fate == "passes" or was_seen == "yes":
             return mark_known(arrival.resume().go_on(listener=self._listener).progress, step)
         if was_seen == "unknown":
             reason = f"{folded.reason}, perhaps with this very message before the upgrade. A release sends it"
-            return mark_known(Progress(message=row, state="unmatched", reason=reason), step)
-        ended = Progress(message=row, state=_FATE_STATES[folded.fate], reason=folded.reason)
+            return mark_known(StageProgress(message=row, state="unmatched", reason=reason), step)
+        ended = StageProgress(message=row, state=_FATE_STATES[folded.fate], reason=folded.reason)
         return replace(ended, cause="duplicate") if folded.is_duplicate else mark_known(ended, step)
 
     def _apply(
@@ -401,7 +401,7 @@ class AggregationBatch:
             )
             self._made_messages.append((origin.last, new))
 
-    def release_message(self, group: AggregationGroup, item: GroupItem, progress: Progress) -> None:
+    def release_message(self, group: AggregationGroup, item: GroupItem, progress: StageProgress) -> None:
         """Takes a waiting message out of its group, and records the progress with which it continues."""
         self._released_items.append(item)
         self.progress.append(progress)
@@ -505,14 +505,14 @@ class AggregationBatch:
 
 def aggregate_alone(
     planner: Planner, rows: Sequence[OpenMessage], json: Codec, listener: PlanListener | None = None
-) -> tuple[Sequence[Progress], Sequence[NewMessage]]:
+) -> tuple[Sequence[StageProgress], Sequence[NewMessage]]:
     """Aggregates these messages as if no others came, for dry runs. Returns the progress of each and the messages that
     are made of them. Nothing is stored."""
     batch = AggregationBatch(json, rows[-1].accepted_at, {}, lambda name: True, listener=listener)
     groups: dict[GroupKey, int] = {}
     for row in rows:
         item = find_arrival(planner, row, json)
-        if isinstance(item, Progress):
+        if isinstance(item, StageProgress):
             batch.progress.append(item)
             continue
         batch.add(item)

@@ -39,7 +39,7 @@ from esb.engine.store.records import MessageState, NewDelivery
 from esb.engine.store.staged import aggregates, awaited_parts, step_requests
 from esb.engine.store.staged.aggregates import AggregationGroup, GroupKey, LostPart
 from esb.engine.store.staged.open_messages import stored_messages
-from esb.engine.store.staged.stages import OpenMessage, Progress, stages_of
+from esb.engine.store.staged.stages import OpenMessage, StageProgress, stages_of
 from esb.errors import BodyDamaged, NotReady
 from esb.message.causes import Cause
 from esb.message.guesses import WORK, call_with
@@ -150,7 +150,9 @@ class Aggregator:
         await self._quarantine(row, failure_reason(error))
 
     async def _quarantine(self, row: OpenMessage, reason: str, cause: Cause = "") -> None:
-        await self._commit(self._batch_of([Progress(message=row, state="quarantined", reason=reason, cause=cause)]))
+        await self._commit(
+            self._batch_of([StageProgress(message=row, state="quarantined", reason=reason, cause=cause)])
+        )
 
     async def _on_group_failure(self, group: AggregationGroup, error: Exception) -> None:
         """Postpones a group that cannot be ended now."""
@@ -217,7 +219,7 @@ class Aggregator:
                 await self._process_isolated([row], self._aggregate, self._on_message_failure)
         await self._process_isolated(safe, self._aggregate, self._on_message_failure)
 
-    def _batch_of(self, progress: Sequence[Progress]) -> AggregationBatch:
+    def _batch_of(self, progress: Sequence[StageProgress]) -> AggregationBatch:
         """Returns a batch that has this progress and changes no group."""
         batch = self._new_batch({})
         batch.progress += progress
@@ -244,7 +246,7 @@ class Aggregator:
             await asyncio.to_thread(self._add_items, batch, items, complete)
             await self._commit(batch)
 
-    async def _join_former_groups(self, items: list[Arrival | Progress]) -> list[Arrival | Progress]:
+    async def _join_former_groups(self, items: list[Arrival | StageProgress]) -> list[Arrival | StageProgress]:
         """Assigns each message to the group that format 1 of the configuration has opened for its key, if that group
         still exists.
         """
@@ -263,18 +265,18 @@ class Aggregator:
         has_arrived = Stage.parse(item.row.stage).kind == "fold-here" and self._is_local(item.row.route, item.name)
         return item._replace(former=None) if has_arrived else item
 
-    def _forward_if_remote(self, item: Arrival | Progress) -> Arrival | Progress:
+    def _forward_if_remote(self, item: Arrival | StageProgress) -> Arrival | StageProgress:
         """The progress that forwards a message to the node that owns its key; the item itself when that is this
         node."""
         delivery = self._forward(item) if isinstance(item, Arrival) else None
-        if delivery is None or isinstance(item, Progress):
+        if delivery is None or isinstance(item, StageProgress):
             return item
         review = item.planner.doubts
         for doubt in review.list_deferred(item.resume().decisions.doubts, item.message):
             review.report(doubt, item.row.uid)  # this node cannot see what the group sends
-        return Progress(message=item.row, deliveries=[delivery])
+        return StageProgress(message=item.row, deliveries=[delivery])
 
-    def _find_arrivals(self, found: Sequence[tuple[Planner, OpenMessage]]) -> list[Arrival | Progress]:
+    def _find_arrivals(self, found: Sequence[tuple[Planner, OpenMessage]]) -> list[Arrival | StageProgress]:
         """Finds the group of each message, within the time limit of its route. Runs in a thread."""
         guard = self._context.watchdog.guard_in_thread
         json = self._context.json
@@ -285,12 +287,12 @@ class Aggregator:
             for planner, row in found
         ]
 
-    def _add_items(self, batch: AggregationBatch, items: Sequence[Arrival | Progress], complete: set[str]) -> None:
+    def _add_items(self, batch: AggregationBatch, items: Sequence[Arrival | StageProgress], complete: set[str]) -> None:
         """Adds the messages to the batch in their order. `complete` has the ids of the split messages whose parts are
         all made.
         """
         for item in items:
-            if isinstance(item, Progress):
+            if isinstance(item, StageProgress):
                 batch.progress.append(item)
                 continue
             WORK.set(item.planner.work_on(item.row.uid))
@@ -359,7 +361,7 @@ class Aggregator:
                 )
         state: MessageState = "quarantined" if input_error else "split"
         batch.progress.append(
-            Progress(message=row, state=state, reason=input_error, cause=cause, next_index=row.parts_done)
+            StageProgress(message=row, state=state, reason=input_error, cause=cause, next_index=row.parts_done)
         )
         await self._commit(batch)
 
@@ -453,21 +455,21 @@ class Aggregator:
             [row] = await self._store.read(stored_messages, [item.message], self._store.bodies.file)
             batch.release_message(group, item, await self._release(row, group.name.step))
 
-    async def _release(self, row: OpenMessage, step: str) -> Progress:
+    async def _release(self, row: OpenMessage, step: str) -> StageProgress:
         """Continues a message that leaves its group, from the next step on, with the configuration that accepted it."""
         planner = await self._context.find_planner(row.route, row.config_hash)
         if planner is None:
             return config_lost(row)
         if damage := row.damage:
-            return Progress(message=row, state="quarantined", reason=damage)
+            return StageProgress(message=row, state="quarantined", reason=damage)
         try:
             return await self._context.watchdog.run_in_thread(
                 f"route {row.route}", row.size, self._plan_released, planner, row, step
             )
         except BodyDamaged as error:
-            return Progress(message=row, state="quarantined", reason=failure_reason(error))
+            return StageProgress(message=row, state="quarantined", reason=failure_reason(error))
 
-    def _plan_released(self, planner: Planner, row: OpenMessage, step: str) -> Progress:
+    def _plan_released(self, planner: Planner, row: OpenMessage, step: str) -> StageProgress:
         found = restore(planner, row, self._context.json, step=step)
         return mark_known((found if isinstance(found, NextPlan) else found.go_on()).progress, step)
 

@@ -18,7 +18,7 @@ from esb.engine.routing.message_keys import fill_business_keys
 from esb.engine.routing.plan_record import Unplanned
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PLUGIN_ERRORS
-from esb.engine.staged.row_parts import Row
+from esb.engine.staged.row_parts import PlannedRow
 from esb.message.csv.flat_rows import are_read_back, list_numbers
 from esb.message.guesses import WORK, Guess, Work
 from esb.message.message import Message, Part, RowScope
@@ -54,7 +54,7 @@ class AlikeRows:
         self._needs_own_plan = False
         self.source: object = None
 
-    def follow(self, model: Row, pattern: Message) -> None:
+    def follow(self, model: PlannedRow, pattern: Message) -> None:
         """Takes this row as the model, if others can share its plan. `pattern` has the values that all rows share."""
         planner = self._planner
         message = pattern
@@ -82,29 +82,29 @@ class AlikeRows:
             self._steps.append((work, self._find_order_keys))
         self.source = pattern.source
 
-    def plan(self, items: list[Row | Unplanned], call: GuardedCall) -> None:
+    def plan(self, items: list[PlannedRow | Unplanned], call: GuardedCall) -> None:
         """Passes the rows through one step after the other, each row within a time limit. One that fails or has a
         doubt is replaced by an `Unplanned`: its own plan names the cause. The caller restores `WORK`."""
         if self.source is not None:
             self._run_steps(items, call)
         for row in items:
-            if type(row) is Row:
+            if type(row) is PlannedRow:
                 row.part = None  # its memory is used again for the next rows, while it is still in the cache
 
-    def _run_steps(self, items: list[Row | Unplanned], call: GuardedCall) -> None:
+    def _run_steps(self, items: list[PlannedRow | Unplanned], call: GuardedCall) -> None:
         """Converts the body of each row in place, step by step. Replaces a row that needs its own plan by an
         `Unplanned`.
         """
-        size = max([len(row.raw) for row in items if type(row) is Row], default=0)
+        size = max([len(row.raw) for row in items if type(row) is PlannedRow], default=0)
         meter = call.meter
         for work, convert in self._steps:
             WORK.set(work)
             call.renew(size * len(items))
-            if convert is self._write and self._write_at_once([row for row in items if type(row) is Row]):
+            if convert is self._write and self._write_at_once([row for row in items if type(row) is PlannedRow]):
                 continue
             renewed_s = None
             for at, row in enumerate(items):
-                if type(row) is Row:
+                if type(row) is PlannedRow:
                     self._row = row
                     if meter.used_s != renewed_s:  # it moves only ten times a second
                         renewed_s = meter.used_s
@@ -118,7 +118,7 @@ class AlikeRows:
                         items[at] = self._begin_alone()
                         renewed_s = None
 
-    def _write_at_once(self, rows: list[Row]) -> bool:
+    def _write_at_once(self, rows: list[PlannedRow]) -> bool:
         """Encodes the bodies of all rows in one call of the writing step. Returns False if each row must be written
         alone, for example to find the one with an error.
         """

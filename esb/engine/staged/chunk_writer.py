@@ -14,7 +14,7 @@ from esb.engine.staged.stage_context import (
     StageContext,
     work_id,
 )
-from esb.engine.store.staged.stages import Progress
+from esb.engine.store.staged.stages import StageProgress
 from esb.message.delivery_marks import RELEASED_KEY
 from esb.message.message import PROBE_HEADER
 
@@ -33,7 +33,7 @@ class ChunkWriter:
         if commits := self._commits[route]:
             await asyncio.wait(commits)
 
-    async def commit(self, progress: Progress) -> None:
+    async def commit(self, progress: StageProgress) -> None:
         """Saves a chunk, then passes on its deliveries. Raises StoreError."""
         commits = self._commits[progress.message.route]
         commit = asyncio.ensure_future(self._save(progress))
@@ -41,7 +41,7 @@ class ChunkWriter:
         commit.add_done_callback(commits.discard)
         await asyncio.shield(commit)
 
-    async def commit_parts(self, planner: Planner, progress: Progress) -> None:
+    async def commit_parts(self, planner: Planner, progress: StageProgress) -> None:
         """Commits a chunk of a split. Raises StoreError."""
         row = progress.message
         store = self._context.store
@@ -64,7 +64,7 @@ class ChunkWriter:
             await self.commit(progress)
         store.inflight.leave(self._sent_unsaved.pop(position, 0))
 
-    async def _send_first(self, progress: Progress, position: str) -> None:
+    async def _send_first(self, progress: StageProgress, position: str) -> None:
         """Sends the parts of a chunk first, and then stores only those that were not delivered. Until the commit has
         succeeded, the in-flight journal marks the chunk as possibly sent.
         """
@@ -84,7 +84,7 @@ class ChunkWriter:
                 delivered = list(compress(progress.made, is_delivered))
                 await chunk.commit(self.commit(replace(progress, made=made, delivered=delivered)))
 
-    async def _save(self, progress: Progress) -> None:
+    async def _save(self, progress: StageProgress) -> None:
         if rows := await self._context.store.staged.save_progress(progress):
             self._context.store.unsaved.adopt(rows)
             self._context.enqueue(rows)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from esb.engine.routing.compiled_route import CompiledRoute
 from esb.engine.staged.corrected_files import Correction
 from esb.engine.store.staged.staged_messages import StagedMessages
-from esb.engine.store.staged.stages import Progress
+from esb.engine.store.staged.stages import StageProgress
 from esb.message.guesses import note_guess
 
 
@@ -25,7 +25,7 @@ class CorrectedAges:
     _correction: Correction
     _has_asked: bool = False
 
-    async def add_to(self, chunk: Progress) -> Progress:
+    async def add_to(self, chunk: StageProgress) -> StageProgress:
         """Returns the chunk with `corrected` filled in: the bad row that each of its parts corrects. Reports once for
         each message if those parts may overwrite newer values.
         """

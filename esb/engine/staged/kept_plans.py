@@ -18,7 +18,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewMessage, StoredDelivery
 from esb.engine.store.staged.continuation import commit_progress
 from esb.engine.store.staged.open_messages import asking_messages
-from esb.engine.store.staged.stages import Progress
+from esb.engine.store.staged.stages import StageProgress
 from esb.message.delivery_marks import RELEASED_KEY
 
 
@@ -31,7 +31,7 @@ class KeptPlans:
 
     _context: StageContext
     _awaited_routes: Container[str]
-    _on_saved: Callable[[Progress], None]
+    _on_saved: Callable[[StageProgress], None]
 
     def save(self, transaction: Transaction, rows: Sequence[int]) -> int:
         """Saves the cached plans of these messages that only add deliveries, and returns their number. `RequestReply`
@@ -47,7 +47,7 @@ class KeptPlans:
         transaction.after_commit.append(partial(self._announce, changes, due))
         return len(changes)
 
-    def _find_simple(self, transaction: Transaction, rows: Sequence[int]) -> list[Progress]:
+    def _find_simple(self, transaction: Transaction, rows: Sequence[int]) -> list[StageProgress]:
         """Returns the progress of the messages whose cached plan is still valid and only adds deliveries. It moves the
         cache entries of all rows into the transaction, whose commit puts back the unused ones.
         """
@@ -78,7 +78,7 @@ class KeptPlans:
             and self._context.wrap_stage is None
         )
 
-    def _announce(self, changes: Sequence[Progress], due: Sequence[StoredDelivery]) -> None:
+    def _announce(self, changes: Sequence[StageProgress], due: Sequence[StoredDelivery]) -> None:
         """Passes the new deliveries to their lanes and reports the saved progress, after the commit."""
         self._context.enqueue(due)
         for progress in changes:

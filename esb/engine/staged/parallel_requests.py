@@ -20,7 +20,7 @@ from esb.engine.staged.resume import Resumed
 from esb.engine.store.outbox.facts import request_numbers
 from esb.engine.store.records import NewDelivery, NewMessage
 from esb.engine.store.staged.resumed_calls import ResumedCall
-from esb.engine.store.staged.stages import Progress
+from esb.engine.store.staged.stages import StageProgress
 from esb.engine.store.staged.step_requests import RequestState, RequestTurn
 from esb.message.caches import SizedCache
 from esb.message.delivery_marks import RELEASED_KEY
@@ -118,7 +118,7 @@ class ParallelRequests:
             return RequestTurn(plan.progress, new_replies)
         if not new_requests:
             return None
-        progress = Progress(
+        progress = StageProgress(
             message=row,
             made=[made for new in new_requests.values() for made in new.made],
             deliveries=[new.delivery for new in new_requests.values()],

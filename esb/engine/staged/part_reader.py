@@ -33,7 +33,7 @@ from esb.engine.staged.part_doubts import PartDoubts
 from esb.engine.staged.pooled_parts import LocalParts, PooledParts
 from esb.engine.staged.resume import decisions_of, part_variables, read_step
 from esb.engine.staged.row_likeness import DESCRIBED_ROWS, LikenessDigests, Rows, describe_cells
-from esb.engine.staged.row_parts import PlannedRows, Row, read_row
+from esb.engine.staged.row_parts import PlannedRow, PlannedRows, read_row
 from esb.engine.staged.split_body import READ_BYTES, SplitBody
 from esb.engine.store.records import NewBody, NewMessage, file_name
 from esb.engine.store.staged.faulty_files import DIGEST_BYTES, Cell
@@ -334,19 +334,19 @@ class PartReader:
     def _plan_parts(self, parts: Sequence[Unplanned]) -> list[NewMessage]:
         return self._planning.plan(parts, partial(self._planner.plan_parts, limit_time=self._limit_time))
 
-    def _plan_rows(self, alike: AlikeRows, items: list[Any]) -> list[Row]:
+    def _plan_rows(self, alike: AlikeRows, items: list[Any]) -> list[PlannedRow]:
         """Plans a batch of rows, which share the plan of the model row if they can. Without a model the last row may
         become one.
         """
         call_with(WORK, WORK.get(), alike.plan, items, self._watchdog.thread_call)
         plans = iter(self._plan_parts([item for item in items if type(item) is Unplanned]))
         targets = self._planner.route.row_targets
-        rows = [item if type(item) is Row else read_row(next(plans), targets) for item in items]
+        rows = [item if type(item) is PlannedRow else read_row(next(plans), targets) for item in items]
         if rows and alike.source is not self._pattern.source:
             alike.follow(rows[-1], self._pattern)
         return rows
 
-    def _read_batch(self, parts: list[Row | Unplanned], count: int, room: int) -> tuple[bool, int]:
+    def _read_batch(self, parts: list[PlannedRow | Unplanned], count: int, room: int) -> tuple[bool, int]:
         """Appends up to `count` parts to `parts`, until they fill `room` bytes. Each is read within a time limit of its
         own. Returns whether the input is finished, and the room that is left.
         """
@@ -374,8 +374,9 @@ class PartReader:
                 without_guesses(self.body.learn_names)
         return last, room
 
-    def _to_row(self, part: Part | BadPart, last: bool) -> Row | Unplanned:
-        """Returns a part as a `Row` that shares the plan of the model row, or else prepares it for a plan of its own.
+    def _to_row(self, part: Part | BadPart, last: bool) -> PlannedRow | Unplanned:
+        """Returns a part as a `PlannedRow` that shares the plan of the model row, or else prepares it for a plan of its
+        own.
 
         It can share the plan if it differs from the model only in its tree and its place. The `data` of the row is its
         body between the steps.
@@ -390,7 +391,7 @@ class PartReader:
             return self._to_message(part, last)
         place = index, self._count or part.count, last, part.line
         tree = tree_from(pattern.codec, part.tree) if alike.needs_marks else part.tree
-        return Row(alike.model.plan, alike.model.kind, place, part.raw, {}, tree, None, part)
+        return PlannedRow(alike.model.plan, alike.model.kind, place, part.raw, {}, tree, None, part)
 
     def _has_new_about(self, part: Part) -> bool:
         """Whether this part has other source fields (`about`) than the part before it."""

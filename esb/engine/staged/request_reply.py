@@ -43,7 +43,7 @@ from esb.engine.store.records import NewMessage, StoredDelivery, has_unplanned
 from esb.engine.store.staged import step_requests
 from esb.engine.store.staged.open_messages import asking_messages
 from esb.engine.store.staged.sequential_requests import SequenceState
-from esb.engine.store.staged.stages import OpenMessage, Progress, stages_of
+from esb.engine.store.staged.stages import OpenMessage, StageProgress, stages_of
 from esb.engine.store.staged.step_requests import NOT_RELEASED, RequestState, RequestTurn, StepPlace, StepState
 from esb.errors import StoreError
 from esb.message.causes import Cause
@@ -196,7 +196,7 @@ class RequestReply:
         await self._quarantine(row, failure_reason(error))
 
     async def _quarantine(self, row: OpenMessage, reason: str, cause: Cause = "") -> None:
-        await self._commit([RequestTurn(Progress(message=row, state="quarantined", reason=reason, cause=cause))])
+        await self._commit([RequestTurn(StageProgress(message=row, state="quarantined", reason=reason, cause=cause))])
 
     async def _plan_and_commit(self, rows: Sequence[OpenMessage]) -> Sequence[OpenMessage]:
         """Plans the messages one after the other in one thread, and commits them together. Returns the messages that
@@ -326,7 +326,7 @@ class RequestReply:
         made = limit_made_messages(spec, at, progress.made)
         return replace(turn, progress=replace(progress, deliveries=deliveries, made=made))
 
-    def _notify(self, progress: Progress) -> None:
+    def _notify(self, progress: StageProgress) -> None:
         """Wakes other tasks and waiting senders after a message's progress is on disk."""
         message = progress.message
         self._context.wake_for(stages_of(progress.made))

@@ -27,7 +27,7 @@ _decode = msgspec.msgpack.Decoder(DecisionLog).decode
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class Row(Struct):
+class PlannedRow(Struct):
     """One planned row of a split with `size`, before it is joined with others into a part.
 
     Rows of one `kind` can share a part, and a row without a kind stays alone. With `data` the `plan` is that of another
@@ -92,7 +92,7 @@ class PlannedRows(Sequence[NewMessage]):
     trees of the rows in each joined body.
     """
 
-    def __init__(self, rows: Sequence[Row]) -> None:
+    def __init__(self, rows: Sequence[PlannedRow]) -> None:
         self.rows = rows
         self.trees: dict[bytes, FlatRows] = {}
 
@@ -133,13 +133,13 @@ def _with_line(part: NewMessage, place: str) -> NewMessage:
     return replace(part, reason=f"{part.reason} ({place})")
 
 
-def _group(route: CompiledRoute, rows: Sequence[Row]) -> list[list[Row]]:
+def _group(route: CompiledRoute, rows: Sequence[PlannedRow]) -> list[list[PlannedRow]]:
     """Divides rows into the groups that become parts: rows of one kind, at most `size` in each.
 
     A row joins an earlier part only if it overtakes no row of its order key. A part has one value of a key that
     overwrites, so a refused row can be tried again behind its part.
     """
-    groups: list[list[Row]] = []
+    groups: list[list[PlannedRow]] = []
     filling: dict[Hashable, int] = {}
     earliest: dict[tuple[str, str], int] = {}
     targets = route.row_targets
@@ -157,20 +157,20 @@ def _group(route: CompiledRoute, rows: Sequence[Row]) -> list[list[Row]]:
     return groups
 
 
-def _lines_of(row: Row) -> list[tuple[str, str]]:
+def _lines_of(row: PlannedRow) -> list[tuple[str, str]]:
     """Returns the target and the order key of each ordered delivery of a row."""
     return [(item.target, key) for item in row.plan.deliveries if (key := row.order_key(item)) is not None]
 
 
-def read_row(new: NewMessage, targets: Mapping[str, CompiledTarget] | None = None) -> Row:
-    """Wraps a row's own plan in a `Row`, and computes its kind. Rows are of one kind if they have the same deliveries
-    apart from bodies and keys, the same decisions apart from their place, and the same source.
+def read_row(new: NewMessage, targets: Mapping[str, CompiledTarget] | None = None) -> PlannedRow:
+    """Wraps a row's own plan in a `PlannedRow`, and computes its kind. Rows are of one kind if they have the same
+    deliveries apart from bodies and keys, the same decisions apart from their place, and the same source.
     """
     decisions = _decode(new.trace)
     way = _way_of(new, targets)
     assert decisions.part is not None
     place, decisions.part = decisions.part, None
-    return Row(new, way and (way, _encode(decisions), id(new.source)), place, new.body.data or b"", new.keys)
+    return PlannedRow(new, way and (way, _encode(decisions), id(new.source)), place, new.body.data or b"", new.keys)
 
 
 def _way_of(new: NewMessage, targets: Mapping[str, CompiledTarget] | None) -> bytes | None:
@@ -211,7 +211,7 @@ def with_any_key(route: CompiledRoute, part: NewMessage) -> NewMessage:
     return replace(part, deliveries=deliveries)
 
 
-def _join(rows: Sequence[Row]) -> NewMessage:
+def _join(rows: Sequence[PlannedRow]) -> NewMessage:
     """Joins several rows into one part, with joined bodies, business keys and deliveries."""
     indexes, _, lasts, lines = zip(*[row.place for row in rows], strict=True)
     first = rows[0].own_plan()
@@ -231,7 +231,7 @@ def _join(rows: Sequence[Row]) -> NewMessage:
     )
 
 
-def _alone(row: Row) -> NewMessage:
+def _alone(row: PlannedRow) -> NewMessage:
     """Returns the plan of a row that is a part by itself, as after a crash. It keeps the delivery id and the line that
     it would have in a joined part.
     """
@@ -242,7 +242,9 @@ def _alone(row: Row) -> NewMessage:
     return replace(plan, deliveries=[replace(item, values=place.added_to(item.values)) for item in plan.deliveries])
 
 
-def _join_deliveries(first: NewMessage, rows: Sequence[Row], places: DeliveryRows, own: bytes) -> Iterator[NewDelivery]:
+def _join_deliveries(
+    first: NewMessage, rows: Sequence[PlannedRow], places: DeliveryRows, own: bytes
+) -> Iterator[NewDelivery]:
     """Yields the deliveries of a joined part, each with the joined bodies of its rows.
 
     Equal bodies are stored once, also that of the part itself.

@@ -18,7 +18,7 @@ from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.facts import REQUESTS_PER_STEP, request_numbers
 from esb.engine.store.staged.final_answers import READ_LABEL
 from esb.engine.store.staged.sequential_requests import SequenceState
-from esb.engine.store.staged.stages import Progress
+from esb.engine.store.staged.stages import StageProgress
 from esb.engine.store.staged.step_requests import RequestTurn
 from esb.errors import MessageError, describe
 from esb.message.message import PAGE_HEADER
@@ -47,7 +47,7 @@ class SequentialRequests:
             if request is None:
                 return RequestTurn(waiting.go_on(replies).progress, new_replies)
             if request.called in state.waiting:
-                return RequestTurn(Progress(message=row, stage=row.stage), new_replies) if new_replies else None
+                return RequestTurn(StageProgress(message=row, stage=row.stage), new_replies) if new_replies else None
             if request.fault:
                 new_replies[request.called] = unsent_reply(request.fault)
                 continue
@@ -69,7 +69,7 @@ class SequentialRequests:
                 ids[request.called] = repeat.answer.id
                 unmatched.remove(next(item for item in unmatched if item.about == repeat.answer.about))
                 continue
-            progress = Progress(message=row, made=made, deliveries=[repeat.delivery], stage=row.stage)
+            progress = StageProgress(message=row, made=made, deliveries=[repeat.delivery], stage=row.stage)
             labels = {request.called: label}
             calls = {} if repeat.call is None else {made[0].uid: repeat.call}
             return RequestTurn(progress, new_replies, {request.called: fingerprint}, labels, delivery.nr, calls)

@@ -45,7 +45,7 @@ from esb.engine.store.outbox.idempotency.body_comparison import MAX_COMPARED_BYT
 from esb.engine.store.outbox.rows import pack, unpack_values
 from esb.engine.store.records import NewBody, NewMessage, file_name
 from esb.engine.store.staged import faulty_files
-from esb.engine.store.staged.stages import KeyClaim, OpenMessage, Progress, SplitFile, stages_of
+from esb.engine.store.staged.stages import KeyClaim, OpenMessage, SplitFile, StageProgress, stages_of
 from esb.engine.wrong_results import SPLIT_MESSAGE
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
 from esb.message.causes import Cause
@@ -78,7 +78,7 @@ UNWRAPPED_ROWS = (
 """Stands for rejected rows, which a source would write unencrypted beside the encrypted file."""
 
 
-def log_quarantined(progress: Progress) -> None:
+def log_quarantined(progress: StageProgress) -> None:
     """Logs the quarantined messages of a committed chunk. The lines have no reasons, which may quote hidden values."""
     whole = progress.message
     parts = [item for item in progress.made if item.state == "quarantined"]
@@ -224,7 +224,9 @@ class Splitter:
 
     async def _quarantine(self, row: OpenMessage, reason: str, cause: Cause = "") -> StoreError | None:
         """Quarantines a message at its current part. Returns the error if the store cannot take that."""
-        progress = Progress(message=row, state="quarantined", reason=reason, cause=cause, next_index=row.parts_done)
+        progress = StageProgress(
+            message=row, state="quarantined", reason=reason, cause=cause, next_index=row.parts_done
+        )
         try:
             is_split = Stage.parse(row.stage).kind == "split"
             planner = await self._context.find_planner(row.route, row.config_hash) if is_split else None
@@ -256,11 +258,13 @@ class Splitter:
                 reason = f"duplicate: node {node} has this key already"
                 parks = planner.spec.duplicate == "park"
                 await self._commit(
-                    Progress(message=row, state="unmatched" if parks else "dropped", reason=reason, cause="duplicate")
+                    StageProgress(
+                        message=row, state="unmatched" if parks else "dropped", reason=reason, cause="duplicate"
+                    )
                 )
             case Stage("conflict", node):
                 reason = f"conflict: node {node} has this key with another body"
-                await self._commit(Progress(message=row, state="quarantined", reason=reason, cause="conflict"))
+                await self._commit(StageProgress(message=row, state="quarantined", reason=reason, cause="conflict"))
             case _:
                 await self._split(planner, row)
 
@@ -346,8 +350,8 @@ class Splitter:
                 return
         planning = choose_part_planning(planner, self._context.pool, self._context.watchdog)
         reader = PartReader(planner, row, self._context.json, self._context.watchdog, planning=planning)
-        under_way = self._context.store.inflight.track("claim", work_id(row, WHOLE_SPLIT))
-        with ReaderThread(reader.close) as thread, under_way:
+        in_flight = self._context.store.inflight.track("claim", work_id(row, WHOLE_SPLIT))
+        with ReaderThread(reader.close) as thread, in_flight:
             await self._split_in(thread, reader, planner, row)
 
     async def _split_in(self, thread: ReaderThread, reader: PartReader, planner: Planner, row: OpenMessage) -> None:
@@ -367,10 +371,10 @@ class Splitter:
                 correction = await self._find_correction(planner, row, reader, thread)
             lists = await read_lists(self._context, planner, row) if reader.is_list else WholeLists()
         except MessageError as unreadable:
-            await self._commit_end(planner, _end_split(Progress(message=row, next_index=done), unreadable))
+            await self._commit_end(planner, _end_split(StageProgress(message=row, next_index=done), unreadable))
             return
         if lists.deliveries and not lists.needs_parts:
-            await self._commit(Progress(message=row, next_index=lists.rows, deliveries=lists.deliveries))
+            await self._commit(StageProgress(message=row, next_index=lists.rows, deliveries=lists.deliveries))
             return
         last, error = await self._commit_chunks(planner, row, reader, thread, correction)
         if error is None and lists.deliveries:
@@ -418,7 +422,7 @@ class Splitter:
 
     async def _commit_chunks(
         self, planner: Planner, row: OpenMessage, reader: PartReader, thread: ReaderThread, correction: Correction
-    ) -> tuple[Progress, MessageError | None]:
+    ) -> tuple[StageProgress, MessageError | None]:
         """Commits all chunks of parts but the last one, each while the next is planned. Returns the last chunk, and
         the error that has ended the input."""
         context = self._context
@@ -442,7 +446,7 @@ class Splitter:
                 await self._end_chunk(writing, planner, row)
                 made = correction.hold_repeats(made, planner.spec.duplicate)
                 made = beside_lists(route, made, is_list=reader.is_list) if route.list_targets else made
-                chunk = Progress(
+                chunk = StageProgress(
                     message=row,
                     made=made,
                     next_index=done + len(made),
@@ -479,14 +483,14 @@ class Splitter:
         is_gathered = route.part_once is not None and route.rejoin_index() is not None
         return is_gathered and self._cluster.has_shared_keys(route.spec.name)
 
-    async def _commit_end(self, planner: Planner, last: Progress) -> None:
+    async def _commit_end(self, planner: Planner, last: StageProgress) -> None:
         """Commits the end of a split."""
         if last.state == "quarantined" and last.next_index and self._holds_shared_keys(planner):
             hint = "Release it, and do not discard it: other nodes take its rows for duplicates"
             last = replace(last, reason=f"{last.reason}. {hint}")
         await self._commit(after_split(planner, last), planner)
 
-    async def _has_bad_parts(self, last: Progress, reader: PartReader) -> bool:
+    async def _has_bad_parts(self, last: StageProgress, reader: PartReader) -> bool:
         """Whether a part of this last chunk, or of an earlier one, is quarantined."""
         if not (reader.may_have_bad_parts or last.message.parts_done):
             return False
@@ -506,7 +510,7 @@ class Splitter:
         self._blocked[route] -= 1
         self._context.planning_wakeup.set()
 
-    async def _commit(self, progress: Progress, split: Planner | None = None) -> None:
+    async def _commit(self, progress: StageProgress, split: Planner | None = None) -> None:
         """Commits a chunk, and wakes the tasks that continue it. `split` is the planner of its parts."""
         has_keys = progress.has_part_keys or (
             progress.part_key is not None and Stage.parse(progress.message.stage).kind == "release"
@@ -562,7 +566,7 @@ def _next_chunk(
         return [], MessageError(failure_reason(error)), False
 
 
-def _end_split(last: Progress, error: MessageError | None) -> Progress:
+def _end_split(last: StageProgress, error: MessageError | None) -> StageProgress:
     """Gives the last chunk of a split the final state of its message. After an error the message is quarantined, and
     the parts before the error stay valid.
     """
@@ -600,7 +604,7 @@ def _with_rows(file: SplitFile, reader: PartReader, done: int) -> SplitFile:
     return replace(file, digests=rows.digests, likenesses=rows.likenesses, cells=rows.cells)
 
 
-def after_split(planner: Planner, progress: Progress) -> Progress:
+def after_split(planner: Planner, progress: StageProgress) -> StageProgress:
     """Returns the progress of a message whose parts are all made. If the route aggregates the parts again, it is
     changed so that the message stays open.
     """

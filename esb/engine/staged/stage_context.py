@@ -17,7 +17,7 @@ from esb.engine.store.outbox.facts import Stage, StageKind
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, MAX_UNEXPLAINED_CRASHES
 from esb.engine.store.staged.open_messages import read_staged
-from esb.engine.store.staged.stages import OpenMessage, Progress
+from esb.engine.store.staged.stages import OpenMessage, StageProgress
 from esb.engine.store.store import Store
 from esb.engine.store.unsaved_messages import SendUnsaved
 from esb.errors import BodyDamaged, NotReady, StoreError, describe
@@ -90,17 +90,17 @@ class StageContext(Struct, frozen=True, kw_only=True):
 
     async def find_planners(
         self, rows: Sequence[OpenMessage]
-    ) -> tuple[list[tuple[Planner, OpenMessage]], list[Progress]]:
+    ) -> tuple[list[tuple[Planner, OpenMessage]], list[StageProgress]]:
         """Pairs each message with its planner. The second list has the progress that holds the messages which are
         damaged or whose configuration can no longer be built. Messages of a stopped route are in neither list: they
         wait.
         """
         planned: list[tuple[Planner, OpenMessage]] = []
-        lost: list[Progress] = []
+        lost: list[StageProgress] = []
         for row in rows:
             planner = await self.find_planner(row.route, row.config_hash)
             if damage := row.damage:
-                lost.append(Progress(message=row, state="quarantined", reason=damage))
+                lost.append(StageProgress(message=row, state="quarantined", reason=damage))
             elif planner is not None:
                 planned.append((planner, row))
             elif not self.is_stopped(row.route, row.config_hash):
@@ -169,13 +169,13 @@ def failure_reason(error: Exception) -> str:
     return f"planning the message failed: {type(error).__name__}: {describe(error)}"
 
 
-def config_lost(row: OpenMessage) -> Progress:
+def config_lost(row: OpenMessage) -> StageProgress:
     """Returns the progress that parks a message with the reason "no-table", because its configuration can no longer be
     built.
     """
     version = f" of configuration {row.config_hash[:12]}" if row.config_hash else ""
     reason = f"no-table: route {row.route}{version} cannot be loaded any more"
-    return Progress(message=row, state="unmatched", reason=reason)
+    return StageProgress(message=row, state="unmatched", reason=reason)
 
 
 def work_id(row: OpenMessage, parts_done: int) -> str:

@@ -20,7 +20,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.body_file import BodyFile, StoredBody
 from esb.engine.store.staged import topic_events
 from esb.engine.store.staged.event_ages import has_passed_guard
-from esb.engine.store.staged.topic_events import Event, SubscriptionSpec, SubscriptionState
+from esb.engine.store.staged.topic_events import SubscriptionSpec, SubscriptionState, TopicEvent
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
 from esb.errors import BodyDamaged, EsbError, Problem, StoreError, describe
@@ -48,7 +48,7 @@ class SubscriptionReader(Events):
         self._source = source
         self._store = store
         self._state: SubscriptionState | None = None
-        self._page: Sequence[Event] = ()
+        self._page: Sequence[TopicEvent] = ()
         self.has_news = asyncio.Event()
         self.is_busy = True
 
@@ -61,7 +61,7 @@ class SubscriptionReader(Events):
             found = [await self._without_needless_guard(event, state) for event in found]
         return [incoming_event(event, state) for event in found]
 
-    async def _without_needless_guard(self, event: Event, state: SubscriptionState) -> Event:
+    async def _without_needless_guard(self, event: TopicEvent, state: SubscriptionState) -> TopicEvent:
         """Removes the release mark from an event that was already delivered before a rewind. Such an event is not
         outdated, because the later events follow it again.
         """
@@ -72,7 +72,7 @@ class SubscriptionReader(Events):
             return replace(event, source=without_release(event.source))
         return event
 
-    async def events(self) -> Sequence[Event]:
+    async def events(self) -> Sequence[TopicEvent]:
         """The next events as they were published; waits until there are some."""
         while True:
             self.is_busy = True
@@ -112,7 +112,7 @@ def event_fields(topic: str, uid: str, published: float) -> dict[str, str | date
     return {"topic": topic, "event": uid, "published": datetime.fromtimestamp(published, UTC)}
 
 
-def incoming_event(event: Event, state: SubscriptionState) -> Incoming:
+def incoming_event(event: TopicEvent, state: SubscriptionState) -> Incoming:
     """Converts an event of a topic into an incoming message for one subscriber.
 
     Its source message id makes it one message, however often it is read. A subscription that was set back gets a new

@@ -29,7 +29,7 @@ from esb.engine.staged.bad_parts import TooManyBadParts
 from esb.engine.staged.part_reader import PartReader
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.resume import decode_part, stored_message
-from esb.engine.staged.row_parts import PlannedRows, Row, read_row, with_any_key
+from esb.engine.staged.row_parts import PlannedRow, PlannedRows, read_row, with_any_key
 from esb.engine.staged.stage_context import RESUMING, StageContext
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import NewDelivery, NewMessage
@@ -159,7 +159,7 @@ class _ListWriter:
         piece = _line("sent" if self._target.merges_rows else "new", listed)
         return piece + b"".join(map(_line, held, held.values())), is_finished
 
-    def _read_bodies(self, row: Row) -> list[bytes] | None:
+    def _read_bodies(self, row: PlannedRow) -> list[bytes] | None:
         """Returns the bodies that a row with a plan of its own sends to the target. For a held row it records the
         reason, and returns None.
         """

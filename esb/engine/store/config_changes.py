@@ -118,7 +118,7 @@ def plan_hash(running: str, wanted: str, moved: Mapping[str, str]) -> str:
     return digest.hexdigest()
 
 
-class Plan(Struct, frozen=True):
+class PlannedChange(Struct, frozen=True):
     """A change from one configuration to another, by their hashes ("" before the first), and where the deliveries of
     removed targets go. `name` is the hash that operators see, if it differs. A rollback went to `origin`."""
 
@@ -144,7 +144,7 @@ class RecordedChange(Struct, frozen=True, kw_only=True):
     actor: str
     what: str
     why: str
-    plan: Plan
+    plan: PlannedChange
 
 
 MOVED_TARGETS = ("table", "moved")
@@ -155,7 +155,7 @@ WHERE a.what != 'approve' AND a.at <= ? ORDER BY a.id DESC LIMIT ?"""
 def read_history(db: sqlite3.Connection, limit: int = 100, until: float = inf) -> list[RecordedChange]:
     """Returns the changes of the configuration up to the time `until`, the newest first."""
     return [
-        RecordedChange(at=at, actor=actor, what=what, why=why, plan=msgspec.msgpack.decode(body, type=Plan))
+        RecordedChange(at=at, actor=actor, what=what, why=why, plan=msgspec.msgpack.decode(body, type=PlannedChange))
         for at, actor, what, why, body in db.execute(_READ, (until, limit))
     ]
 

@@ -21,7 +21,7 @@ MIN_AGE_S: Final = 730 * 86400.0
 """Retention removes no younger record."""
 
 
-class Gap(Struct, frozen=True):
+class JournalGap(Struct, frozen=True):
     """A range of records, `first` to `last`, that retention has removed from the journal's hash chain.
 
     `before` is the hash before the first. The other fields give the hash of the last one, and so prove its time.
@@ -41,12 +41,13 @@ class Gap(Struct, frozen=True):
         return chain.next_link(Link(self.last - 1, self.before_last), self.at, self.actor, self.what, self.digest)
 
 
-def read_gaps(db: sqlite3.Connection) -> list[Gap]:
+def read_gaps(db: sqlite3.Connection) -> list[JournalGap]:
     """Returns all ranges of records that retention has removed from the journal, in order."""
-    return [Gap(*row) for row in db.execute(f"SELECT {', '.join(Gap.__struct_fields__)} FROM action_gap ORDER BY 1")]
+    columns = ", ".join(JournalGap.__struct_fields__)
+    return [JournalGap(*row) for row in db.execute(f"SELECT {columns} FROM action_gap ORDER BY 1")]
 
 
-def are_recorded(db: sqlite3.Connection, gaps: Sequence[Gap]) -> bool:
+def are_recorded(db: sqlite3.Connection, gaps: Sequence[JournalGap]) -> bool:
     """Whether these are the gaps that the last run of retention has recorded."""
     condition = f"{IS_CHAIN_ACTION} AND what = ?"
     last = next(chain.read_records(db, condition, RETENTION_ACTION, limit=1, newest_first=True), None)
@@ -71,7 +72,7 @@ def remove_records(transaction: Transaction, records: Iterable[Record]) -> list[
         if record.follows(before) and chain.has_right_details(db, record) and not _is_needed(record, gaps):
             removed.append(record)
             content = (record.at, record.actor, record.what, record.digest)
-            gaps.append(Gap(record.number, record.number, before.hash, before.hash, *content))
+            gaps.append(JournalGap(record.number, record.number, before.hash, before.hash, *content))
     if removed:
         gaps = _merge(gaps)
         db.executemany("DELETE FROM action WHERE rowid = ?", [(record.row,) for record in removed])
@@ -82,7 +83,7 @@ def remove_records(transaction: Transaction, records: Iterable[Record]) -> list[
     return removed
 
 
-def _is_needed(record: Record, gaps: Sequence[Gap]) -> bool:
+def _is_needed(record: Record, gaps: Sequence[JournalGap]) -> bool:
     """Whether this is the record of a redaction, and the redacted record is still in the journal."""
     if record.what != REDACT_ACTION:
         return False
@@ -95,9 +96,9 @@ def _link_before(db: sqlite3.Connection, record: Record) -> Link:
     return Link(*db.execute(query, (record.row,)).fetchone() or ())
 
 
-def _merge(gaps: Iterable[Gap]) -> list[Gap]:
+def _merge(gaps: Iterable[JournalGap]) -> list[JournalGap]:
     """Joins gaps that touch, unless the chain is broken between them."""
-    merged: list[Gap] = []
+    merged: list[JournalGap] = []
     for gap in sorted(gaps, key=lambda gap: gap.first):
         if merged and merged[-1].link == Link(gap.first - 1, gap.before):
             merged[-1] = replace(gap, first=merged[-1].first, before=merged[-1].before)
@@ -106,5 +107,5 @@ def _merge(gaps: Iterable[Gap]) -> list[Gap]:
     return merged
 
 
-def _digest(gaps: Sequence[Gap]) -> str:
+def _digest(gaps: Sequence[JournalGap]) -> str:
     return chain.hash_fields(*(f"{gap.first} {gap.before.hex()} {gap.link.hash.hex()}" for gap in gaps)).hex()

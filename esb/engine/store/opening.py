@@ -17,7 +17,7 @@ from esb.engine.store.outbox.engine_queries import body_file_names
 from esb.engine.store.reader import Readers
 from esb.engine.store.sqlite import uid_filter
 from esb.engine.store.sqlite.body_files import BodyFiles
-from esb.engine.store.sqlite.connection import Connection
+from esb.engine.store.sqlite.connection import WritingConnection
 from esb.engine.store.sqlite.conversion_room import NO_ROOM
 from esb.engine.store.sqlite.disk_reserve import RESERVE_BYTES, DiskReserve
 from esb.engine.store.sqlite.inflight_journal import InflightJournal
@@ -76,7 +76,7 @@ async def open_store(
             move_misplaced_files(folder)
             journal = InflightJournal(folder / "inflight", space.release)
         stack.callback(journal.close)
-        connection = Connection(folder / DATABASE_NAME, durable=durable, cipher=cipher)
+        connection = WritingConnection(folder / DATABASE_NAME, durable=durable, cipher=cipher)
         stack.push_async_callback(connection.close)
         with _start_errors(folder, space):
             await connection.open()

@@ -32,7 +32,7 @@ _STEPS_PER_CHECK = 20_000
 """SQLite's steps between two checks of the time limit."""
 
 
-class Reader:
+class StoreReader:
     """A read-only connection to a store, for a command or process other than its bus."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
@@ -49,7 +49,7 @@ class Reader:
 
 
 @contextmanager
-def open_reader(folder: Path, *, seconds: float = 30.0) -> Iterator[Reader]:
+def open_reader(folder: Path, *, seconds: float = 30.0) -> Iterator[StoreReader]:
     """Opens the store of a stopped bus for `seconds` in all. For a running one its admin API is the better way.
 
     Raises StoreError, StoreCorrupt.
@@ -66,7 +66,7 @@ def open_reader(folder: Path, *, seconds: float = 30.0) -> Iterator[Reader]:
         _time_limit(db, seconds)
         migrations.check_version(db, file)
         migrations.add_stand_ins(db)
-        yield Reader(db)
+        yield StoreReader(db)
         if (cipher := cipher_of(db)).is_on:  # values of a key that came meanwhile were read unopened
             check_keys(read_keys(db), cipher, file)
     except sqlite3.Error as error:

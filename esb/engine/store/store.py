@@ -19,7 +19,7 @@ from esb.engine.store.maintenance import StoreMaintenance
 from esb.engine.store.outbox import engine_queries, positions
 from esb.engine.store.outbox.accounting import Entry
 from esb.engine.store.outbox.lifecycle import OnSettled
-from esb.engine.store.outbox.rows import Draft, RowNumbers, draft_acceptance
+from esb.engine.store.outbox.rows import PendingWrite, RowNumbers, prepare_acceptance
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.pause_table import SavedPauses
 from esb.engine.store.reader import Readers
@@ -200,10 +200,10 @@ class Store:
         for call in transaction.after_commit:
             call()
 
-    def _notify_stored(self, draft: Draft) -> None:
-        if draft.acceptance is not None and isinstance(draft.outcome, Stored):
-            self.unsaved.adopt(draft.outcome.deliveries)
-            self.listeners.on_stored(draft.acceptance.message, draft.outcome)
+    def _notify_stored(self, pending_write: PendingWrite) -> None:
+        if pending_write.acceptance is not None and isinstance(pending_write.outcome, Stored):
+            self.unsaved.adopt(pending_write.outcome.deliveries)
+            self.listeners.on_stored(pending_write.acceptance.message, pending_write.outcome)
 
     def set_slots(
         self, on_settled: Sequence[OnSettled], on_dead: Sequence[OnSettled], prune: Sequence[DeleteExpired]
@@ -310,12 +310,12 @@ class Store:
         if self.writer.is_closing:
             raise StoreError("the store is closed")
         try:
-            draft = draft_acceptance(acceptance, self.numbers, self.clock.now(), future)
+            pending_write = prepare_acceptance(acceptance, self.numbers, self.clock.now(), future)
         except (ValueError, TypeError, OverflowError) as error:
             raise unstorable_error(error) from error
-        draft.after = after
-        self.writer.enqueue_draft(draft)
-        return draft.body_files
+        pending_write.after = after
+        self.writer.enqueue_write(pending_write)
+        return pending_write.body_files
 
     async def _await_with_files(self, files: Sequence[str], future: asyncio.Future[Stored]) -> Stored:
         """Waits for the commit, and removes the files of large bodies that no row names after all."""

@@ -12,7 +12,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from msgspec import Struct
 
 from esb.engine.store.outbox import lifecycle
-from esb.engine.store.outbox.rows import Draft
+from esb.engine.store.outbox.rows import PendingWrite
 from esb.engine.store.records import Settlement
 from esb.engine.store.sqlite import body_table
 
@@ -24,11 +24,11 @@ MAX_BATCH_BYTES = 16_000_000
 """Bytes of the bodies in one transaction, about."""
 HOLD_S = 0.04
 """Seconds for which plain outcomes may wait while many messages arrive. Each would delay an acceptance."""
-BUSY_DRAFTS = 4
+BUSY_WRITES = 4
 """Acceptances within HOLD_S that count as many."""
 FOLLOWERS_S = 1.0
 """Seconds for which no ordered outcome waits, after a delivery had to wait for an earlier one of its order key."""
-LARGE_BATCH_DRAFTS = 16
+LARGE_BATCH_WRITES = 16
 """Acceptances of a transaction that takes the waiting outcomes along."""
 
 
@@ -57,13 +57,13 @@ class Batch(Struct, eq=False):
     `settlements` all other outcomes. With `is_isolated` it is one item that is tried alone after its batch has failed.
     """
 
-    drafts: list[Draft]
+    pending_writes: list[PendingWrite]
     delivered: list[Outcomes]
     settlements: list[Outcomes]
     is_isolated: bool = False
 
     def __len__(self) -> int:
-        return len(self.drafts) + len(self.delivered) + len(self.settlements)
+        return len(self.pending_writes) + len(self.delivered) + len(self.settlements)
 
     def split(self) -> list[Batch]:
         """Returns a batch for each item, to try them one by one.
@@ -73,7 +73,7 @@ class Batch(Struct, eq=False):
         others = [*self.delivered, *self.settlements]
         return [
             *(Batch([], [], [item], is_isolated=True) for item in others),
-            *(Batch([item], [], [], is_isolated=True) for item in self.drafts),
+            *(Batch([item], [], [], is_isolated=True) for item in self.pending_writes),
         ]
 
 
@@ -85,19 +85,19 @@ class WriteQueue:
     def __init__(self) -> None:
         self.is_closed = False
         self._loop = asyncio.get_running_loop()
-        self._drafts: deque[Draft] = deque()
+        self._pending_writes: deque[PendingWrite] = deque()
         self._delivered: list[Outcomes] = []
         self._settlements: list[Outcomes] = []
         self._jobs: list[Job[Any]] = []
         self._waiter: asyncio.Future[None] | None = None
         self._hold: asyncio.TimerHandle | None = None
-        self._accepted_at: deque[float] = deque(maxlen=BUSY_DRAFTS)
+        self._accepted_at: deque[float] = deque(maxlen=BUSY_WRITES)
         self._followers_until = 0.0
         self._turns_until = 0.0
         self._ended_lines: set[tuple[str, str | None]] = set()  # the targets and order keys in `_delivered`
 
-    def add_draft(self, item: Draft) -> None:
-        self._drafts.append(item)
+    def add_pending_write(self, item: PendingWrite) -> None:
+        self._pending_writes.append(item)
         if self._waiter is not None:
             self._wake()
 
@@ -135,7 +135,7 @@ class WriteQueue:
     def _is_busy(self) -> bool:
         """Whether so many messages arrive that plain outcomes should be held, and no message waits for its turn."""
         now = self._loop.time()
-        has_many = len(self._accepted_at) == BUSY_DRAFTS and now - self._accepted_at[0] < HOLD_S
+        has_many = len(self._accepted_at) == BUSY_WRITES and now - self._accepted_at[0] < HOLD_S
         return has_many and now >= self._turns_until
 
     def _has_followers(self) -> bool:
@@ -146,10 +146,10 @@ class WriteQueue:
         """Whether any plain outcome would wait now, instead of joining the next commit."""
         return self._is_busy() and not self._has_followers()
 
-    def _continues_line(self, drafts: Sequence[Draft]) -> bool:
+    def _continues_line(self, pending_writes: Sequence[PendingWrite]) -> bool:
         """Whether a new delivery has the target and order key of a held outcome, and so would have to wait for it."""
         lines = self._ended_lines
-        return bool(lines) and any((row.target, row.order_key) in lines for item in drafts for row in item.rows)
+        return bool(lines) and any((row.target, row.order_key) in lines for item in pending_writes for row in item.rows)
 
     def _end_hold(self) -> None:
         if self._hold is not None:
@@ -169,7 +169,7 @@ class WriteQueue:
 
     async def wait(self) -> bool:
         """Waits for something to write. Returns False when the queue is closed and empty."""
-        while not (self._drafts or self._settlements or self._jobs or (self._delivered and self._hold is None)):
+        while not (self._pending_writes or self._settlements or self._jobs or (self._delivered and self._hold is None)):
             if self.is_closed:
                 return False
             self._waiter = self._loop.create_future()
@@ -179,22 +179,27 @@ class WriteQueue:
     def take_batch(self) -> Batch:
         """Takes the queued items, up to the size of one transaction. An acceptance whose sender has gone is written all
         the same: the sender may have read the loss of the connection as success."""
-        drafts: list[Draft] = []
+        pending_writes: list[PendingWrite] = []
         size = 0
-        while self._drafts and len(drafts) < MAX_BATCH_ITEMS and size < MAX_BATCH_BYTES:
-            item = self._drafts.popleft()
-            drafts.append(item)
+        while self._pending_writes and len(pending_writes) < MAX_BATCH_ITEMS and size < MAX_BATCH_BYTES:
+            item = self._pending_writes.popleft()
+            pending_writes.append(item)
             size += sum([row[body_table.SIZE] for row in item.bodies])
-        if len(drafts) >= LARGE_BATCH_DRAFTS or self._settlements or self._jobs or self._continues_line(drafts):
+        if (
+            len(pending_writes) >= LARGE_BATCH_WRITES
+            or self._settlements
+            or self._jobs
+            or self._continues_line(pending_writes)
+        ):
             self._end_hold()
         delivered = _take_outcomes(self._delivered) if self._hold is None else []
         if not self._delivered:
             self._ended_lines.clear()
-        return Batch(drafts, delivered, _take_outcomes(self._settlements))
+        return Batch(pending_writes, delivered, _take_outcomes(self._settlements))
 
     def note_committed(self, batch: Batch) -> None:
         """Records the time of a batch's acceptances, to tell whether many messages arrive."""
-        self._accepted_at.extend([self._loop.time()] * min(len(batch.drafts), BUSY_DRAFTS))
+        self._accepted_at.extend([self._loop.time()] * min(len(batch.pending_writes), BUSY_WRITES))
 
     def note_followers(self) -> None:
         """Stops holding ordered outcomes for a while, because deliveries wait for earlier ones of their order keys."""
@@ -214,7 +219,7 @@ class WriteQueue:
     def take_rest(self) -> Batch:
         """Closes the queue and takes all acceptances and outcomes."""
         self.close()
-        return Batch(list(self._drafts), self._delivered, self._settlements)
+        return Batch(list(self._pending_writes), self._delivered, self._settlements)
 
 
 def _take_outcomes(waiting: list[Outcomes]) -> list[Outcomes]:

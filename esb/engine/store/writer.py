@@ -22,10 +22,10 @@ from esb.engine.store.notice_table import Occurrence, save_occurrences
 from esb.engine.store.outbox import engine_queries, lifecycle, positions, reentry, turns
 from esb.engine.store.outbox.idempotency import registration
 from esb.engine.store.outbox.lifecycle import ConcurrentChange
-from esb.engine.store.outbox.rows import Draft, draft_acceptance
+from esb.engine.store.outbox.rows import PendingWrite, prepare_acceptance
 from esb.engine.store.outbox.transaction import SavePlans, Transaction
 from esb.engine.store.records import Settlement, SettlementResult, Stored
-from esb.engine.store.sqlite.connection import Connection
+from esb.engine.store.sqlite.connection import WritingConnection
 from esb.engine.store.sqlite.disk_reserve import DiskReserve
 from esb.engine.store.sqlite.open_checks import as_store_error, primary_code
 from esb.engine.store.sqlite.uid_filter import UidFilter
@@ -63,19 +63,19 @@ class Writer:
     `on_unknown_commit` follows a batch that may be on disk without a call of `on_commit`.
     """
 
-    def __init__(self, connection: Connection, clock: Clock, space: DiskReserve, node: str) -> None:
+    def __init__(self, connection: WritingConnection, clock: Clock, space: DiskReserve, node: str) -> None:
         self.refusal: StoreError | None = None
         self.clock_unconfirmed = False
         self.uid_filter = UidFilter()
         self.on_commit: Callable[[Transaction], None] = lambda transaction: None
-        self.on_stored: Callable[[Draft], None] = lambda draft: None
+        self.on_stored: Callable[[PendingWrite], None] = lambda pending_write: None
         self.on_reopen: Callable[[Mapping[str, tuple[int, int]]], None] = lambda waiting: None
         self.on_unknown_commit: Callable[[], None] = lambda: None
         self.on_settled: Sequence[lifecycle.OnSettled] = ()
         self.on_dead: Sequence[lifecycle.OnSettled] = ()
         self.senders: replies.Senders = replies.NO_SENDERS
         self.kept = KeptWork(clock)
-        self.on_inserted: Callable[[Transaction, Sequence[Draft]], None] = lambda *_: None
+        self.on_inserted: Callable[[Transaction, Sequence[PendingWrite]], None] = lambda *_: None
         self.save_plans: SavePlans | None = None
         self.has_turns: bool | None = None
         """Whether a route with `order_by` has used the store. None until the first transaction."""
@@ -90,9 +90,9 @@ class Writer:
         self._reopen_at = 0.0
         self._loop = asyncio.get_running_loop()
 
-    def enqueue_draft(self, draft: Draft) -> None:
+    def enqueue_write(self, pending_write: PendingWrite) -> None:
         """Queues an acceptance; its future is resolved when it is on disk."""
-        self._queue.add_draft(draft)
+        self._queue.add_pending_write(pending_write)
 
     def enqueue_settlement(self, settlement: Settlement) -> asyncio.Future[SettlementResult]:
         """Queues the outcome of a delivery."""
@@ -163,8 +163,8 @@ class Writer:
             if not is_open:
                 self._fail_batch(batch, self.refusal or StoreError("the store cannot be opened"))
                 return
-        batch = self._refuse_drafts(batch)
-        batch.drafts = _refuse_followers(batch.drafts)
+        batch = self._refuse_writes(batch)
+        batch.pending_writes = _refuse_followers(batch.pending_writes)
         if not len(batch):
             return
         try:
@@ -173,7 +173,9 @@ class Writer:
             await self._resolve_unknown_commit(batch, unknown)
             self.on_unknown_commit()
         except ConcurrentChange:  # raised before any draft was touched
-            await self._commit(Batch(batch.drafts, delivered=[], settlements=[*batch.delivered, *batch.settlements]))
+            await self._commit(
+                Batch(batch.pending_writes, delivered=[], settlements=[*batch.delivered, *batch.settlements])
+            )
         except sqlite3.Error as error:
             await self._handle_error(batch, error)
         except Exception as error:
@@ -181,13 +183,13 @@ class Writer:
         else:
             self._resolve_batch(batch, transaction, settled)
 
-    def _refuse_drafts(self, batch: Batch) -> Batch:
+    def _refuse_writes(self, batch: Batch) -> Batch:
         """Refuses acceptances while the disk is full or the file is damaged. Outcomes are always tried."""
-        refusal = (self.refusal or self._space.admission_error()) if batch.drafts else None
+        refusal = (self.refusal or self._space.admission_error()) if batch.pending_writes else None
         if refusal is None:
             return batch
-        for draft in batch.drafts:
-            _resolve(draft.future, refusal)
+        for pending_write in batch.pending_writes:
+            _resolve(pending_write.future, refusal)
         return Batch([], batch.delivered, batch.settlements, is_isolated=batch.is_isolated)
 
     def _write_batch(self, transaction: Transaction, batch: Batch) -> list[SettlementResult]:
@@ -205,13 +207,13 @@ class Writer:
         if self.has_turns is not False:
             ended = (*batch.delivered, *batch.settlements)
             transaction.advanced += [settlement.delivery.message for outcomes in ended for settlement in outcomes.items]
-        if batch.drafts:
+        if batch.pending_writes:
             if batch.is_isolated:
-                is_repeat = registration.resolve_known_uid(transaction, batch.drafts[0])
+                is_repeat = registration.resolve_known_uid(transaction, batch.pending_writes[0])
                 if is_repeat:
-                    positions.save_positions(transaction, batch.drafts)
+                    positions.save_positions(transaction, batch.pending_writes)
                     return settled
-            inserted = lifecycle.accept(transaction, batch.drafts)
+            inserted = lifecycle.accept(transaction, batch.pending_writes)
             self.on_inserted(transaction, inserted)
         return settled
 
@@ -221,10 +223,10 @@ class Writer:
         # The task that is woken first runs first. A delivery goes before the acknowledgement only where its outcome
         # could share the commit of the sender's next message.
         if self._queue.holds_outcomes:
-            for draft in batch.drafts:
-                _resolve(draft.future, draft.outcome)
-        for draft in batch.drafts:
-            self._resolve_draft(draft)
+            for pending_write in batch.pending_writes:
+                _resolve(pending_write.future, pending_write.outcome)
+        for pending_write in batch.pending_writes:
+            self._resolve_write(pending_write)
         position = 0
         for settlements, future, is_single in (*batch.delivered, *batch.settlements):
             if not future.done():
@@ -238,9 +240,9 @@ class Writer:
             self._queue.note_turns()
         self.on_commit(transaction)
 
-    def _resolve_draft(self, draft: Draft) -> None:
-        self.on_stored(draft)
-        _resolve(draft.future, draft.outcome)
+    def _resolve_write(self, pending_write: PendingWrite) -> None:
+        self.on_stored(pending_write)
+        _resolve(pending_write.future, pending_write.outcome)
 
     async def _run_unlocked(self, call: Callable[..., T], *arguments: Any) -> tuple[Transaction, T]:
         """Runs a transaction, and repeats it with random pauses while another program has the file locked. The event
@@ -301,15 +303,17 @@ class Writer:
 
     async def _commit_one_by_one(self, batch: Batch) -> None:
         for single in batch.split():
-            single.drafts = [self._rebuild_draft(draft) for draft in single.drafts]
+            single.pending_writes = [self._rebuild_write(pending_write) for pending_write in single.pending_writes]
             await self._commit(single)
 
-    def _rebuild_draft(self, draft: Draft) -> Draft:
+    def _rebuild_write(self, pending_write: PendingWrite) -> PendingWrite:
         """Builds the rows of an acceptance again: the transaction that failed may have changed them."""
-        if draft.acceptance is None or draft.future is None:
-            return draft
-        rebuilt = draft_acceptance(draft.acceptance, self._connection.numbers, self._clock.now(), draft.future)
-        rebuilt.after = draft.after
+        if pending_write.acceptance is None or pending_write.future is None:
+            return pending_write
+        rebuilt = prepare_acceptance(
+            pending_write.acceptance, self._connection.numbers, self._clock.now(), pending_write.future
+        )
+        rebuilt.after = pending_write.after
         return rebuilt
 
     async def _handle_error(self, batch: Batch, error: sqlite3.Error) -> None:
@@ -335,7 +339,7 @@ class Writer:
         """Refuses acceptances; outcomes are tried again in the space that the reserve gave back."""
         given_back = self._space.release()
         rest = Batch([], batch.delivered, batch.settlements, is_isolated=batch.is_isolated)
-        self._fail_batch(Batch(batch.drafts, [], []) if given_back else batch, error)
+        self._fail_batch(Batch(batch.pending_writes, [], []) if given_back else batch, error)
         if given_back and len(rest):
             await self._commit(rest)
 
@@ -345,8 +349,8 @@ class Writer:
         if self._queue.is_closed:
             self._fail_batch(batch, busy)
             return
-        for draft in batch.drafts:
-            _resolve(draft.future, busy)
+        for pending_write in batch.pending_writes:
+            _resolve(pending_write.future, busy)
         self._queue.put_back(batch)
 
     async def _handle_unstorable(self, batch: Batch, error: Exception) -> None:
@@ -357,8 +361,8 @@ class Writer:
         self._fail_batch(batch, unstorable_error(error))
 
     def _fail_batch(self, batch: Batch, error: EsbError) -> None:
-        for draft in batch.drafts:
-            _resolve(draft.future, error)
+        for pending_write in batch.pending_writes:
+            _resolve(pending_write.future, error)
         for outcomes in (*batch.delivered, *batch.settlements):
             _resolve(outcomes.future, error)
 
@@ -401,18 +405,18 @@ class Writer:
             self._fail_batch(batch, OutcomeUnknown(f"the commit failed: {unknown}"))
             return
         try:
-            are_stored = await self._connection.run(_are_stored, batch.drafts)
+            are_stored = await self._connection.run(_are_stored, batch.pending_writes)
         except sqlite3.Error as error:
             self._fail_batch(
                 batch, OutcomeUnknown(f"the commit failed: {unknown}. The store cannot be read either: {error}")
             )
             return
         lost = StoreFull("the disk is full") if full else OutcomeUnknown(f"the commit failed: {unknown}")
-        for draft, stored in zip(batch.drafts, are_stored, strict=True):
+        for pending_write, stored in zip(batch.pending_writes, are_stored, strict=True):
             if stored:
-                self._resolve_draft(draft)
+                self._resolve_write(pending_write)
             else:
-                _resolve(draft.future, lost)
+                _resolve(pending_write.future, lost)
         if batch.is_isolated:
             self._fail_batch(Batch([], batch.delivered, batch.settlements), lost)
         else:
@@ -454,25 +458,25 @@ def unstorable_error(error: Exception) -> EsbError:
     return MessageError(f"the message cannot be stored: {error}", code="M286")
 
 
-def _refuse_followers(drafts: Sequence[Draft]) -> list[Draft]:
+def _refuse_followers(pending_writes: Sequence[PendingWrite]) -> list[PendingWrite]:
     """Refuses the drafts that must follow a draft that was not stored, and returns the others."""
     admitted = []
-    for draft in drafts:
-        earlier = draft.after
+    for pending_write in pending_writes:
+        earlier = pending_write.after
         if earlier is not None and earlier.done() and (earlier.cancelled() or earlier.exception() is not None):
-            _resolve(draft.future, registration.behind_refused())
+            _resolve(pending_write.future, registration.behind_refused())
         else:
-            admitted.append(draft)
+            admitted.append(pending_write)
     return admitted
 
 
-def _are_stored(db: sqlite3.Connection, drafts: Sequence[Draft]) -> list[bool]:
+def _are_stored(db: sqlite3.Connection, pending_writes: Sequence[PendingWrite]) -> list[bool]:
     """Which of these messages are on disk."""
     return [
-        draft.acceptance is not None
-        and isinstance(draft.outcome, Stored)
-        and find_row(db, draft.outcome.uid) is not None
-        for draft in drafts
+        pending_write.acceptance is not None
+        and isinstance(pending_write.outcome, Stored)
+        and find_row(db, pending_write.outcome.uid) is not None
+        for pending_write in pending_writes
     ]
 
 

@@ -54,8 +54,8 @@ class UnstoredDelivery(Struct, eq=False):
     reply: Reply | None = None
 
     @property
-    def is_under_way(self) -> bool:
-        return self.lane is not None and self.row.row in self.lane.outcomes.commits.under_way
+    def is_in_flight(self) -> bool:
+        return self.lane is not None and self.row.row in self.lane.outcomes.commits.in_flight
 
     def needs_action(self, now: float) -> bool:
         """Whether the time has come to send it, or to go on without it."""
@@ -69,7 +69,7 @@ class UnstoredDelivery(Struct, eq=False):
         A reload may have replaced the lane in which it waits.
         """
         has_new_lane = self.lanes.get(self.row.target) not in (None, self.lane)
-        return self.state == "due" and self.row.due <= now and has_new_lane and not self.is_under_way
+        return self.state == "due" and self.row.due <= now and has_new_lane and not self.is_in_flight
 
     def send_if_due(self, now: float) -> None:
         if self._is_due(now):
@@ -84,7 +84,7 @@ class UnstoredDelivery(Struct, eq=False):
         """
         if self.state in WAITING_STATES:
             self.state = state
-            if not self.is_under_way:
+            if not self.is_in_flight:
                 self._leave_lane()
 
     def _leave_lane(self) -> None:

@@ -21,7 +21,7 @@ from esb.engine.store.outbox.accounting import WAITING_STATES, hour_of
 from esb.engine.store.outbox.rows import HELD_STATES, due_delivery
 from esb.engine.store.outbox.unsaved_counts import EndedRequest, count_requests
 from esb.engine.store.records import Acceptance, NewDelivery, NewMessage
-from esb.engine.store.staged.stages import Progress, as_stored
+from esb.engine.store.staged.stages import StageProgress, as_stored
 from esb.engine.tasks import Tasks
 from esb.engine.unstored.open_writes import OpenWrite, describe_write
 from esb.engine.unstored.request import UnstoredDelivery, UnstoredRequest
@@ -80,7 +80,7 @@ class Responder:
         finally:
             await self._end(request, write)
 
-    async def _run_steps(self, request: UnstoredRequest) -> Progress:
+    async def _run_steps(self, request: UnstoredRequest) -> StageProgress:
         """Plans the turns of the steps with requests, until the plan is finished or the request has failed."""
         row = as_stored(request.message, None)
         restored = dict[str, Resumed]()
@@ -103,9 +103,11 @@ class Responder:
                 row = replace(row, stage=plan.stage, answers=answers, trace=plan.trace or row.trace)
             if turn is None or turn.requests:
                 await self._send_and_wait(request)
-        return Progress(message=row)
+        return StageProgress(message=row)
 
-    async def _deliver(self, request: UnstoredRequest, plan: NewMessage | Progress, spec: ReplySpec) -> Reply | None:
+    async def _deliver(
+        self, request: UnstoredRequest, plan: NewMessage | StageProgress, spec: ReplySpec
+    ) -> Reply | None:
         """Sends the plan's delivery and waits for the target's reply, or returns the reply that the plan itself gives.
         Returns None when there will be none.
         """
@@ -192,7 +194,7 @@ class Responder:
         because the target may have it.
         """
         request.message = replace(request.message, state="expired")
-        is_unsent = not any(item.row.maybe_sent or item.is_under_way for item in request.deliveries if not item.name)
+        is_unsent = not any(item.row.maybe_sent or item.is_in_flight for item in request.deliveries if not item.name)
         if request.only_reads or is_unsent:
             code = "D461" if status == 503 else "D462"
             targets = [item.target for item in request.undelivered() if item.state != "superseded"]
@@ -212,7 +214,7 @@ class Responder:
             self._count(request)
             return
         closing = self._tasks.start(self._close_write(request, write), "end of a write")
-        if not any(item.is_under_way for item in request.deliveries):
+        if not any(item.is_in_flight for item in request.deliveries):
             await asyncio.shield(closing)
 
     async def _close_write(self, request: UnstoredRequest, write: OpenWrite) -> None:
@@ -220,7 +222,7 @@ class Responder:
         deletes it.
         """
         sent = [item for item in request.deliveries if not item.name]
-        while any(item.is_under_way for item in sent):
+        while any(item.is_in_flight for item in sent):
             await request.wait()
         if any(item.state == "delivered" for item in sent):
             request.message = replace(request.message, state="done")

@@ -16,7 +16,7 @@ from esb.expressions.library.time_functions import GETTERS, parse_zone
 from esb.expressions.syntax.syntax_tree import (
     Call,
     Constant,
-    Finding,
+    ExpressionFinding,
     ListLiteral,
     Macro,
     MapLiteral,
@@ -49,7 +49,7 @@ class TimeChecks:
         self._known = known
         self._is_new = format.applies("day")
 
-    def review(self, written: Any, node: Any, findings: list[Finding]) -> Any:
+    def review(self, written: Any, node: Any, findings: list[ExpressionFinding]) -> Any:
         """Returns a checked part as it is to be evaluated, and adds its findings. `written` is the part as parsed."""
         if isinstance(node, Call):
             if node.name in self._known and not self._known[node.name].argument_types:
@@ -85,7 +85,7 @@ class TimeChecks:
             return replace(node, arguments=(_wrapped(node.arguments[0], "timestamp", "timestamp"),))
         return node
 
-    def _format_findings(self, node: Call) -> Iterator[Finding]:
+    def _format_findings(self, node: Call) -> Iterator[ExpressionFinding]:
         """The faults of literal formats, time zones, languages and files."""
         if node.name not in (*_WITH_FORMAT, "addWorkdays", "timestamp", *GETTERS):
             return
@@ -102,7 +102,7 @@ class TimeChecks:
                 code = "E451" if node.name == "addWorkdays" else "W450" if is_old else "E227"
                 yield finding_at(option, code, str(error))
 
-    def _option_findings(self, node: Call, option: Constant, forms: list[ParsedFormat]) -> Iterator[Finding]:
+    def _option_findings(self, node: Call, option: Constant, forms: list[ParsedFormat]) -> Iterator[ExpressionFinding]:
         if node.name == "addWorkdays":
             self._holidays(option.value)
             return
@@ -118,7 +118,7 @@ class TimeChecks:
             )
             yield finding_at(option, "W450", "a date has no time zone", hint)
 
-    def _differences(self, node: Call) -> Iterator[Finding]:
+    def _differences(self, node: Call) -> Iterator[ExpressionFinding]:
         if node.name in ("string", "format") and node.arguments:
             yield from review_written(node.arguments[-1], self._zone, self._format, as_text=True)
         elif is_utc(self._zone):
@@ -135,7 +135,7 @@ class TimeChecks:
                 yield finding_at(node, "W451", message, "write daysBetween(first, last)")
 
 
-def review_written(tree: Any, zone: tzinfo, format: ConfigFormat, *, as_text: bool) -> Iterator[Finding]:
+def review_written(tree: Any, zone: tzinfo, format: ConfigFormat, *, as_text: bool) -> Iterator[ExpressionFinding]:
     """In format 1: the warnings for a value that goes into a message, or with `as_text` into a text."""
     if format.applies("time_in_zone"):
         return

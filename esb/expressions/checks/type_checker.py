@@ -25,7 +25,7 @@ from esb.expressions.syntax.macros import FOLDS, expand_unknown_call
 from esb.expressions.syntax.syntax_tree import (
     Call,
     Constant,
-    Finding,
+    ExpressionFinding,
     Index,
     ListLiteral,
     Logic,
@@ -71,8 +71,8 @@ class TypeChecker:
     ) -> None:
         self.text = text
         self.format = format
-        self.findings: list[Finding] = []
-        self.review: Callable[[Any, Any, list[Finding]], Any] = lambda _written, checked, _findings: checked
+        self.findings: list[ExpressionFinding] = []
+        self.review: Callable[[Any, Any, list[ExpressionFinding]], Any] = lambda _written, checked, _findings: checked
         """Gets each part as it is written and as it is checked. It may add findings, and returns the part."""
         self._functions = known
         self._variables = variables
@@ -343,7 +343,9 @@ class TypeChecker:
         if hyphen is not None:
             start, end, wanted = hyphen
             length = max(end - start, 1)
-            self.findings.append(Finding(start, length, "E221", "a - in a name is read as minus", f"write {wanted}"))
+            self.findings.append(
+                ExpressionFinding(start, length, "E221", "a - in a name is read as minus", f"write {wanted}")
+            )
             return node
         arguments = with_day_texts(node.name, tuple(self.check(argument) for argument in node.arguments))
         made = replace(node, arguments=arguments)

@@ -57,7 +57,7 @@ _CUTTING: Final = frozenset(
 """The functions whose results keep the decimal mark of their first argument."""
 
 
-def _compile_conversion(compiler: Compiler, node: Call, function: Function, before: list[str]) -> str | None:
+def _compile_conversion(compiler: CallCompiler, node: Call, function: Function, before: list[str]) -> str | None:
     """Generates `int(x)` and `decimal(x)` with a fast path for the usual values. None for any other call."""
     call = function.call_in_scope or function.call
     if call not in (to_int, decimal_of_file) or len(node.arguments) != 1 or _cuts_quotient(node, call):
@@ -80,13 +80,13 @@ def _cuts_quotient(node: Call, call: Any) -> bool:
     return call in (to_int, to_uint) and isinstance(node.arguments[0], Call) and node.arguments[0].name == "/"
 
 
-class Compiler(presence_codegen.Compiler, Protocol):
+class CallCompiler(presence_codegen.PresenceCompiler, Protocol):
     """The members of ExpressionCompiler that this module uses."""
 
     compared_sizes: dict[int, int]
 
 
-def compile_call(compiler: Compiler, node: Call, function: Function | None) -> str:
+def compile_call(compiler: CallCompiler, node: Call, function: Function | None) -> str:
     """Returns the value of a call. `function` is None for an unknown name."""
     if function is None or not function.accepts_count(len(node.arguments)):
         for argument in node.arguments:
@@ -105,7 +105,7 @@ def compile_call(compiler: Compiler, node: Call, function: Function | None) -> s
     return _add_call(compiler, node, function, called, before, arguments)
 
 
-def _call_code(compiler: Compiler, node: Call, function: Function, before: list[str], arguments: list[str]) -> str:
+def _call_code(compiler: CallCompiler, node: Call, function: Function, before: list[str], arguments: list[str]) -> str:
     """The code that calls a function. `before` are the arguments that esb adds."""
     prepared = _prepared_call(node, function)
     if prepared is not None:
@@ -145,7 +145,7 @@ def _noted_place(node: Call) -> str:
 
 
 def _add_call(
-    compiler: Compiler, node: Call, function: Function, called: str, before: list[str], arguments: list[str]
+    compiler: CallCompiler, node: Call, function: Function, called: str, before: list[str], arguments: list[str]
 ) -> str:
     """Adds the lines around the code `called`, and returns its value. `before` are the arguments that esb adds."""
     if not is_new(node) or not function.argument_types or function.call in BY_VALUE:
@@ -162,7 +162,7 @@ def _add_call(
     return result
 
 
-def _charge_size(compiler: Compiler, node: Call, function: Function, result: str) -> None:
+def _charge_size(compiler: CallCompiler, node: Call, function: Function, result: str) -> None:
     if function.counts_size:
         condition = f"if type({result}) is not str or len({result}) > {inline_code.FREE_CHARACTERS}:"
         compiler.add_under(condition, f"{compiler.meter()}.charge_size({result})", node)
@@ -173,7 +173,7 @@ def _with_mark(source: Any, made: Any) -> Any:
     return Optional(True, with_mark_of(source, made.value)) if is_found else with_mark_of(source, made)
 
 
-def _chosen_call(compiler: Compiler, node: Call, function: Function) -> Any:
+def _chosen_call(compiler: CallCompiler, node: Call, function: Function) -> Any:
     call = function.call_in_scope or function.call
     if _cuts_quotient(node, call):
         return partial(without_guesses, call)
@@ -216,7 +216,7 @@ def _tests_text(function: Function) -> bool:
     return function.result_type == "bool" and function.accepted_types(0) == {"string"}
 
 
-def _argument(compiler: Compiler, node: Call, function: Function, index: int) -> str:
+def _argument(compiler: CallCompiler, node: Call, function: Function, index: int) -> str:
     argument = node.arguments[index]
     if index or isinstance(argument, Constant):
         return _read_argument(compiler, node, function, index)
@@ -229,7 +229,7 @@ def _argument(compiler: Compiler, node: Call, function: Function, index: int) ->
     return or_none(compiler, argument, lambda: _read_argument(compiler, node, function, index), notes=notes, test=test)
 
 
-def _read_argument(compiler: Compiler, node: Call, function: Function, index: int) -> str:
+def _read_argument(compiler: CallCompiler, node: Call, function: Function, index: int) -> str:
     argument = node.arguments[index]
     if node.name == "string":
         return compile_as_string(compiler, argument, _read_value(compiler, node, function, index))
@@ -255,7 +255,7 @@ def _takes_texts(node: Call, function: Function, index: int) -> bool:
     return function.call is join or ("string" in accepted and not keeps_digits)
 
 
-def _read_value(compiler: Compiler, node: Call, function: Function, index: int) -> str:
+def _read_value(compiler: CallCompiler, node: Call, function: Function, index: int) -> str:
     argument = node.arguments[index]
     if function.call in (size, reverse):  # both also take a text
         compared = compiler.compared_sizes.get(id(node))

@@ -35,7 +35,7 @@ from esb.expressions.library.functions import Function
 from esb.expressions.missing_fields import choose_error
 from esb.expressions.no_value import NoValue, has_no_text, none_if_absent
 from esb.expressions.number_texts import compile_as_text
-from esb.expressions.running_part import Line
+from esb.expressions.running_part import GeneratedLine
 from esb.expressions.syntax.syntax_tree import (
     Call,
     Constant,
@@ -100,7 +100,7 @@ class ExpressionCompiler:
 
     def __init__(self, functions: Mapping[str, Function]) -> None:
         self.namespace: dict[str, Any] = dict(_NAMESPACE)
-        self.module_lines: list[Line] = []
+        self.module_lines: list[GeneratedLine] = []
         self.locals: dict[str, str] = {}
         self.origins: dict[str, repeated.Names] = {}
         """The path that the value of a variable comes from, by its Python name."""
@@ -121,7 +121,7 @@ class ExpressionCompiler:
         self._uses_memo = False
         self.functions = functions
         self._leaf_bits: dict[int, int] = {}
-        self._lines: list[Line] = []
+        self._lines: list[GeneratedLine] = []
         self._indent = 1
         self._blocks = 0
         self._count = 0
@@ -136,7 +136,7 @@ class ExpressionCompiler:
         result = self._record_leaf(tree, self.value(tree))
         self.add_line(f"return {result}" if first_bit is None else f"return {result}, b")
         if first_bit is not None:
-            self._lines.insert(0, Line(" b = 0"))
+            self._lines.insert(0, GeneratedLine(" b = 0"))
         return self.module_source()
 
     def treat_as_condition(self, tree: Any) -> None:
@@ -152,13 +152,13 @@ class ExpressionCompiler:
     def module_source(self) -> str:
         """The source of a module whose `run(s)` has the lines added so far."""
         if self._meter_uses:
-            self._lines.insert(0, Line(" m = Meter(budget)"))
+            self._lines.insert(0, GeneratedLine(" m = Meter(budget)"))
         self._add_function("def run(s):")
         return "\n".join(line.text for line in self.module_lines)
 
     def _add_function(self, head: str) -> None:
         start = [head, invariants.MEMO_LINE] if self._uses_memo else [head]
-        self.module_lines += [*map(Line, start), *self._lines]
+        self.module_lines += [*map(GeneratedLine, start), *self._lines]
 
     def metered_value(self, tree: Any) -> str:
         """Returns a name for the value of one of several expressions in a function. Each has its own step budget."""
@@ -167,14 +167,14 @@ class ExpressionCompiler:
         self._begin(tree)
         name = self.named(tree)
         if self._meter_uses > earlier_uses:
-            self._lines.insert(start, Line(f"{' ' * self._indent}m.left = budget"))
+            self._lines.insert(start, GeneratedLine(f"{' ' * self._indent}m.left = budget"))
         return name
 
     # -- lines
 
     def add_line(self, text: str, node: Any = None, base: str = "") -> None:
         """Adds a line. `node` is the part of the expression that may fail or guess there."""
-        self._lines.append(Line(" " * self._indent + text, node, base))
+        self._lines.append(GeneratedLine(" " * self._indent + text, node, base))
 
     def new_name(self, letter: str = "t") -> str:
         """Returns an unused name."""
@@ -228,12 +228,12 @@ class ExpressionCompiler:
             self.add_line(f"{error} = None")
 
     @contextmanager
-    def guarded(self) -> Iterator[list[Line]]:
+    def guarded(self) -> Iterator[list[GeneratedLine]]:
         """Wraps the lines in a `try` if any of them may fail. The yielded list is not empty then."""
         outer, self._lines = self._lines, []
         self._indent += 1
         self._blocks += 1
-        fails: list[Line] = []
+        fails: list[GeneratedLine] = []
         yield fails
         self._indent -= 1
         self._blocks -= 1
@@ -244,7 +244,7 @@ class ExpressionCompiler:
             self._lines += inner
             self.add_under("except NEVER_ABSORBED:", "raise")
         else:
-            self._lines += [Line(line.text[1:]) for line in inner]
+            self._lines += [GeneratedLine(line.text[1:]) for line in inner]
 
     @contextmanager
     def skipped_if_absent(self, handle: Callable[[str], None] | None = None) -> Iterator[None]:
@@ -458,7 +458,7 @@ class ExpressionCompiler:
             with self.indented(f"if {undecided}:"):
                 absorbed |= self._logic_part(part, result, error, neutral)
         if absorbed:
-            self._lines.insert(start, Line(f"{' ' * self._indent}{error} = None"))
+            self._lines.insert(start, GeneratedLine(f"{' ' * self._indent}{error} = None"))
             self.raise_stored(error, when=undecided)
         return result
 

@@ -10,7 +10,7 @@ from esb.expressions.syntax.syntax_tree import Call, Constant, ListLiteral
 from esb.expressions.values import DoubleLiteral
 
 
-class Compiler(repeated.Compiler, Protocol):
+class ComparisonCompiler(repeated.RepetitionCompiler, Protocol):
     """The methods of ExpressionCompiler that comparisons use."""
 
     def named(self, node: Any) -> str: ...
@@ -24,7 +24,7 @@ class Compiler(repeated.Compiler, Protocol):
     def meter(self) -> str: ...
 
 
-def compile_comparison(compiler: Compiler, node: Call) -> str:
+def compile_comparison(compiler: ComparisonCompiler, node: Call) -> str:
     """Returns the value of `==`, `!=`, `in`, `<`, `<=`, `>` or `>=`."""
     left, right = node.arguments
     if node.name == "in":
@@ -40,7 +40,7 @@ def compile_comparison(compiler: Compiler, node: Call) -> str:
     return compiler.assign(called if node.name == "==" else f"not {called}", node)
 
 
-def refuse_repeated(compiler: Compiler, operand: Any, name: str, others: str) -> None:
+def refuse_repeated(compiler: ComparisonCompiler, operand: Any, name: str, others: str) -> None:
     """Adds the check for an XML element that occurs several times. `others` are the values it is compared with."""
     if operand.type == "dyn" and not isinstance(operand, Constant):
         place = repeated.spelling(operand)

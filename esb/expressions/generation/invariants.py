@@ -40,7 +40,7 @@ _FOLDS: Final = frozenset(("reduce", "accumulate"))
 """Loops whose first argument does not see their variables."""
 
 
-class Compiler(macro_codegen.Compiler, Protocol):
+class InvariantCompiler(macro_codegen.MacroCompiler, Protocol):
     """The members of ExpressionCompiler that kept values use."""
 
     def memo(self) -> str: ...
@@ -169,7 +169,7 @@ def _is_loop(node: Any) -> bool:
     return isinstance(node, Macro) and bool(node.variables) and node.name not in _BINDINGS
 
 
-def compile_once(compiler: Compiler, node: Any, variables: frozenset[str], compute: Callable[[], str]) -> str:
+def compile_once(compiler: InvariantCompiler, node: Any, variables: frozenset[str], compute: Callable[[], str]) -> str:
     """Returns a name for the value that `compute` generates, which is taken from the memo if it is there."""
     names = [compiler.locals.get(name) or compiler.assign(f"value_in(s, {name!r})", None) for name in sorted(variables)]
     memo = compiler.memo()

@@ -15,7 +15,7 @@ from esb.expressions.syntax.syntax_tree import Macro, only_copies
 from esb.expressions.values import KeyedMap
 
 
-class Compiler(presence_codegen.Compiler, Protocol):
+class MacroCompiler(presence_codegen.PresenceCompiler, Protocol):
     """The methods of ExpressionCompiler that macros use."""
 
     def condition(self, node: Any) -> str: ...
@@ -25,12 +25,12 @@ class Compiler(presence_codegen.Compiler, Protocol):
     def bound(self, names: Mapping[str, str]) -> AbstractContextManager[None]: ...
 
 
-def compile_macro(compiler: Compiler, node: Macro) -> str:
+def compile_macro(compiler: MacroCompiler, node: Macro) -> str:
     """Returns the value of a macro."""
     return _COMPILERS.get(node.name, _collecting_loop)(compiler, node)
 
 
-def _bind(compiler: Compiler, node: Macro) -> str:
+def _bind(compiler: MacroCompiler, node: Macro) -> str:
     variable = compiler.new_name("v")
     compiler.add_line(f"{variable} = {compiler.value(node.operand)}")
     compiler.origins[variable] = repeated.origin(node.operand, repeated.known_origins(compiler))
@@ -38,7 +38,7 @@ def _bind(compiler: Compiler, node: Macro) -> str:
         return compiler.value(node.arguments[0])
 
 
-def _opt_map(compiler: Compiler, node: Macro) -> str:
+def _opt_map(compiler: MacroCompiler, node: Macro) -> str:
     result = compiler.new_name("r")
     variable = compiler.new_name("v")
     operand = compiler.assign(f"require_optional({compiler.value(node.operand)})", node.operand)
@@ -53,7 +53,7 @@ def _opt_map(compiler: Compiler, node: Macro) -> str:
     return result
 
 
-def _loop_head(compiler: Compiler, node: Macro) -> tuple[str, dict[str, str], str]:
+def _loop_head(compiler: MacroCompiler, node: Macro) -> tuple[str, dict[str, str], str]:
     """Returns the `for` line of the loop, the names of its variables, and the value that it walks."""
     if node.name in FOLDS:
         node = replace(node, variables=node.variables[1:], arguments=node.arguments[1:])
@@ -75,7 +75,7 @@ def _loop_head(compiler: Compiler, node: Macro) -> tuple[str, dict[str, str], st
 
 
 @contextmanager
-def _loop_body(compiler: Compiler, head: str, names: Mapping[str, str]) -> Iterator[None]:
+def _loop_body(compiler: MacroCompiler, head: str, names: Mapping[str, str]) -> Iterator[None]:
     """Puts the lines that are added meanwhile into the loop, where they see its variables."""
     compiler.loop_depth += 1
     with compiler.indented(head, block=True), compiler.bound(names):
@@ -83,7 +83,7 @@ def _loop_body(compiler: Compiler, head: str, names: Mapping[str, str]) -> Itera
     compiler.loop_depth -= 1
 
 
-def _searching_loop(compiler: Compiler, node: Macro) -> str:
+def _searching_loop(compiler: MacroCompiler, node: Macro) -> str:
     """`all` and `exists`: the loop stops at the item that decides. An error is raised only when no item decides."""
     result = compiler.new_name("r")
     error = compiler.new_name("x")
@@ -107,7 +107,7 @@ def _searching_loop(compiler: Compiler, node: Macro) -> str:
     return result
 
 
-def _folding_loop(compiler: Compiler, node: Macro) -> str:
+def _folding_loop(compiler: MacroCompiler, node: Macro) -> str:
     """`reduce` gives the last result, `accumulate` the result after each item."""
     so_far = compiler.new_name("v")
     results = compiler.new_name("r")
@@ -120,7 +120,7 @@ def _folding_loop(compiler: Compiler, node: Macro) -> str:
     return results if node.name == "accumulate" else so_far
 
 
-def _collecting_loop(compiler: Compiler, node: Macro) -> str:
+def _collecting_loop(compiler: MacroCompiler, node: Macro) -> str:
     """`map`, `filter`, `exists_one`, `transformList`, `transformMap`, `transformMapEntry`."""
     result = compiler.new_name("r")
     head, names, operand = _loop_head(compiler, node)
@@ -135,7 +135,7 @@ def _collecting_loop(compiler: Compiler, node: Macro) -> str:
     return f"({result} == 1)" if node.name == "exists_one" else result
 
 
-def _collect_item(compiler: Compiler, node: Macro, result: str, names: dict[str, str]) -> None:
+def _collect_item(compiler: MacroCompiler, node: Macro, result: str, names: dict[str, str]) -> None:
     first = next(iter(names.values()))
     match node.name:
         case "filter":
@@ -151,7 +151,7 @@ def _collect_item(compiler: Compiler, node: Macro, result: str, names: dict[str,
             compiler.add_line(f"{result}.append({compiler.value(node.arguments[-1])})")
 
 
-_COMPILERS: Final[Mapping[str, Callable[[Compiler, Macro], str]]] = {
+_COMPILERS: Final[Mapping[str, Callable[[MacroCompiler, Macro], str]]] = {
     "has": presence_codegen.compile_has,
     "default": presence_codegen.compile_default,
     "optional": presence_codegen.compile_optional,

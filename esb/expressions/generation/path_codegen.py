@@ -21,20 +21,20 @@ class Skip(Struct, frozen=True):
     handle: Callable[[str], None] | None
 
 
-class Compiler(presence_codegen.Compiler, Protocol):
+class PathCompiler(presence_codegen.PresenceCompiler, Protocol):
     """The members of ExpressionCompiler that this module uses."""
 
     @property
     def skip(self) -> Skip | None: ...
 
 
-def compile_step(compiler: Compiler, node: Select | Index) -> str:
+def compile_step(compiler: PathCompiler, node: Select | Index) -> str:
     """Returns a name for the value of a field or an item."""
     found = _select(compiler, node) if isinstance(node, Select) else _index(compiler, node)
     return presence_codegen.only_with_value(compiler, node, found) if node.type == "optional_type" else found
 
 
-def compile_owner(compiler: Compiler, node: Select) -> str:
+def compile_owner(compiler: PathCompiler, node: Select) -> str:
     """Returns a name or a literal for the value that has the field."""
     operand = compiler.atom(node.operand)
     if not is_position(node.field):
@@ -43,7 +43,7 @@ def compile_owner(compiler: Compiler, node: Select) -> str:
     return compiler.assign(f"{operand} if type({operand}) is dict else {general}", node.operand)
 
 
-def _select(compiler: Compiler, node: Select) -> str:
+def _select(compiler: PathCompiler, node: Select) -> str:
     if node.optional:
         owner = _optional_owner(node, compile_owner(compiler, node))
         found = compiler.assign(f"get_optional_field({owner}, {node.field!r})", node)
@@ -74,7 +74,7 @@ def field_chain(node: Any) -> list[Select]:
     return steps
 
 
-def _read_fields(compiler: Compiler, start: str, steps: list[Select]) -> str:
+def _read_fields(compiler: PathCompiler, start: str, steps: list[Select]) -> str:
     """Reads a chain of fields from the variable `start`."""
     if compiler.skip is not None:
         fields = tuple(step.field for step in steps)
@@ -97,7 +97,7 @@ def _optional_owner(node: Select | Index, owner: str) -> str:
     return f"NONE if has_no_value({owner}) else {owner}" if is_new(node) else owner
 
 
-def _index(compiler: Compiler, node: Index) -> str:
+def _index(compiler: PathCompiler, node: Index) -> str:
     if node.index.type in ("int", "uint") and repeated.can_repeat(compiler, node.operand):
         operand = repeated.listed(compiler, node.operand, kind="index")
         index = compiler.scalar(node.index)

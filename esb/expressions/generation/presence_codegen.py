@@ -18,7 +18,7 @@ from esb.message.xml.element_text import operand_text
 _SINGLE_TYPES = frozenset(("string", "int", "uint", "double", "decimal", "bool", "timestamp", "day"))
 
 
-class Compiler(value_codegen.Compiler, Protocol):
+class PresenceCompiler(value_codegen.ValueCompiler, Protocol):
     """The members of ExpressionCompiler that this module uses."""
 
     exact_optionals: set[int]
@@ -27,7 +27,7 @@ class Compiler(value_codegen.Compiler, Protocol):
     def owner(self, node: Select) -> str: ...
 
 
-def compile_has(compiler: Compiler, node: Macro) -> str:
+def compile_has(compiler: PresenceCompiler, node: Macro) -> str:
     """Returns the value of `has(owner.field)`."""
     select = node.operand
     field = repr(node.operand.field)
@@ -55,7 +55,7 @@ def _is_filled(value: str) -> str:
     return f"(n.strip() if isinstance(n := {value}, str) else type(n) in ALWAYS_FILLED or not has_no_value(n))"
 
 
-def _found_value(compiler: Compiler, node: Any) -> str:
+def _found_value(compiler: PresenceCompiler, node: Any) -> str:
     """The value of an operand that may be missing. An absent header is None here, elsewhere an empty text."""
     if _is_header(node):
         return compiler.assign(f"dict.get(s[{node.operand.name!r}], {node.field!r})", node)
@@ -69,7 +69,7 @@ def _is_header(node: Any) -> bool:
     return isinstance(node, Select) and isinstance(node.operand, Name) and node.type == "string" and not node.optional
 
 
-def _unless_missing(compiler: Compiler, node: Any, missing: str) -> str:
+def _unless_missing(compiler: PresenceCompiler, node: Any, missing: str) -> str:
     """Returns a name for the value of an operand, or for `missing`."""
     result = compiler.assign(missing, None)
     with compiler.guarded() as fails, compiler.skipped_if_absent():
@@ -83,7 +83,7 @@ def _is_null(value: Any) -> bool:
     return operand_text(value) is None
 
 
-def compile_default(compiler: Compiler, node: Macro) -> str:
+def compile_default(compiler: PresenceCompiler, node: Macro) -> str:
     """Returns the value of `default(x, other)`."""
     other = node.arguments[0]
     result = _unless_missing(compiler, node.operand, "None")
@@ -103,7 +103,7 @@ def compile_default(compiler: Compiler, node: Macro) -> str:
     return result
 
 
-def _add_untyped_fallback(compiler: Compiler, node: Macro, result: str, is_lacking: str) -> None:
+def _add_untyped_fallback(compiler: PresenceCompiler, node: Macro, result: str, is_lacking: str) -> None:
     """Only the value of such a fallback shows whether a text is wanted, which `<Phone type="work"/>` lacks. That
     element needs no fallback, so for it the fallback may be missing."""
     is_needed = compiler.new_name("r")
@@ -128,7 +128,7 @@ def _unless_same(lacks: Callable[[Any], bool], other: Any) -> Callable[[Any], bo
     return lambda value: _is_null(value) or (lacks(value) and operand_text(value) != same)
 
 
-def compile_optional(compiler: Compiler, node: Macro) -> str:
+def compile_optional(compiler: PresenceCompiler, node: Macro) -> str:
     """Returns the value of `optional(x)`."""
     result = _unless_missing(compiler, node.operand, "NONE")
     compiler.add_line(f"if type({result}) is not Optional: {result} = Optional(True, {result})")
@@ -137,7 +137,7 @@ def compile_optional(compiler: Compiler, node: Macro) -> str:
     return only_with_value(compiler, node, result)
 
 
-def only_with_value(compiler: Compiler, node: Any, optional: str) -> str:
+def only_with_value(compiler: PresenceCompiler, node: Any, optional: str) -> str:
     """Returns a name for an optional of the message. In format 2 it is none for a field without a value."""
     if node.rules is None or id(node) in compiler.exact_optionals:
         return optional
@@ -146,7 +146,7 @@ def only_with_value(compiler: Compiler, node: Any, optional: str) -> str:
     return compiler.assign(f"{optional} if {is_filled} else {compiler.constant(chosen)}({optional})", node)
 
 
-def spelt_key(compiler: Compiler, node: Index, operand: str, key: str) -> str:
+def spelt_key(compiler: PresenceCompiler, node: Index, operand: str, key: str) -> str:
     """Returns a name for a key from the message. In format 2 any spelling of it finds its entry or its item."""
     if node.index.rules is None or path_of(node.operand) == "header":
         return key
@@ -157,7 +157,7 @@ def spelt_key(compiler: Compiler, node: Index, operand: str, key: str) -> str:
     return compiler.assign(f"{key} if {is_exact} else {chosen}({compiler.scope}, {operand}, {key})", node, operand)
 
 
-def compile_presence(compiler: Compiler, node: Macro) -> str:
+def compile_presence(compiler: PresenceCompiler, node: Macro) -> str:
     """Returns the value of `presence(x)`."""
     compiler.exact_optionals.add(id(node.operand))
     if _is_header(node.operand):

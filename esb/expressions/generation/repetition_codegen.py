@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
-from esb.expressions.format_rules import Rule
+from esb.expressions.format_rules import ConfigFormatRule
 from esb.expressions.repetitions import ListUse, as_list
 from esb.expressions.selectors import ends_with_selector, is_selection
 from esb.expressions.syntax.syntax_tree import (
@@ -61,7 +61,7 @@ _TEXT_FUNCTIONS: Final = frozenset(
 )
 
 
-class Compiler(Protocol):
+class RepetitionCompiler(Protocol):
     """The members of ExpressionCompiler that this module uses."""
 
     locals: dict[str, str]
@@ -94,7 +94,7 @@ class Compiler(Protocol):
 # -- where a value comes from
 
 
-def known_origins(compiler: Compiler) -> dict[str, Names]:
+def known_origins(compiler: RepetitionCompiler) -> dict[str, Names]:
     """The paths of the variables that are bound here."""
     return {name: compiler.origins.get(local, ()) for name, local in compiler.locals.items()}
 
@@ -243,14 +243,14 @@ def body_fields(tree: Any) -> Iterator[str]:
 # -- lines
 
 
-def can_repeat(compiler: Compiler, node: Any) -> bool:
+def can_repeat(compiler: RepetitionCompiler, node: Any) -> bool:
     """Whether a value may be a field of a message that came once in place of a list."""
     names = origin(node, known_origins(compiler))
     is_field = names[-1] != ONE_ITEM if len(names) > 1 else bool(names) and names[0] not in _ROOTS - {"item"}
     return (is_field and node.type in ("dyn", "optional_type")) or is_selection(node)
 
 
-def listed(compiler: Compiler, node: Any, *, may_be_absent: bool = True, **use: Any) -> str:
+def listed(compiler: RepetitionCompiler, node: Any, *, may_be_absent: bool = True, **use: Any) -> str:
     """Returns a name for a value that is used as a list. `use` are the fields of `ListUse`."""
     if is_selection(node) and (use["kind"] in ("list", "loop", "in") or ends_with_selector(node)):
         return compiler.matches(node, may_be_absent=may_be_absent and use["kind"] != "index")
@@ -274,7 +274,7 @@ def listed(compiler: Compiler, node: Any, *, may_be_absent: bool = True, **use: 
     return name
 
 
-def listed_name(compiler: Compiler, node: Any, name: str, when: str = "True", **use: Any) -> str:
+def listed_name(compiler: RepetitionCompiler, node: Any, name: str, when: str = "True", **use: Any) -> str:
     """The same for a value that has a name already. `when` is a condition for reading it as a list."""
     if not can_repeat(compiler, node):
         return name
@@ -284,7 +284,7 @@ def listed_name(compiler: Compiler, node: Any, name: str, when: str = "True", **
     return result
 
 
-def _list_use(compiler: Compiler, node: Any, use: Mapping[str, Any]) -> str:
+def _list_use(compiler: RepetitionCompiler, node: Any, use: Mapping[str, Any]) -> str:
     return compiler.constant(list_use(node, known_origins(compiler), **use))
 
 
@@ -295,7 +295,7 @@ def list_use(node: Any, known: Mapping[str, Names], **use: Any) -> ListUse:
     )
     if node.rules is None:
         return made
-    on_empty, on_index = (Rule(node.rules.format, made.text) for _ in range(2))
+    on_empty, on_index = (ConfigFormatRule(node.rules.format, made.text) for _ in range(2))
     if not made.as_index or is_new(node):
         return replace(made, rule=on_empty)
     old = replace(made, as_index=False)
@@ -303,7 +303,7 @@ def list_use(node: Any, known: Mapping[str, Names], **use: Any) -> ListUse:
     return replace(old, rule=on_empty, in_format_1=watched)
 
 
-def refuse_several(compiler: Compiler, owner: Any, name: str, when: str = "True") -> None:
+def refuse_several(compiler: RepetitionCompiler, owner: Any, name: str, when: str = "True") -> None:
     """Adds the check that `body`, if it is the `owner`, is not a body of several messages without this `name`."""
     if isinstance(owner, Name) and origin(owner, known_origins(compiler)) == ("body",):
         known = compiler.constant(compiler.body_fields)

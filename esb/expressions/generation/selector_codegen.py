@@ -10,11 +10,11 @@ from esb.expressions.selectors import EVERY, ends_with_selector, is_plural, spli
 from esb.expressions.syntax.syntax_tree import Select
 
 
-class Compiler(invariants.Compiler, path_codegen.Compiler, Protocol):
+class SelectorCompiler(invariants.InvariantCompiler, path_codegen.PathCompiler, Protocol):
     """The members of ExpressionCompiler that this module uses."""
 
 
-def compile_path(compiler: Compiler, node: Any) -> str | None:
+def compile_path(compiler: SelectorCompiler, node: Any) -> str | None:
     """The value of a path with `[*]`, or of one that ends with a selector. None for any other path: the fields behind
     a single match are read as usual."""
     if is_plural(node):
@@ -27,14 +27,14 @@ def compile_path(compiler: Compiler, node: Any) -> str | None:
     return compiler.assign(f"only_match({matches}, {repeated.spelling(node)!r})", node)
 
 
-def compile_list(compiler: Compiler, node: Any, *, may_be_absent: bool) -> str:
+def compile_list(compiler: SelectorCompiler, node: Any, *, may_be_absent: bool) -> str:
     """All matches of a path without `[*]`, where a list is wanted."""
     is_required = not may_be_absent or compiler.missing_depth == compiler.loop_depth
     is_chosen = ends_with_selector(node) and node.index.choice is not None
     return _matches(compiler, node, [] if is_chosen else [compiler.constant(EVERY)], is_required=is_required)
 
 
-def _matches(compiler: Compiler, node: Any, more: list[str], *, is_required: bool = False) -> str:
+def _matches(compiler: SelectorCompiler, node: Any, more: list[str], *, is_required: bool = False) -> str:
     head, nodes = split_path(node)
     start = repeated.listed(compiler, head, kind="list")
     steps = [step for part in nodes if (step := _step(compiler, part))]
@@ -44,7 +44,7 @@ def _matches(compiler: Compiler, node: Any, more: list[str], *, is_required: boo
     return compiler.assign(f"require_match({found})" if is_required else found, node)
 
 
-def _step(compiler: Compiler, node: Any) -> str:
+def _step(compiler: SelectorCompiler, node: Any) -> str:
     if isinstance(node, Select):
         return repr(node.field)
     if not ends_with_selector(node):

@@ -1,5 +1,5 @@
 """Generates the operators over the values of a message. Each has a quick way for the values on which both formats
-agree, and else calls the function that its `Rule` has chosen."""
+agree, and else calls the function that its `ConfigFormatRule` has chosen."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from esb.expressions import operators
 from esb.expressions import value_arithmetic as arithmetic
 from esb.expressions import value_comparisons as comparisons
 from esb.expressions.checks.operator_types import is_cel_arithmetic, is_double_literal, is_text_cast, meaning_of_plus
-from esb.expressions.format_rules import Rule
+from esb.expressions.format_rules import ConfigFormatRule
 from esb.expressions.generation import comparison_codegen
 from esb.expressions.generation import repetition_codegen as repeated
 from esb.expressions.no_value import NoValue, has_no_text, require_compared
@@ -46,7 +46,7 @@ _OTHER_PLUS: Final[Mapping[str, arithmetic.Calculation]] = {
 }
 
 
-class Compiler(comparison_codegen.Compiler, Protocol):
+class ValueCompiler(comparison_codegen.ComparisonCompiler, Protocol):
     """The members of ExpressionCompiler that this module uses."""
 
     scope: str
@@ -58,9 +58,9 @@ class Compiler(comparison_codegen.Compiler, Protocol):
     missing_depth: int | None
 
 
-def rule_of(node: Any) -> Rule:
+def rule_of(node: Any) -> ConfigFormatRule:
     """The rule of a part that reads the message."""
-    return Rule(node.rules.format, node.rules.text[node.start : node.end][:200])
+    return ConfigFormatRule(node.rules.format, node.rules.text[node.start : node.end][:200])
 
 
 def deciding_tests(node: Any) -> frozenset[int]:
@@ -77,11 +77,11 @@ def deciding_tests(node: Any) -> frozenset[int]:
 
 
 def or_none(
-    compiler: Compiler,
+    compiler: ValueCompiler,
     node: Any,
     read: Callable[[], str],
     *,
-    notes: Rule | None = None,
+    notes: ConfigFormatRule | None = None,
     test: Any = None,
     is_asked: bool = False,
 ) -> str:
@@ -109,7 +109,7 @@ def or_none(
     return name
 
 
-def _required(compiler: Compiler, node: Any, value: str) -> str:
+def _required(compiler: ValueCompiler, node: Any, value: str) -> str:
     name = compiler.assign(value, None)
     with compiler.indented(f"if not ({name}.strip() if isinstance({name}, str) else type({name}) in ALWAYS_FILLED):"):
         compiler.add_line(f"{compiler.constant(require_compared)}({name}, {rule_of(node).place!r})", node)
@@ -125,7 +125,7 @@ def _has_optional(node: Any) -> bool:
     return node.type == "optional_type" or any(map(_has_optional, children(node)))
 
 
-def truth_operand(compiler: Compiler, node: Any) -> str:
+def truth_operand(compiler: ValueCompiler, node: Any) -> str:
     """Returns the value of a field that is used as a condition."""
     if id(node) in compiler.deciding and not compiler.is_strict:
         return compiler.value(node)
@@ -151,7 +151,7 @@ def _is_blank(node: Any) -> bool:
 class Operands:
     """Reads the operands of one test. `raises`: a field without a value is an error in the place of false."""
 
-    def __init__(self, compiler: Compiler, node: Call, *, holds_without_value: bool) -> None:
+    def __init__(self, compiler: ValueCompiler, node: Call, *, holds_without_value: bool) -> None:
         self._compiler = compiler
         self.rule = rule_of(node)
         is_deciding = id(node) in compiler.deciding
@@ -193,7 +193,7 @@ def _raising(test: Comparison) -> Comparison:
 # -- comparisons
 
 
-def compile_comparison(compiler: Compiler, node: Call) -> str:
+def compile_comparison(compiler: ValueCompiler, node: Call) -> str:
     """Returns the value of `==`, `!=`, `in`, `<`, `<=`, `>` or `>=`."""
     if node.name == "in":
         return _in(compiler, node)
@@ -204,7 +204,7 @@ def _cel_equal(_scope: Any, left: Any, right: Any, meter: Any) -> bool:
     return operators.equal(left, right, meter)
 
 
-def _equality(compiler: Compiler, node: Call) -> str:
+def _equality(compiler: ValueCompiler, node: Call) -> str:
     left, right = node.arguments
     is_equal = node.name == "=="
     holds = is_equal == any(map(_is_blank, node.arguments)) and not any(map(_is_size, node.arguments))
@@ -279,7 +279,7 @@ def _quick_equality(left: Any, one: str, right: Any, other: str, *, raises: bool
     return f"isinstance({one}, str) and ({one} == {other}{is_other})"
 
 
-def _order(compiler: Compiler, node: Call) -> str:
+def _order(compiler: ValueCompiler, node: Call) -> str:
     left, right = node.arguments
     operator = node.name
     operands = Operands(compiler, node, holds_without_value=_holds_for_no_size(node))
@@ -315,7 +315,7 @@ def _cel_in(_scope: Any, item: Any, container: Any, meter: Any) -> bool:
     return operators.is_in(item, container, meter)
 
 
-def _in(compiler: Compiler, node: Call) -> str:
+def _in(compiler: ValueCompiler, node: Call) -> str:
     item, container = node.arguments
     is_listed = isinstance(container, ListLiteral) and bool(container.items)
     operands = Operands(compiler, node, holds_without_value=is_listed and _is_blank(container))
@@ -333,7 +333,7 @@ def _in(compiler: Compiler, node: Call) -> str:
     return compiler.assign(f"{function}({compiler.scope}, {name}, {listed}, {compiler.meter()})", node)
 
 
-def _in_literals(compiler: Compiler, node: Call, name: str, values: list[Any], function: str) -> str:
+def _in_literals(compiler: ValueCompiler, node: Call, name: str, values: list[Any], function: str) -> str:
     """`item in [...]`: a set lookup for a text or a whole number that has only one spelling."""
     kinds = {type(value) for value in values}
     result = compiler.new_name("r")
@@ -361,7 +361,7 @@ def _is_other_text(name: str, texts: list[str]) -> str:
 # -- arithmetic
 
 
-def compile_calculation(compiler: Compiler, node: Call, left: str, right: str) -> str:
+def compile_calculation(compiler: ValueCompiler, node: Call, left: str, right: str) -> str:
     """Returns the call for `+`, `-`, `*`, `/` or `%` of these operands."""
     operator = node.name
     old = arithmetic.CEL_FUNCTIONS[node.name]
@@ -398,7 +398,7 @@ def _with_quick_ints(operator: str, left: str, right: str, general: str) -> str:
     return f"n if type({left}) is type({right}) is int and {fits} else {general}"
 
 
-def _beside_fraction(compiler: Compiler, name: str, other: Any) -> str:
+def _beside_fraction(compiler: ValueCompiler, name: str, other: Any) -> str:
     """A price of 100 is multiplied by 1.19 as 100.0 is."""
     if not (_is_fraction(other) and name.isidentifier()):
         return name

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.expressions.syntax.syntax_tree import ExpressionProblems, Finding
+from esb.expressions.syntax.syntax_tree import ExpressionFinding, ExpressionProblems
 from esb.expressions.values import INT_MAX, UINT_MAX, Uint
 from esb.message.trees.path_choice import PathChoice
 
@@ -67,7 +67,7 @@ def syntax_error(
     text: str, start: int, end: int, message: str, hint: str = "", code: str = "E220"
 ) -> ExpressionProblems:
     """Returns the error for one finding."""
-    return ExpressionProblems(text, (Finding(start, max(end - start, 1), code, message, hint),))
+    return ExpressionProblems(text, (ExpressionFinding(start, max(end - start, 1), code, message, hint),))
 
 
 def tokenize(text: str, start: int = 0, *, placeholder: bool = False) -> list[Token]:

@@ -15,7 +15,7 @@ MAX_DEPTH: Final = 120
 """Depth limit of a tree, so that no recursion over it runs out of stack."""
 
 
-class Finding(Struct, frozen=True):
+class ExpressionFinding(Struct, frozen=True):
     """An error in the text of an expression. `hint` says what would be right."""
 
     offset: int
@@ -26,10 +26,10 @@ class Finding(Struct, frozen=True):
     severity: str = "error"
 
 
-def finding_at(node: Any, code: str, message: str, hint: str = "") -> Finding:
+def finding_at(node: Any, code: str, message: str, hint: str = "") -> ExpressionFinding:
     """A finding about a part of an expression. Its code tells whether it is a warning."""
     severity = "warning" if code.startswith("W") else "error"
-    return Finding(node.start, max(node.end - node.start, 1), code, message, hint, severity)
+    return ExpressionFinding(node.start, max(node.end - node.start, 1), code, message, hint, severity)
 
 
 class ExpressionProblems(EsbError):
@@ -37,7 +37,7 @@ class ExpressionProblems(EsbError):
 
     code = "E220"
 
-    def __init__(self, text: str, findings: tuple[Finding, ...]) -> None:
+    def __init__(self, text: str, findings: tuple[ExpressionFinding, ...]) -> None:
         self.text = text
         self.findings = findings
         first = findings[0]

@@ -33,7 +33,7 @@ from esb.config.ways import targets_of
 from esb.config.writes import ONWARD_EDGES
 from esb.engine.store.outbox.accounting import HOUR_S
 from esb.features.alerts.figures import compared_hours
-from esb.features.alerts.records import HELD_QUEUES, Finding, FindingKey, Kind
+from esb.features.alerts.records import HELD_QUEUES, AlertFinding, FindingKey, Kind
 from esb.features.alerts.trends import Trends
 from esb.groups import group_pairs
 from esb.redaction import printable
@@ -85,7 +85,7 @@ class Symptom(Struct, frozen=True):
 Result = Symptom | Undecided
 
 
-def check_conditions(seen: Observation) -> tuple[list[Finding], set[FindingKey]]:
+def check_conditions(seen: Observation) -> tuple[list[AlertFinding], set[FindingKey]]:
     """The findings of the alerts, and the keys of the findings that can be neither confirmed nor cleared."""
     members = {name: target.members for name, target in seen.config.targets.items()}
     links = [
@@ -94,7 +94,7 @@ def check_conditions(seen: Observation) -> tuple[list[Finding], set[FindingKey]]
         for name in route.get("to", ())
         for target in (name, *members.get(name, ()))
     ]
-    findings: dict[FindingKey, Finding] = {}
+    findings: dict[FindingKey, AlertFinding] = {}
     undecided: set[FindingKey] = set()
     for alert in seen.config.alerts.values():
         senders = group_pairs(dict.fromkeys([*links, *_list_watched_targets(alert.spec, seen.config)]))
@@ -105,7 +105,7 @@ def check_conditions(seen: Observation) -> tuple[list[Finding], set[FindingKey]]
             elif key in findings:
                 findings[key] = replace(findings[key], causes=findings[key].causes | item.causes)
             else:
-                findings[key] = Finding(
+                findings[key] = AlertFinding(
                     alert=alert.name,
                     subject=printable(item.subject),
                     kind=item.kind,
@@ -133,7 +133,7 @@ def _list_watched_targets(spec: AlertSpec, config: Config) -> Iterator[tuple[str
         yield from ((target.name, route) for target in targets_of(config, graph.reached([route])))
 
 
-def _move_to_connection(findings: dict[FindingKey, Finding], key: FindingKey, outage: Incident) -> None:
+def _move_to_connection(findings: dict[FindingKey, AlertFinding], key: FindingKey, outage: Incident) -> None:
     """Joins the finding of a part with those of the other parts, so that people get one notification."""
     moved = replace(
         findings.pop(key),

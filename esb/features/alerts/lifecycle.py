@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from esb.config.model import Config
 from esb.features.alerts.notification import list_owners
-from esb.features.alerts.records import AlertIncident, Event, Finding, FindingKey, Notice, Notified
+from esb.features.alerts.records import AlertFinding, AlertIncident, Event, FindingKey, Notified, PendingNotification
 from esb.groups import group_by
 
 FIRST_RETRY_S = 5.0
@@ -21,8 +21,8 @@ GIVE_UP_S: Final = 7 * 86400.0
 
 
 def date_findings(
-    findings: Iterable[Finding], before: Mapping[FindingKey, Finding], now: float, *, is_partial: bool = False
-) -> list[Finding]:
+    findings: Iterable[AlertFinding], before: Mapping[FindingKey, AlertFinding], now: float, *, is_partial: bool = False
+) -> list[AlertFinding]:
     """The findings with the time since which each holds without a break. While a member is missing they keep their
     causes, which would otherwise seem new when it returns."""
     pairs = [(item, before.get(item.key) or replace(item, since=now)) for item in findings]
@@ -33,7 +33,7 @@ def date_findings(
 
 def update_incidents(
     incidents: Iterable[AlertIncident],
-    findings: Iterable[Finding],
+    findings: Iterable[AlertFinding],
     undecided: Collection[FindingKey],
     config: Config,
     now: float,
@@ -61,8 +61,12 @@ def update_incidents(
 
 
 def _current_findings(
-    before: Sequence[Finding], found: Sequence[Finding], undecided: Collection[FindingKey], config: Config, now: float
-) -> tuple[Finding, ...]:
+    before: Sequence[AlertFinding],
+    found: Sequence[AlertFinding],
+    undecided: Collection[FindingKey],
+    config: Config,
+    now: float,
+) -> tuple[AlertFinding, ...]:
     """Returns the findings that count for an incident now, the worst first.
 
     A finding counts when it has held for `for`, and until it has been over for `resolve_after`.
@@ -83,7 +87,9 @@ def _current_findings(
     return tuple(sorted(current, key=lambda item: (item.rank, item.alert)))
 
 
-def _with_findings(incident: AlertIncident, findings: tuple[Finding, ...], config: Config, now: float) -> AlertIncident:
+def _with_findings(
+    incident: AlertIncident, findings: tuple[AlertFinding, ...], config: Config, now: float
+) -> AlertIncident:
     """Returns the incident with these findings, and with the notifications that are due for them."""
     rank = findings[0].rank
     notified = {name: replace(item, rank=rank) for name, item in incident.notified.items()}
@@ -99,12 +105,14 @@ def _with_findings(incident: AlertIncident, findings: tuple[Finding, ...], confi
         if event is not None and channel not in waiting:  # a notification that waits gets the newest text
             waiting.add(channel)
             notified[channel] = Notified(now, rank)
-            unsent.append(Notice(channel, event, now))
+            unsent.append(PendingNotification(channel, event, now))
     worst = findings[0] if rank <= incident.worst.rank else incident.worst
     return replace(incident, findings=findings, worst=worst, notified=notified, unsent=tuple(unsent))
 
 
-def _list_recipients(findings: Sequence[Finding], config: Config, now: float) -> Iterator[tuple[str, Event, float]]:
+def _list_recipients(
+    findings: Sequence[AlertFinding], config: Config, now: float
+) -> Iterator[tuple[str, Event, float]]:
     """Each channel with the event of its first notification and the time between reminders."""
     for finding in findings:
         if finding.clear_since is not None:
@@ -120,7 +128,7 @@ def _list_recipients(findings: Sequence[Finding], config: Config, now: float) ->
                 yield name, event, spec.repeat
 
 
-def _list_causes(findings: Iterable[Finding], channel: str, config: Config) -> set[str]:
+def _list_causes(findings: Iterable[AlertFinding], channel: str, config: Config) -> set[str]:
     """The causes of the findings whose alerts have this channel."""
     own = (
         item for item in findings if item.alert in config.alerts and channel in config.alerts[item.alert].spec.channels
@@ -137,7 +145,7 @@ def _due_event(notified: Notified | None, first_event: Event, rank: int, repeat:
 
 
 def _resolve(incident: AlertIncident, now: float) -> AlertIncident:
-    notices = [Notice(channel, "resolved", now) for channel in incident.notified]
+    notices = [PendingNotification(channel, "resolved", now) for channel in incident.notified]
     return replace(incident, findings=(), resolved=now, unsent=(*incident.unsent, *notices))
 
 
@@ -152,7 +160,7 @@ def _without_hopeless_notices(incident: AlertIncident, config: Config, now: floa
     )
 
 
-def after_attempt(incident: AlertIncident, notice: Notice, error: str, now: float) -> AlertIncident:
+def after_attempt(incident: AlertIncident, notice: PendingNotification, error: str, now: float) -> AlertIncident:
     """The incident after one of its notifications was sent; `error` is "" when the channel has accepted it."""
     delay = min(FIRST_RETRY_S * 2 ** min(notice.attempts, 10), MAX_RETRY_S)
     again = replace(notice, attempts=notice.attempts + 1, due=now + delay, error=error)

@@ -19,7 +19,7 @@ from esb.admin.store.held_causes import MAX_CAUSES
 from esb.config.model import Config
 from esb.config.person_names import without_provider
 from esb.features.alerts.causes import HeldCause
-from esb.features.alerts.records import AlertIncident, Event, Finding, Notice, list_other_titles
+from esb.features.alerts.records import AlertFinding, AlertIncident, Event, PendingNotification, list_other_titles
 from esb.redaction import one_line
 
 MAX_ROUTES: Final = 10
@@ -82,7 +82,7 @@ class Notification(Struct, frozen=True, kw_only=True):
         return one_line(f"[{self.bus}] {self.event.upper()}: {self.title}", _MAX_SUMMARY_CHARS)
 
 
-def list_owners(findings: Sequence[Finding], config: Config) -> list[str]:
+def list_owners(findings: Sequence[AlertFinding], config: Config) -> list[str]:
     """The owners of the affected routes and of the target. For the whole bus: the default owner, or else all.
     The approvers of a draft come first."""
     owners = [config.routes[name].owner for item in findings for name in item.routes if name in config.routes]
@@ -104,7 +104,7 @@ def page_link(config: Config, path: str) -> str:
 
 
 def describe_incident(
-    incident: AlertIncident, notice: Notice, config: Config, causes: Sequence[HeldCause] = ()
+    incident: AlertIncident, notice: PendingNotification, config: Config, causes: Sequence[HeldCause] = ()
 ) -> Notification:
     """Builds the notification for an incident as it is now. It names those of the `causes` that belong to the incident,
     the newest first.
@@ -140,7 +140,7 @@ def describe_incident(
 def describe_test(channel: str, config: Config, now: float) -> Notification:
     """A notification that only proves the channel."""
     name = f"test-{now * 1000:.0f}"
-    owners = list_owners([Finding(alert="", subject="bus", kind="notice", title="", command="")], config)
+    owners = list_owners([AlertFinding(alert="", subject="bus", kind="notice", title="", command="")], config)
     return Notification(
         id=f"{name}.{channel}",
         event="test",

@@ -8,14 +8,14 @@ from aiohttp import web
 
 from esb.features.alerts.endpoints import AlertList
 from esb.features.page.page_part import Page, PagePart
-from esb.features.page.visit import Count, MenuEntry, Visit
+from esb.features.page.page_request import MenuCount, MenuEntry, PageRequest
 
 
-async def list_alerts(visit: Visit) -> web.Response:
-    return visit.render("alerts/list.html", found=await visit.get(AlertList, "/alerts", all="1"))
+async def list_alerts(page_request: PageRequest) -> web.Response:
+    return page_request.render("alerts/list.html", found=await page_request.get(AlertList, "/alerts", all="1"))
 
 
 PAGE_PART: Final = PagePart(
     pages=[Page("GET", "/ui/alerts", list_alerts, is_live=True)],
-    menu=[MenuEntry("Alerts", "/ui/alerts", "alert", count=Count("alerts", "failing"))],
+    menu=[MenuEntry("Alerts", "/ui/alerts", "alert", count=MenuCount("alerts", "failing"))],
 )

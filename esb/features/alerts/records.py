@@ -74,7 +74,7 @@ def delete_incidents(transaction: Transaction, ids: Iterable[str]) -> None:
     cursor_table.delete(transaction.db, _SOURCE, *ids)
 
 
-class Finding(Struct, frozen=True, kw_only=True):
+class AlertFinding(Struct, frozen=True, kw_only=True):
     """One condition of one alert that holds for a subject such as `target.erp`. Its texts are esb's own words, names
     and numbers: they leave the machine. `clear_since` is set while it no longer holds and waits for `resolve_after`.
     `causes` are the ids of the causes of its held items."""
@@ -105,7 +105,7 @@ class Finding(Struct, frozen=True, kw_only=True):
         return "failing" if self.kind in _FAILING else "attention"
 
 
-class Notice(Struct, frozen=True):
+class PendingNotification(Struct, frozen=True):
     """A notification that its channel has not accepted yet. `error` is from the last attempt."""
 
     channel: str
@@ -130,18 +130,18 @@ class AlertIncident(Struct, frozen=True, kw_only=True):
     id: str
     opened: float
     revised: float
-    worst: Finding
-    findings: tuple[Finding, ...] = ()
+    worst: AlertFinding
+    findings: tuple[AlertFinding, ...] = ()
     resolved: float | None = None
     notified: Mapping[str, Notified] = {}
-    unsent: tuple[Notice, ...] = ()
+    unsent: tuple[PendingNotification, ...] = ()
 
     @property
     def subject(self) -> str:
         return self.worst.subject
 
     @property
-    def leading(self) -> Finding:
+    def leading(self) -> AlertFinding:
         """The finding that names the incident now."""
         return self.findings[0] if self.findings else self.worst
 

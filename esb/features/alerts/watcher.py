@@ -29,10 +29,10 @@ from esb.features.alerts.conditions import Observation, check_conditions
 from esb.features.alerts.lifecycle import after_attempt, date_findings, update_incidents
 from esb.features.alerts.notification import describe_incident
 from esb.features.alerts.records import (
+    AlertFinding,
     AlertIncident,
-    Finding,
     FindingKey,
-    Notice,
+    PendingNotification,
     delete_incidents,
     list_forgotten,
     read_incidents,
@@ -88,7 +88,7 @@ class AlertWatcher:
         self._read = read
         self._names = bus.config.names
         self._trends = Trends()
-        self._findings: dict[FindingKey, Finding] = {}
+        self._findings: dict[FindingKey, AlertFinding] = {}
         self._incidents: dict[str, AlertIncident] = {}
         self._causes: Sequence[HeldCause] = ()  # no incident stores the names of files, so none needs an erasure
         self._failing_since: float | None = None
@@ -138,7 +138,7 @@ class AlertWatcher:
             self._incidents = {item.id: item for item in await read_incidents(self._bus.store.query)} | self._incidents
         title = "The alerts cannot be checked"
         found = [
-            Finding(alert=name, subject=_JOB, kind="problem", title=title, command="esb status", since=since)
+            AlertFinding(alert=name, subject=_JOB, kind="problem", title=title, command="esb status", since=since)
             for name in config.alerts
         ]
         undecided = {finding.key for item in self._incidents.values() for finding in item.findings}
@@ -223,7 +223,7 @@ class AlertWatcher:
                 if error:
                     return
 
-    async def _send(self, incident: AlertIncident, notice: Notice, config: Config) -> None:
+    async def _send(self, incident: AlertIncident, notice: PendingNotification, config: Config) -> None:
         notification = describe_incident(incident, notice, config, self._causes)
         channel = config.channels[notice.channel]
         if channel.reasons and notice.event != "resolved":
@@ -232,7 +232,7 @@ class AlertWatcher:
         await send_notification(notification, channel, self._bus.services.secrets, config.folder, self._bus.clock.now())
 
 
-def _check_with_stored_names(seen: Observation, names: Names) -> tuple[list[Finding], set[FindingKey]]:
+def _check_with_stored_names(seen: Observation, names: Names) -> tuple[list[AlertFinding], set[FindingKey]]:
     """Checks the conditions, and gives subjects and routes their stored names, so that an incident outlasts a
     rename.
     """

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from esb.config.policies.retry import Dead, Failure, History, Park, classify, decide
+from esb.config.policies.retry import Dead, DeliveryHistory, Failure, Park, classify, decide
 from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.delivery.hidden_values import with_deliveries
 from esb.engine.delivery.lane import FAULTS, Lane
@@ -34,7 +34,7 @@ from esb.engine.store.records import (
     Settlement,
     StoredDelivery,
 )
-from esb.features.ask_first.verdict import AnswerRules, Verdict
+from esb.features.ask_first.verdict import AnswerRules, ArrivalVerdict
 from esb.message.delivery_marks import REPEATABLE_KEY, planned_values
 from esb.message.masking import Mask
 from esb.plugin.targets import Receipt, Reply
@@ -87,19 +87,19 @@ class TargetQuestion:
                 steps.append(partial(self._begin_wait, row))
                 continue
             started = self._context.clock.now()
-            verdict = Verdict("later", "gives no answer now") if is_down else await self._ask_about(row, task)
+            verdict = ArrivalVerdict("later", "gives no answer now") if is_down else await self._ask_about(row, task)
             is_down = verdict.kind == "later"
             steps.append(partial(self._record, row, verdict, started))
         return partial(_run_all, steps)
 
-    async def _ask_about(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Verdict:
+    async def _ask_about(self, row: StoredDelivery, task: asyncio.Task[Any]) -> ArrivalVerdict:
         """Asks about one delivery. Returns the verdict, without secrets and hidden values in its text."""
         request = self._request(row)
         if request is None:
-            return Verdict("unknown", f"was not asked: {_NO_VALUE}")
+            return ArrivalVerdict("unknown", f"was not asked: {_NO_VALUE}")
         verdict = await self._send(request, task)
         if verdict.kind == "arrived" and (row.round or row.made == "replay"):
-            verdict = Verdict("unknown", "has found it, but cannot tell this replay from the first delivery")
+            verdict = ArrivalVerdict("unknown", "has found it, but cannot tell this replay from the first delivery")
         recorder = SentRecorder()
         recorder.prepare(request.exchange, self._context.mask.secret_values())
         text = (await self._mask_for(row)).text(recorder.without_secrets(verdict.text))
@@ -135,20 +135,20 @@ class TargetQuestion:
             return None
         return replace(request, content=body, size=len(body), media="application/json", head=0, body_file=None)
 
-    async def _send(self, request: StoredDelivery, task: asyncio.Task[Any]) -> Verdict:
+    async def _send(self, request: StoredDelivery, task: asyncio.Task[Any]) -> ArrivalVerdict:
         lane = self._lanes.get(self._asked)
         if lane is not None:
             await lane.connection.was_opened.wait()
         if lane is None or not lane.admit_for_group():
-            return Verdict("later", "is down, paused or off")
+            return ArrivalVerdict("later", "is down, paused or off")
         try:
             receipt = await lane.send_for_group(request, task)
         except NeedsAttention:
-            return Verdict("unknown", f"was not asked: {_NO_VALUE}")
+            return ArrivalVerdict("unknown", f"was not asked: {_NO_VALUE}")
         except asyncio.CancelledError:
             if task.cancelling():
                 raise
-            return Verdict("later", "was cancelled by its own library")
+            return ArrivalVerdict("later", "was cancelled by its own library")
         except FAULTS as error:
             return self._judge_failure(lane, request, classify(error))
         lane.flow.record_success()
@@ -157,10 +157,10 @@ class TargetQuestion:
             is_refusal = request.exchange is not None and (request.exchange.status or 0) >= 300
             return self._rules.judge(receipt.reply, is_refusal=is_refusal)
         if request.exchange is not None and request.exchange.status is not None:
-            return Verdict("later", "answered only in part")
-        return Verdict("unknown", "took the question, but gave no response")
+            return ArrivalVerdict("later", "answered only in part")
+        return ArrivalVerdict("unknown", "took the question, but gave no response")
 
-    def _judge_failure(self, lane: Lane, request: StoredDelivery, failure: Failure) -> Verdict:
+    def _judge_failure(self, lane: Lane, request: StoredDelivery, failure: Failure) -> ArrivalVerdict:
         """Turns a failed question into a verdict.
 
         An outage and a refused login count against the asked target, as for a delivery of its own.
@@ -172,21 +172,21 @@ class TargetQuestion:
             return self._rules.judge(answer, is_refusal=True)
         text = f"failed with {failure.code}: {failure.text}"
         if failure.kind in ("permanent", "fault"):
-            return Verdict("unknown", text)
+            return ArrivalVerdict("unknown", text)
         policy = lane.settings.policy
         lane.flow.record_failure(failure, policy)
         if failure.kind == "auth" and policy.auth.pause == "target":
             lane.flow.record_refused_login(
                 request.id, float(policy.auth.probe), f"{failure.code} at a question", is_shared=failure.is_about_login
             )
-        return Verdict("later", text)
+        return ArrivalVerdict("later", text)
 
     def _begin_wait(self, row: StoredDelivery) -> None:
         text = f"it may have arrived, so {self._asked} is asked after {self._wait}"
         entry = self._entry(row, QUESTION_WAIT_CODE, text, self._context.clock.now())
         self._put_back(row, WAITS_TO_ASK, self._wait, entry)
 
-    def _record(self, row: StoredDelivery, verdict: Verdict, started: float) -> None:
+    def _record(self, row: StoredDelivery, verdict: ArrivalVerdict, started: float) -> None:
         """Gives the delivery the outcome that follows from the verdict."""
         outcomes = self._lane.outcomes
         now = self._context.clock.now()
@@ -202,7 +202,9 @@ class TargetQuestion:
         elif verdict.kind == "not arrived":
             text = f"it has not arrived: {finding}"
             entry = self._entry(row, NOT_ARRIVED, text, started)
-            decision = decide(policy, Failure("transient", NOT_ARRIVED, text), History(row.id, row.attempts, age), now)
+            decision = decide(
+                policy, Failure("transient", NOT_ARRIVED, text), DeliveryHistory(row.id, row.attempts, age), now
+            )
             if row.attempts and isinstance(decision, Dead):
                 outcomes.failures.end(row, decision, entry)
             else:

@@ -19,7 +19,7 @@ from esb.plugin.targets import Reply
 _BEGIN_OF_XML: Final = re.compile(rb"(?:\xef\xbb\xbf)?\s*<")
 
 
-class Verdict(Struct, frozen=True):
+class ArrivalVerdict(Struct, frozen=True):
     """The finding whether a delivery has arrived. The kind "later" means that the question has got no answer. `text`
     has the reason, and `reply` replaces the lost response.
     """
@@ -41,7 +41,7 @@ class AnswerRules:
         self._read = answer_reader(services.codec)
         self._json = services.codec("json", {})
 
-    def judge(self, answer: Reply, *, is_refusal: bool = False) -> Verdict:
+    def judge(self, answer: Reply, *, is_refusal: bool = False) -> ArrivalVerdict:
         """Decides from an answer whether the delivery has arrived.
 
         A refusal, such as 404, counts only for a condition that reads `status`: the page of an error lacks the same
@@ -56,14 +56,14 @@ class AnswerRules:
                     meaning = "a condition of ask_first is true for a refusal, but applies only to 2xx"
                     note_guess(meaning, "let it read status", program.text, is_information=True)
             reasons = ", and ".join(f"`{name}` {fault}" for name, fault in faults.items())
-            return Verdict("unknown", f"{answered}: {reasons}")
+            return ArrivalVerdict("unknown", f"{answered}: {reasons}")
         if not any(faults.values()):
-            return Verdict("unknown", f"{answered}: both `arrived` and `not_arrived` are true")
+            return ArrivalVerdict("unknown", f"{answered}: both `arrived` and `not_arrived` are true")
         if not faults["arrived"]:
             return self._arrived(variables, answered)
         if answer.further:
-            return Verdict("unknown", f"{answered}, and it may be on a further page ({answer.further})")
-        return Verdict("not arrived", answered)
+            return ArrivalVerdict("unknown", f"{answered}, and it may be on a further page ({answer.further})")
+        return ArrivalVerdict("not arrived", answered)
 
     def _variables(self, answer: Reply) -> Mapping[str, Any]:
         """Returns the variables `status` and `reply` for the conditions. `reply` is a tree, or else a text. An empty
@@ -77,13 +77,15 @@ class AnswerRules:
             tree = answer.body.decode("utf-8", "replace").strip()
         return {"status": answer.status, "reply": tree}
 
-    def _arrived(self, variables: Mapping[str, Any], answered: str) -> Verdict:
+    def _arrived(self, variables: Mapping[str, Any], answered: str) -> ArrivalVerdict:
         if self._response is None:
-            return Verdict("arrived", answered)
+            return ArrivalVerdict("arrived", answered)
         try:
-            return Verdict("arrived", answered, Reply(body=self._json.encode(self._response.evaluate(variables))))
+            return ArrivalVerdict(
+                "arrived", answered, Reply(body=self._json.encode(self._response.evaluate(variables)))
+            )
         except EsbError as error:
-            return Verdict("arrived", f"{answered}, but `response` cannot be computed: {error}")
+            return ArrivalVerdict("arrived", f"{answered}, but `response` cannot be computed: {error}")
 
 
 def _fault(condition: Program, variables: Mapping[str, Any], is_refusal: bool) -> str:

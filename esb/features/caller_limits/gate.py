@@ -23,7 +23,7 @@ from esb.engine.ingress.source_runner import SourceState
 from esb.errors import Busy, Closing, Conflict, EsbError, Invalid, MessageError, OverLimit, Problem, Refusal
 from esb.features.caller_limits.counts import CallerCounts, CountCall
 from esb.features.caller_limits.limits import CallerLimits, allowance_of, caller_key
-from esb.features.caller_limits.slots import CallerSlots, Grant
+from esb.features.caller_limits.slots import CallerSlots, SlotGrant
 from esb.plugin.sources import Accepted, Incoming, Version
 
 MAX_WAIT_S: Final = 2.0
@@ -133,7 +133,7 @@ class Gate:
         finally:
             self._report(message, accepted, grant)
 
-    async def _answer_repeat(self, limits: CallerLimits, caller: str, grant: Grant, message: Incoming) -> Accepted:
+    async def _answer_repeat(self, limits: CallerLimits, caller: str, grant: SlotGrant, message: Incoming) -> Accepted:
         """The first response to a message that was accepted before the quota was used up: its sender may have lost that
         response. Raises OverLimit for any other message, and Conflict for a known key with another body."""
         has_token = self._spec.limit is None or grant.tokens >= 1
@@ -152,13 +152,13 @@ class Gate:
     def _ended(self) -> Problem:
         return Problem("M632", f"this version ended on {self._spec.sunset}")
 
-    async def _release_quota(self, caller: str, grant: Grant | None) -> Grant | None:
+    async def _release_quota(self, caller: str, grant: SlotGrant | None) -> SlotGrant | None:
         if self._limits is None or grant is None or not grant.count or self._spec.quota is None:
             return grant
         await self._limits.give_back(caller, grant, 0, 1)
         return replace(grant, quota=grant.quota + 1)
 
-    def _report(self, message: Incoming, accepted: Accepted | None, grant: Grant | None) -> None:
+    def _report(self, message: Incoming, accepted: Accepted | None, grant: SlotGrant | None) -> None:
         """Counts the call, and gives its source the headers for the sender."""
         version = None if accepted is None else accepted.version
         self._count_call(message.caller, "" if version is None else version.name, accepted is not None)
@@ -171,12 +171,12 @@ class Gate:
         if self._spec.successor:
             message.on_headers({"Link": f'<{self._spec.successor}>; rel="successor-version"'})
 
-    def _refuse(self, limits: CallerLimits, caller: str, grant: Grant) -> OverLimit:
+    def _refuse(self, limits: CallerLimits, caller: str, grant: SlotGrant) -> OverLimit:
         error = limits.refusal(caller, grant)
         self._context.counters.refused(self._route, error.code)
         return error
 
-    async def _wait(self, limits: CallerLimits, caller: str, count: int, until: float) -> Grant:
+    async def _wait(self, limits: CallerLimits, caller: str, count: int, until: float) -> SlotGrant:
         """Waits until some of `count` messages may pass, but not beyond `until`. Raises Closing, and Busy."""
         clock = self._context.clock
         while not (grant := await limits.take(caller, count)).count:
@@ -249,7 +249,12 @@ class Gate:
         return await self.many(messages)
 
     async def _settle(
-        self, limits: CallerLimits, caller: str, grant: Grant, messages: Sequence[Incoming], pending: Awaitable[Results]
+        self,
+        limits: CallerLimits,
+        caller: str,
+        grant: SlotGrant,
+        messages: Sequence[Incoming],
+        pending: Awaitable[Results],
     ) -> Results:
         """Gives back what was taken for messages that are not stored now. A source that offers its whole page again
         would otherwise spend each grant on the same duplicates."""

@@ -15,7 +15,7 @@ from typing import Final
 from esb.clock import Clock, SystemClock
 from esb.config.specs.components import SourceSpec
 from esb.errors import Busy, OverLimit
-from esb.features.caller_limits.slots import Allowance, CallerSlots, Grant
+from esb.features.caller_limits.slots import Allowance, CallerSlots, SlotGrant
 from esb.plugin.sources import Incoming
 
 log = logging.getLogger("esb.sources")
@@ -85,7 +85,7 @@ class CallerLimits:
             self._day_ends = (midnight + timedelta(days=1)).timestamp()
         return self._day
 
-    async def take(self, caller: str, count: int) -> Grant:
+    async def take(self, caller: str, count: int) -> SlotGrant:
         """Lets up to `count` messages pass. Raises Busy when another worker does not release the file."""
         for attempt in range(LOCK_TRIES):
             now = self._now()
@@ -99,7 +99,7 @@ class CallerLimits:
             return grant
         raise Busy("the limits cannot be checked now: another worker holds them")
 
-    async def give_back(self, caller: str, grant: Grant, tokens: int, quota: int) -> None:
+    async def give_back(self, caller: str, grant: SlotGrant, tokens: int, quota: int) -> None:
         """Returns a part of a grant. It stays taken when another worker does not release the file."""
         for _ in range(LOCK_TRIES):
             now = self._now()
@@ -110,7 +110,7 @@ class CallerLimits:
                 await asyncio.sleep(LOCK_DELAY_S)
         return None
 
-    def refusal(self, caller: str, grant: Grant) -> OverLimit:
+    def refusal(self, caller: str, grant: SlotGrant) -> OverLimit:
         """Returns the error for a message that is over the limit or the quota, with the time to wait. It is logged once
         a minute.
         """
@@ -122,7 +122,7 @@ class CallerLimits:
         self._log(error.code, f"{caller} must wait: {error}")
         return error
 
-    def _seconds_to_token(self, grant: Grant) -> float:
+    def _seconds_to_token(self, grant: SlotGrant) -> float:
         return max(0.0, 1.0 - grant.tokens) / self._allowance.rate if self._allowance.rate else 0.0
 
     def _log(self, code: str, text: str) -> None:
@@ -130,7 +130,7 @@ class CallerLimits:
             self._logged_at[code] = self._now()
             log.warning("%s: %s %s", self._name, code, text, extra={"component": self._name})
 
-    def headers(self, grant: Grant) -> dict[str, str]:
+    def headers(self, grant: SlotGrant) -> dict[str, str]:
         """Returns the HTTP headers `RateLimit` and `RateLimit-Policy`, which tell a caller what it has left."""
         allowance = self._allowance
         state = ""

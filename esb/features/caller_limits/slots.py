@@ -39,7 +39,7 @@ class Allowance(Struct, frozen=True):
     quota: int
 
 
-class Grant(Struct, frozen=True, gc=False):
+class SlotGrant(Struct, frozen=True, gc=False):
     """The result of asking to pass messages: `count` of them may pass, and `tokens` and `quota` are left then.
     `is_shared` is set if the caller has no slot of its own.
     """
@@ -84,7 +84,7 @@ class CallerSlots:
         finally:
             fcntl.flock(self._file, fcntl.LOCK_UN)
 
-    def take(self, caller: str, count: int, now: float, day: int) -> Grant:
+    def take(self, caller: str, count: int, now: float, day: int) -> SlotGrant:
         """Takes up to `count` tokens, and as much of the quota. Raises BlockingIOError while another worker does."""
         key = self._hash(caller)
         allowance = self._allowance
@@ -103,7 +103,7 @@ class CallerSlots:
         finally:
             if self._has_workers:
                 fcntl.flock(self._file, fcntl.LOCK_UN)
-        return Grant(count, tokens, max(0, allowance.quota - used), day, at == _SHARED_AT)
+        return SlotGrant(count, tokens, max(0, allowance.quota - used), day, at == _SHARED_AT)
 
     def give_back(self, caller: str, tokens: int, quota: int, now: float, day: int) -> None:
         """Returns tokens, and messages of the quota of `day`. Raises BlockingIOError as `take` does."""

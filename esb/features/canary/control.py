@@ -30,11 +30,11 @@ from esb.config.tools.diff import compare_files
 from esb.config.tools.hot_reload_rules import find_restart_problems, same_source, same_target
 from esb.dry_run.replan import Replanner
 from esb.engine.bus import Bus
-from esb.engine.peers import Disconnected, Notice, Peers
+from esb.engine.peers import Disconnected, GroupNotice, Peers
 from esb.engine.reload import ChangeSteps, PreparedChange
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
-from esb.engine.store.config_changes import Plan, read_history, save_definition
+from esb.engine.store.config_changes import PlannedChange, read_history, save_definition
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.engine_queries import definition
@@ -112,16 +112,16 @@ class CanarySync(Struct, frozen=True, eq=False):
         ):
             await self.trial.add_evidence(word.node, word.seen)
 
-    def _is_about_trial(self, notice: Notice) -> bool:
+    def _is_about_trial(self, notice: GroupNotice) -> bool:
         return notice.on and notice.name == self.trial.config.hash and self.trial.state == "tried"
 
-    def _on_undone(self, notice: Notice) -> None:
+    def _on_undone(self, notice: GroupNotice) -> None:
         """Ends the trial here, because another member has ended it."""
         if self._is_about_trial(notice):
             act = OperatorAction(what="canary undo", actor=notice.by, why=notice.reason)
             self.tasks.start(self.trial.undo_here(act), name="end of a canary trial")
 
-    def _on_promoted(self, notice: Notice) -> None:
+    def _on_promoted(self, notice: GroupNotice) -> None:
         """Marks the trial for promotion, because another member runs the tried configuration now. Promotions from
         before this trial do not count.
         """
@@ -129,7 +129,7 @@ class CanarySync(Struct, frozen=True, eq=False):
             self.trial.promoted_by = OperatorAction(what="promote", actor=notice.by, why=notice.reason)
 
 
-async def _share(membership: Peers, plan: Plan, seen: Evidence) -> None:
+async def _share(membership: Peers, plan: PlannedChange, seen: Evidence) -> None:
     message = EvidenceMessage(VERSION, membership.local_id, plan.before, plan.after, seen)
     try:
         await membership.broadcast(EVIDENCE, _pack(message))
@@ -266,18 +266,18 @@ class CanaryTrials(Trials):
         self._bus = bus
         self._slot = bus.parts[CanarySlot]
 
-    def requested_plan(self) -> Plan | None:
+    def requested_plan(self) -> PlannedChange | None:
         return None if self._slot.trial is None else self._slot.trial.requested_plan
 
     def config_hashes(self) -> Collection[str]:
         return () if self._slot.trial is None else (self._slot.trial.config.hash,)
 
-    async def on_signed(self, plan: Plan) -> None:
+    async def on_signed(self, plan: PlannedChange) -> None:
         trial = self._slot.trial
         if trial is not None and trial.requested_plan == plan:
             trial.is_signed = await is_signed(self._bus, plan, self._bus.config.bus.approve)
 
-    async def on_rolled_back(self, config: Config, plan: Plan, act: OperatorAction) -> None:
+    async def on_rolled_back(self, config: Config, plan: PlannedChange, act: OperatorAction) -> None:
         """Deletes the trial of the configuration that was left. It does not start again by itself."""
 
         def write(transaction: Transaction) -> None:

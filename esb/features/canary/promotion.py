@@ -9,7 +9,7 @@ from esb.admin.changes.applying import apply_config
 from esb.admin.changes.approvals import NotApproved, check_approved
 from esb.admin.changes.kept_access import list_access_changes
 from esb.engine.bus import Bus
-from esb.engine.store.config_changes import Plan
+from esb.engine.store.config_changes import PlannedChange
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.features.canary.slot import CanarySlot
@@ -58,7 +58,7 @@ async def _require_same_access(bus: Bus, trial: CanaryTrial) -> None:
         )
 
 
-async def promote(bus: Bus, act: OperatorAction, *, dry: bool = False) -> Plan:
+async def promote(bus: Bus, act: OperatorAction, *, dry: bool = False) -> PlannedChange:
     """Runs the tried configuration as it was tried, whatever its file says now. Raises NoCanary when no message was
     compared yet, NotApproved when signatures are missing, and ConfigError when access would change."""
     trial = running_trial(bus)
@@ -80,7 +80,7 @@ async def promote(bus: Bus, act: OperatorAction, *, dry: bool = False) -> Plan:
     return plan
 
 
-async def promote_proven(bus: Bus, *, dry: bool = False) -> Plan:
+async def promote_proven(bus: Bus, *, dry: bool = False) -> PlannedChange:
     """Promotes the canary when another member has done so, or when the configuration lets the bus decide and the trial
     was long enough with enough messages. Raises NoCanary otherwise."""
     trial = running_trial(bus)

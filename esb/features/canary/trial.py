@@ -23,7 +23,7 @@ from esb.dry_run.successors import is_successor, read_successors
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.purpose import planning_with
 from esb.engine.routing.step_runner import PLUGIN_ERRORS, PlanEnded
-from esb.engine.store.config_changes import Plan
+from esb.engine.store.config_changes import PlannedChange
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.staged.open_messages import message_with_answers, messages_with_answers
@@ -141,12 +141,12 @@ class CanaryTrial:
         return self._configs.tried.config
 
     @property
-    def plan(self) -> Plan:
+    def plan(self) -> PlannedChange:
         """The change that a promotion makes."""
         return actual_plan(self._configs.running.config, self.config)
 
     @property
-    def requested_plan(self) -> Plan:
+    def requested_plan(self) -> PlannedChange:
         """The same change as operators sign it."""
         return requested_plan(self._configs.running.config, self.config)
 

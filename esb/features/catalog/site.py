@@ -98,7 +98,7 @@ def _connect(left: int, top: int, right: int, bottom: int) -> str:
     return f"M{left} {start}C{middle} {start} {middle} {end} {right - 8} {end}h7m-5 -4l5 4l-5 4"
 
 
-class Field(Struct, frozen=True):
+class CatalogField(Struct, frozen=True):
     """One field, with its path from the body."""
 
     path: str
@@ -108,13 +108,13 @@ class Field(Struct, frozen=True):
     about: str
 
 
-def list_fields(schema: Any, schemas: Mapping[str, Any]) -> list[Field]:
+def list_fields(schema: Any, schemas: Mapping[str, Any]) -> list[CatalogField]:
     """The first fields of a schema. `schemas` are its referenced schemas, by name."""
     shape = json_shape({**schema, "components": {"schemas": schemas}})
     return list(islice(_fields_below(shape, "", frozenset()), MAX_FIELDS))
 
 
-def _fields_below(shape: Shape, path: str, above: frozenset[object]) -> Iterator[Field]:
+def _fields_below(shape: Shape, path: str, above: frozenset[object]) -> Iterator[CatalogField]:
     """Yields the fields of a shape and all fields below them, with their paths.
 
     A type within itself is listed once.
@@ -126,7 +126,7 @@ def _fields_below(shape: Shape, path: str, above: frozenset[object]) -> Iterator
         place = f"{path}{'[]' * shape.is_list}.{name}".removeprefix(".")
         limits = {**({"enum": list(inner.codes)} if inner.codes else {}), **inner.limits}
         rules = "; ".join(f"{key} {_join(limits[key], ', ')}" for key in _LIMITS if key in limits)
-        yield Field(place, _join(limits.get("type", ""), " or "), field.least > 0, rules, field.description)
+        yield CatalogField(place, _join(limits.get("type", ""), " or "), field.least > 0, rules, field.description)
         yield from _fields_below(inner, place, above | {shape.fields})
 
 

@@ -19,7 +19,7 @@ from esb.errors import with_hint
 from esb.features.cluster.status import find_membership, find_node, list_homes
 
 if TYPE_CHECKING:
-    from esb.features.cluster.nodes.member_list import Member
+    from esb.features.cluster.nodes.member_list import GroupMember
     from esb.features.cluster.nodes.membership import Membership
 
 _BROKER_AWAY = "unknown: the broker is not available"
@@ -67,7 +67,7 @@ async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:
     return {"nodes": nodes, "next": "esb status"}
 
 
-def _peer_row(peers: "Membership", item: "Member") -> NodeJson:
+def _peer_row(peers: "Membership", item: "GroupMember") -> NodeJson:
     state = peers.state_of(item)
     return {
         "id": item.id,
@@ -118,7 +118,7 @@ def _continuing_sources(control: ControlBus) -> dict[str, bool]:
     }
 
 
-async def _read_loss(control: ControlBus, member: "Member") -> LossJson:
+async def _read_loss(control: ControlBus, member: "GroupMember") -> LossJson:
     from esb.features.cluster.losses import describe_loss
     from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
 
@@ -130,7 +130,7 @@ async def _read_loss(control: ControlBus, member: "Member") -> LossJson:
     return describe_loss(member.id, member.name, mark, control.names)
 
 
-def _find_absent(peers: "Membership", request: ForgetNodeRequest) -> "Member":
+def _find_absent(peers: "Membership", request: ForgetNodeRequest) -> "GroupMember":
     """The node that a request may remove. Raises NodeStateUnknown when its state is unknown, unless the request has
     `unheard`."""
     name = request["name"]

@@ -10,7 +10,7 @@ import msgspec
 from esb.admin.serializers import LossJson, format_time
 from esb.errors import counted
 from esb.features.cluster.store.losses import read_saved_losses
-from esb.features.cluster.store.marks import Count, Mark
+from esb.features.cluster.store.marks import ItemCount, StoreVersion
 from esb.message.part_names import NO_NAMES, Names
 
 _WORDS: Final = {
@@ -25,7 +25,7 @@ _WORDS: Final = {
 }
 
 
-def describe_loss(node: str, name: str, mark: Mark | None, names: Names = NO_NAMES) -> LossJson:
+def describe_loss(node: str, name: str, mark: StoreVersion | None, names: Names = NO_NAMES) -> LossJson:
     """Describes what a node's store held at its last mark, and is lost with the node."""
     if mark is None or mark.counts is None:
         return {"id": node, "node": name, "at": None, "counts": [], "journal_records": None, "summary": "not known"}
@@ -41,12 +41,12 @@ def describe_loss(node: str, name: str, mark: Mark | None, names: Names = NO_NAM
     }
 
 
-def _with_written_name(item: Count, names: Names) -> Count:
+def _with_written_name(item: ItemCount, names: Names) -> ItemCount:
     is_of_target = item.kind in ("waiting", "parked", "dead")
-    return Count(item.kind, names.shown("target" if is_of_target else "route", item.name), item.count)
+    return ItemCount(item.kind, names.shown("target" if is_of_target else "route", item.name), item.count)
 
 
-def _describe_count(item: Count) -> str:
+def _describe_count(item: ItemCount) -> str:
     return f"{counted(item.count, *_WORDS.get(item.kind, (item.kind, item.kind)))} {item.name}"
 
 

@@ -89,7 +89,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
     ]
 
 
-def _lost_deposits(loss: deposits.Loss, node: str, names: Names) -> ProblemJson:
+def _lost_deposits(loss: deposits.LostMessages, node: str, names: Names) -> ProblemJson:
     route = names.shown("route", loss.route)
     period = f"from {format_time(loss.first_at)} to {format_time(loss.last_at)}"
     messages = f"{counted(loss.count, 'message')} of route {route}, which node {node} accepted {period}"

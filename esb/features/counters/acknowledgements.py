@@ -11,7 +11,7 @@ from esb.admin.serializers import ProblemJson, WithNext, format_time
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.counters import awaited
-from esb.features.counters.awaited import Entry
+from esb.features.counters.awaited import AwaitedDocument
 from esb.redaction import printable
 
 MAX_PROBLEMS: Final = 20
@@ -103,7 +103,7 @@ async def acknowledgement_problems(control: ControlBus) -> list[ProblemJson]:
     return problems
 
 
-def _problem(item: Entry) -> ProblemJson:
+def _problem(item: AwaitedDocument) -> ProblemJson:
     first, *others = item.messages.split()
     messages = f"message {first}" + (f" and {len(others)} more" if others else "")
     what = "is refused" if item.state == "refused" else "is not acknowledged in time"

@@ -54,7 +54,7 @@ class Sending(Struct, frozen=True, kw_only=True):
     parts: Sequence[Awaited]
 
 
-class Entry(Struct, frozen=True):
+class AwaitedDocument(Struct, frozen=True):
     """A document that is not acknowledged yet, or is refused. `messages` are uids, separated by blanks."""
 
     id: str
@@ -128,18 +128,18 @@ def record(transaction: Transaction, answer: Acknowledgement) -> bool:
     return False
 
 
-def read_open(db: sqlite3.Connection, now: float, limit: int) -> list[Entry]:
+def read_open(db: sqlite3.Connection, now: float, limit: int) -> list[AwaitedDocument]:
     """The open entries: the refused ones, then the others by their deadline."""
     query = f"SELECT {_COLUMNS} FROM awaited WHERE {_IS_OPEN} ORDER BY state, due LIMIT :limit"
-    return [Entry(*row) for row in db.execute(query, {"now": now, "limit": limit})]
+    return [AwaitedDocument(*row) for row in db.execute(query, {"now": now, "limit": limit})]
 
 
-def read_problems(db: sqlite3.Connection, now: float, limit: int) -> tuple[list[Entry], int]:
+def read_problems(db: sqlite3.Connection, now: float, limit: int) -> tuple[list[AwaitedDocument], int]:
     """The newest entries that are refused or overdue, and the number of all."""
     given = {"now": now, "limit": limit}
     rows = db.execute(f"SELECT {_COLUMNS} FROM ({_PROBLEMS}) ORDER BY n DESC LIMIT :limit", given).fetchall()
     total = len(rows) if len(rows) < limit else db.execute(f"SELECT count(*) FROM ({_PROBLEMS})", given).fetchone()[0]
-    return [Entry(*row) for row in rows], total
+    return [AwaitedDocument(*row) for row in rows], total
 
 
 def close(transaction: Transaction, ids: Sequence[str], target: str | None = None) -> list[str]:

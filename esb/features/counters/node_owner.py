@@ -37,7 +37,7 @@ CLAIM_DELAY_S: Final = 1.5
 REPLY_TIMEOUT_S: Final = 5.0
 
 
-class Call(Struct, frozen=True):
+class OwnerCall(Struct, frozen=True):
     """A request to the node `owner`."""
 
     id: str
@@ -45,7 +45,7 @@ class Call(Struct, frozen=True):
     request: CounterRequest
 
 
-class Result(Struct, frozen=True):
+class OwnerReply(Struct, frozen=True):
     """The reply of the node `owner` to the call with this id."""
 
     id: str
@@ -53,7 +53,7 @@ class Result(Struct, frozen=True):
     reply: CounterReply
 
 
-S = TypeVar("S", Call, Result)
+S = TypeVar("S", OwnerCall, OwnerReply)
 
 
 class NodeOwner:
@@ -82,7 +82,7 @@ class NodeOwner:
         owner = await self._find_owner()
         if owner == self._store.node:
             return await self._store.write(partial(serve, request=request))
-        call = Call(uuid4().hex, owner, request)
+        call = OwnerCall(uuid4().hex, owner, request)
         name = self._members.name_of(owner)
         future: asyncio.Future[CounterReply] = asyncio.get_running_loop().create_future()
         self._pending[call.id] = future
@@ -173,7 +173,7 @@ class NodeOwner:
         return self._topology.partition_lock_name(f"counters.{step}")
 
     async def _on_call(self, body: bytes) -> None:
-        call = _decode(Call, body)
+        call = _decode(OwnerCall, body)
         if call.owner != self._owner[0]:
             self._owner = ("", 0)
         if call.owner != self._store.node:
@@ -183,13 +183,13 @@ class NodeOwner:
             reply = await self.request(call.request) if is_here else CounterReply(refusal="the counters have moved")
         except EsbError as error:
             reply = CounterReply(refusal=f"node {self._members.local.name} has the counters, but: {error}")
-        await self._membership.broadcast("counted", msgspec.msgpack.encode(Result(call.id, call.owner, reply)))
+        await self._membership.broadcast("counted", msgspec.msgpack.encode(OwnerReply(call.id, call.owner, reply)))
 
     async def _on_result(self, body: bytes) -> None:
         """Passes the owner's reply to the call that waits for it. Every node records the owner, so that it does not
         begin at 1 if it runs alone one day.
         """
-        result = _decode(Result, body)
+        result = _decode(OwnerReply, body)
         future = self._pending.get(result.id)
         if future is not None and result.reply.refusal:
             self._owner = ("", 0)

@@ -29,7 +29,7 @@ from esb.errors import EsbError
 from esb.features.drafts.applied_edits import AppliedEdits, add_applied, read_modified_ns
 from esb.features.drafts.checking import check_draft, is_writable
 from esb.features.drafts.deployments import notice_deployment
-from esb.features.drafts.draft import Draft, actor_of, finish_draft, is_admin, read_draft, save_draft
+from esb.features.drafts.draft import ConfigDraft, actor_of, finish_draft, is_admin, read_draft, save_draft
 from esb.features.drafts.new_files import make_folders, remove_files, replace_text, select_missing, write_with_files
 from esb.features.drafts.requests import DraftApplyRequest, DraftRequest
 from esb.features.drafts.viewing import require_approver
@@ -93,7 +93,7 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
     }
 
 
-def _name_actors(draft: Draft, action: OperatorAction) -> str:
+def _name_actors(draft: ConfigDraft, action: OperatorAction) -> str:
     """Returns the actor for the journal: author and approver for an approved form, else the caller alone."""
     is_approved = draft.template and draft.author != action.actor and action.what != BREAK_GLASS
     return name_both([draft.author], action.actor) if is_approved else action.actor

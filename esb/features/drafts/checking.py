@@ -23,7 +23,7 @@ from esb.config.model import Config
 from esb.config.rules import check_rules
 from esb.engine.bus import Bus
 from esb.errors import ConfigError, Problem
-from esb.features.drafts.draft import Draft
+from esb.features.drafts.draft import ConfigDraft
 from esb.features.drafts.new_files import find_taken, select_lookups
 from esb.features.drafts.text.guard import guard_draft
 from esb.features.drafts.text.hidden_texts import HiddenTexts, WrittenValue
@@ -89,7 +89,7 @@ def is_writable(path: Path) -> bool:
     return os.access(path, os.W_OK) and os.access(path.parent, os.W_OK)
 
 
-async def check_draft(bus: Bus, draft: Draft) -> CheckedDraft:
+async def check_draft(bus: Bus, draft: ConfigDraft) -> CheckedDraft:
     """Checks a draft: loads the configuration on disk with the draft's text, and opens its steps.
 
     Secret values are hidden in the returned problems. Raises DraftOutdated.
@@ -130,7 +130,7 @@ def _without_places(text: str, folder: Path) -> str:
     return _TEMPLATE_PLACE.sub("", text).replace(f"{folder.absolute()}{os.sep}", "")
 
 
-def _load(bus: Bus, draft: Draft, disk: dict[str, str]) -> tuple[Config, list[Problem]]:
+def _load(bus: Bus, draft: ConfigDraft, disk: dict[str, str]) -> tuple[Config, list[Problem]]:
     """Guards and loads the configuration with a draft, and returns it with its warnings. Raises ConfigError."""
     file = bus.config.file
     registry = bus.registry
@@ -150,7 +150,7 @@ def _load(bus: Bus, draft: Draft, disk: dict[str, str]) -> tuple[Config, list[Pr
     return config, [*problems, *(replace(item, severity="warning") for item in verdict.problems)]
 
 
-def _build_text(bus: Bus, draft: Draft, disk: dict[str, str]) -> str:
+def _build_text(bus: Bus, draft: ConfigDraft, disk: dict[str, str]) -> str:
     """Returns the new text of the draft's file: the edit with its secrets restored, or with the form's route added."""
     if not draft.template:
         if disk.get(draft.file) != draft.base:

@@ -21,7 +21,7 @@ from esb.errors import EsbError
 from esb.features.drafts import queries
 from esb.features.drafts.applied_edits import AppliedEdits, read_applied, read_modified_ns, save_applied
 from esb.features.drafts.checking import find_hidden, read_texts, with_line_ends
-from esb.features.drafts.draft import Draft, read_all, read_draft, save_draft
+from esb.features.drafts.draft import ConfigDraft, read_all, read_draft, save_draft
 from esb.features.drafts.editing import merge_lines
 
 log = logging.getLogger("esb.config")
@@ -88,7 +88,7 @@ async def _examine(control: ControlBus, edits: AppliedEdits) -> None:
     await control.access.commit(partial(queries.delete_draft, id=edits.id, revision=1))
 
 
-def _build_draft(bus: Bus, edits: AppliedEdits) -> Draft:
+def _build_draft(bus: Bus, edits: AppliedEdits) -> ConfigDraft:
     """Builds a draft that repeats the lost edits on top of the deployed file.
 
     If the two cannot be merged, the draft is outdated like any other.
@@ -100,7 +100,7 @@ def _build_draft(bus: Bus, edits: AppliedEdits) -> Draft:
     except (ValueError, EsbError):
         base = edits.base
         hidden = find_hidden(bus, edits.file, edits.written)
-    return Draft(
+    return ConfigDraft(
         id=secrets.token_hex(6),
         author="a deployment",
         file=edits.file,

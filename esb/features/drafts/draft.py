@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import DraftOutdated, NotFound
-from esb.admin.request_types import OnBehalf
+from esb.admin.request_types import ActingUser
 from esb.admin.store.config_history import log_unless_recorded
 from esb.config.model import Config
 from esb.config.person_names import is_among, listed_names
@@ -22,7 +22,7 @@ from esb.features.drafts.applied_edits import AppliedEdits, add_applied, read_mo
 from esb.features.drafts.requests import DraftRequest
 
 
-class Draft(Struct, frozen=True, kw_only=True):
+class ConfigDraft(Struct, frozen=True, kw_only=True):
     """A change of the configuration that is not applied yet: an edit of a file, or a submitted form.
 
     An edit has the `text` of its file, with marks for the hidden values of `base`, the text that it began with. A
@@ -66,44 +66,46 @@ class ApprovedRoute(Struct, frozen=True, kw_only=True):
     at: float
 
 
-def actor_of(caller: OnBehalf) -> str:
+def actor_of(caller: ActingUser) -> str:
     return caller.get("user") or caller.get("actor") or "admin key"
 
 
-def is_admin(caller: OnBehalf) -> bool:
+def is_admin(caller: ActingUser) -> bool:
     return not caller.get("user") or caller.get("user_role") == "admin"
 
 
-def may_fill_in(config: Config, template: str, caller: OnBehalf) -> bool:
+def may_fill_in(config: Config, template: str, caller: ActingUser) -> bool:
     """Whether the caller may submit the form of a template, as an admin or as one of its editors."""
     spec = config.templates.get(template)
     return spec is not None and (is_admin(caller) or actor_of(caller) in listed_names(config, spec.editors))
 
 
-def may_apply(config: Config, draft: Draft, caller: OnBehalf) -> bool:
+def may_apply(config: Config, draft: ConfigDraft, caller: ActingUser) -> bool:
     """Whether the caller may apply a draft: an admin, or an approver of its template who is not its author."""
     approvers = config.templates[draft.template].approvers if draft.template in config.templates else ()
     actor = actor_of(caller)
     return is_admin(caller) or (actor in listed_names(config, approvers) and not is_among(actor, [draft.author]))
 
 
-def may_see(config: Config, draft: Draft, caller: OnBehalf) -> bool:
+def may_see(config: Config, draft: ConfigDraft, caller: ActingUser) -> bool:
     return may_apply(config, draft, caller) or (bool(draft.template) and actor_of(caller) == draft.author)
 
 
-async def read_all(control: ControlBus) -> list[Draft]:
+async def read_all(control: ControlBus) -> list[ConfigDraft]:
     """All drafts without their texts."""
-    return [msgspec.json.decode(row.about, type=Draft) for row in await control.query(queries.read_drafts, "config")]
+    return [
+        msgspec.json.decode(row.about, type=ConfigDraft) for row in await control.query(queries.read_drafts, "config")
+    ]
 
 
-async def read_draft(control: ControlBus, request: DraftRequest) -> Draft:
+async def read_draft(control: ControlBus, request: DraftRequest) -> ConfigDraft:
     """Reads the requested draft from the store.
 
     Raises NotFound if it is missing or the caller may not see it, and DraftOutdated if the request names another
     revision.
     """
     found = await control.query(queries.read_draft, "config", request["draft"])
-    draft = None if found is None else msgspec.json.decode(found[1], type=Draft)
+    draft = None if found is None else msgspec.json.decode(found[1], type=ConfigDraft)
     if draft is None or not may_see(control.config, draft, request):
         raise NotFound("there is no such draft. It may have been applied or discarded")
     if request.get("revision", draft.revision) != draft.revision:
@@ -111,7 +113,7 @@ async def read_draft(control: ControlBus, request: DraftRequest) -> Draft:
     return draft
 
 
-async def save_draft(control: ControlBus, draft: Draft) -> Draft:
+async def save_draft(control: ControlBus, draft: ConfigDraft) -> ConfigDraft:
     """Saves a draft as its next revision, and returns that. Raises DraftOutdated if it has changed meanwhile."""
     draft = replace(draft, revision=draft.revision + 1, at=control.current_time)
     about = msgspec.json.encode(replace(draft, base="", text="", written="", files={}, created={}))
@@ -121,13 +123,13 @@ async def save_draft(control: ControlBus, draft: Draft) -> Draft:
     return draft
 
 
-async def delete_draft(control: ControlBus, draft: Draft) -> None:
+async def delete_draft(control: ControlBus, draft: ConfigDraft) -> None:
     """Deletes a draft from the store. Raises DraftOutdated if it has changed meanwhile."""
     if not await control.access.commit(partial(queries.delete_draft, id=draft.id, revision=draft.revision)):
         raise DraftOutdated("the draft has changed in the meantime. Review it again")
 
 
-async def finish_draft(control: ControlBus, draft: Draft) -> None:
+async def finish_draft(control: ControlBus, draft: ConfigDraft) -> None:
     """Records a draft as applied once its text runs, and deletes it unless it was edited since.
 
     If a start or a watcher has applied the file, the apply is also added to the journal.

@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, DraftOutdated, Forbidden, check_name
-from esb.admin.request_types import OnBehalf
+from esb.admin.request_types import ActingUser
 from esb.engine.bus import Bus
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, Problem
 from esb.features.drafts.checking import check_draft, find_hidden, read_texts, with_line_ends
 from esb.features.drafts.draft import (
-    Draft,
+    ConfigDraft,
     actor_of,
     delete_draft,
     is_admin,
@@ -54,14 +54,14 @@ def merge_lines(base: str, first: str, second: str) -> str:
     return "".join([*parts, *old[end:]])
 
 
-async def begin_draft(control: ControlBus, caller: OnBehalf, file: str) -> Draft:
+async def begin_draft(control: ControlBus, caller: ActingUser, file: str) -> ConfigDraft:
     """Returns a new, unsaved draft of a file. Raises BadRequest if the caller has too many drafts."""
     if sum(item.author == actor_of(caller) for item in await read_all(control)) >= MAX_DRAFTS_OF_PERSON:
         raise BadRequest(f"you have {MAX_DRAFTS_OF_PERSON} drafts, which is the limit. Discard one first")
-    return Draft(id=secrets.token_hex(6), author=actor_of(caller), file=file)
+    return ConfigDraft(id=secrets.token_hex(6), author=actor_of(caller), file=file)
 
 
-async def _record(control: ControlBus, what: str, draft: Draft, request: FormRequest | RevisionRequest) -> None:
+async def _record(control: ControlBus, what: str, draft: ConfigDraft, request: FormRequest | RevisionRequest) -> None:
     action = OperatorAction(what=f"draft {what}", actor=actor_of(request), why=request.get("reason", ""))
     await control.record_action(action, f"{draft.id} {draft.title}")
 
@@ -76,7 +76,7 @@ async def open_file(control: ControlBus, request: OpenRequest) -> DraftSummary:
     return summarize(control, await save_draft(control, draft), request)
 
 
-async def _read_edit(control: ControlBus, request: RevisionRequest) -> Draft:
+async def _read_edit(control: ControlBus, request: RevisionRequest) -> ConfigDraft:
     draft = await read_draft(control, request)
     if draft.template:
         raise BadRequest("this draft is a form, and has no text")
@@ -102,7 +102,7 @@ async def merge_disk(control: ControlBus, request: RevisionRequest) -> DraftSumm
     return summarize(control, await save_draft(control, merged), request)
 
 
-def _merge(bus: Bus, draft: Draft, on_disk: str) -> Draft:
+def _merge(bus: Bus, draft: ConfigDraft, on_disk: str) -> ConfigDraft:
     old, new = (find_hidden(bus, draft.file, text) for text in (draft.base, on_disk))
     try:
         base, own = (with_line_ends(old.renumber(text, new), on_disk) for text in (old.hide(), draft.text))
@@ -139,7 +139,7 @@ async def submit_form(control: ControlBus, request: FormRequest) -> DraftSummary
     return summarize(control, draft, request)
 
 
-async def _check_form(bus: Bus, draft: Draft) -> list[Problem]:
+async def _check_form(bus: Bus, draft: ConfigDraft) -> list[Problem]:
     """Checks a submitted form, and returns its problems, each placed at its field.
 
     One wrong field hides the faults that later checks find, so the form is checked again with stand-ins for wrong

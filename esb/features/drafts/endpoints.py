@@ -6,7 +6,7 @@ from functools import partial
 from typing import Final
 
 from esb.admin.endpoints.endpoint import Endpoint
-from esb.admin.request_types import OnBehalf
+from esb.admin.request_types import ActingUser
 from esb.features.drafts import applying, editing, own_routes, requests, viewing
 
 _endpoint: Final = partial(Endpoint, has_written_names=True)
@@ -17,7 +17,7 @@ DRAFT_ENDPOINTS: Final = (
         role="editor",
         about="The drafts of the configuration, and the files and forms that the caller may use",
         handler=viewing.list_drafts,
-        request=OnBehalf,
+        request=ActingUser,
         ask="first",
     ),
     _endpoint(
@@ -26,7 +26,7 @@ DRAFT_ENDPOINTS: Final = (
         role="editor",
         about="The routes that the caller has asked for or approved, and whether they run",
         handler=own_routes.list_own_routes,
-        request=OnBehalf,
+        request=ActingUser,
         ask="first",
     ),
     _endpoint(

@@ -11,7 +11,7 @@ from esb.admin.api.members import Members
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.incidents import list_incidents
-from esb.admin.request_types import OnBehalf
+from esb.admin.request_types import ActingUser
 from esb.admin.serializers import format_time
 from esb.config.model import Config
 from esb.features.drafts import queries
@@ -43,7 +43,7 @@ class OwnRoutes(TypedDict):
     routes: list[OwnRoute]
 
 
-async def list_own_routes(control: ControlBus, request: OnBehalf) -> OwnRoutes:
+async def list_own_routes(control: ControlBus, request: ActingUser) -> OwnRoutes:
     """Lists the routes that the caller has requested or approved, the newest first. Raises Busy."""
     rows = await control.query(queries.read_drafts, "route")
     routes = [msgspec.json.decode(row.about, type=ApprovedRoute) for row in reversed(rows)]

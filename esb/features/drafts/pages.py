@@ -17,134 +17,156 @@ from esb.features.drafts.text.template_form import ROUTE_FIELD
 from esb.features.drafts.viewing import DraftDetails, DraftList, DraftPlan, DraftSummary
 from esb.features.page.configuration import describe_refusal, read_plan_form, render_plan
 from esb.features.page.page_part import Page, PagePart
+from esb.features.page.page_request import ActionNotice, MenuCount, MenuEntry, PageRequest, Refused
 from esb.features.page.rendering import url
-from esb.features.page.visit import Count, MenuEntry, Notice, Refused, Visit
 from esb.features.page.waiting_update import after_change
 
 HOME: Final = "/ui/drafts"
 FIELD_PREFIX: Final = "field."
 
 
-async def _read_seen(visit: Visit) -> dict[str, Any]:
+async def _read_seen(page_request: PageRequest) -> dict[str, Any]:
     """Returns the draft's ID from the URL, and from the form the revision that the person has seen."""
-    revision = (await visit.form()).get("revision", "")[:9]
-    return {"draft": visit.request.match_info.get("id"), "revision": int(revision) if revision.isdecimal() else 0}
+    revision = (await page_request.form()).get("revision", "")[:9]
+    return {
+        "draft": page_request.request.match_info.get("id"),
+        "revision": int(revision) if revision.isdecimal() else 0,
+    }
 
 
-async def list_drafts(visit: Visit) -> web.Response:
-    own = await visit.get(OwnRoutes, "/drafts/routes")
-    return visit.render("drafts/list.html", **await visit.get(DraftList, "/drafts"), own_routes=own["routes"])
+async def list_drafts(page_request: PageRequest) -> web.Response:
+    own = await page_request.get(OwnRoutes, "/drafts/routes")
+    return page_request.render(
+        "drafts/list.html", **await page_request.get(DraftList, "/drafts"), own_routes=own["routes"]
+    )
 
 
-async def open_file(visit: Visit) -> web.Response:
-    draft = await visit.post(DraftSummary, "/drafts/open", file=(await visit.form()).get("file"))
-    return visit.redirect(url(HOME, draft["draft"]))
+async def open_file(page_request: PageRequest) -> web.Response:
+    draft = await page_request.post(DraftSummary, "/drafts/open", file=(await page_request.form()).get("file"))
+    return page_request.redirect(url(HOME, draft["draft"]))
 
 
-async def show_draft(visit: Visit, **values: Any) -> web.Response:
-    draft = await visit.get(DraftDetails, "/drafts/show", draft=visit.request.match_info["id"])
+async def show_draft(page_request: PageRequest, **values: Any) -> web.Response:
+    draft = await page_request.get(DraftDetails, "/drafts/show", draft=page_request.request.match_info["id"])
     name = "drafts/submission.html" if draft["template"] else "drafts/text.html"
-    return visit.render(name, draft=draft, here=url(HOME, draft["draft"]), **values)
+    return page_request.render(name, draft=draft, here=url(HOME, draft["draft"]), **values)
 
 
-async def save_text(visit: Visit) -> web.Response:
+async def save_text(page_request: PageRequest) -> web.Response:
     """Saves the editor's text, and redirects to the page of the pressed button unless the text has errors."""
-    form = await visit.form()
-    seen = await _read_seen(visit)
+    form = await page_request.form()
+    seen = await _read_seen(page_request)
     try:
-        await visit.post(DraftSummary, "/drafts/save", **seen, text=form.get("text"))
+        await page_request.post(DraftSummary, "/drafts/save", **seen, text=form.get("text"))
     except Refused as error:
-        return await _show_unsaved(visit, form.get("text", ""), error)
+        return await _show_unsaved(page_request, form.get("text", ""), error)
     draft = seen["draft"]
     address = {"plan": url(HOME, draft, "plan"), "try": url("/ui/playground", draft=draft)}.get(form.get("next", ""))
-    if address and (await visit.get(DraftDetails, "/drafts/show", draft=draft))["is_valid"]:
-        return visit.redirect(address)
-    return visit.redirect(url(HOME, draft))
+    if address and (await page_request.get(DraftDetails, "/drafts/show", draft=draft))["is_valid"]:
+        return page_request.redirect(address)
+    return page_request.redirect(url(HOME, draft))
 
 
-async def _show_unsaved(visit: Visit, text: str, error: Refused) -> web.Response:
+async def _show_unsaved(page_request: PageRequest, text: str, error: Refused) -> web.Response:
     """Shows the typed text again after saving has failed, even if its draft is gone."""
     notice = describe_refusal("Not saved", error)
     try:
-        return await show_draft(visit, http_status=error.status, notice=notice, unsaved=text)
+        return await show_draft(page_request, http_status=error.status, notice=notice, unsaved=text)
     except Refused:
-        return visit.render("drafts/unsaved.html", http_status=error.status, notice=notice, unsaved=text)
+        return page_request.render("drafts/unsaved.html", http_status=error.status, notice=notice, unsaved=text)
 
 
-async def _act(visit: Visit, endpoint: str, done: str, address: str = "") -> web.Response:
+async def _act(page_request: PageRequest, endpoint: str, done: str, address: str = "") -> web.Response:
     """Posts the draft to an endpoint, and redirects with the notice `done` or with the refusal."""
-    seen = await _read_seen(visit)
+    seen = await _read_seen(page_request)
     try:
-        await visit.post(DraftSummary, endpoint, **seen, reason=(await visit.form()).get("reason"))
+        await page_request.post(DraftSummary, endpoint, **seen, reason=(await page_request.form()).get("reason"))
     except Refused as error:
-        return visit.redirect(url(HOME, seen["draft"]), describe_refusal("Not done", error))
-    return visit.redirect(address or url(HOME, seen["draft"]), Notice("ok", done))
+        return page_request.redirect(url(HOME, seen["draft"]), describe_refusal("Not done", error))
+    return page_request.redirect(address or url(HOME, seen["draft"]), ActionNotice("ok", done))
 
 
-async def merge(visit: Visit) -> web.Response:
-    return await _act(visit, "/drafts/merge", "The draft has both changes now.")
+async def merge(page_request: PageRequest) -> web.Response:
+    return await _act(page_request, "/drafts/merge", "The draft has both changes now.")
 
 
-async def reject(visit: Visit) -> web.Response:
-    return await _act(visit, "/drafts/reject", "The submission is back with its author.", HOME)
+async def reject(page_request: PageRequest) -> web.Response:
+    return await _act(page_request, "/drafts/reject", "The submission is back with its author.", HOME)
 
 
-async def discard(visit: Visit) -> web.Response:
-    return await _act(visit, "/drafts/discard", "The draft is discarded.", HOME)
+async def discard(page_request: PageRequest) -> web.Response:
+    return await _act(page_request, "/drafts/discard", "The draft is discarded.", HOME)
 
 
-async def show_form(visit: Visit) -> web.Response:
-    draft = visit.request.query.get("draft")
-    return await _render_form(visit, await visit.get(DraftDetails, "/drafts/show", draft=draft) if draft else {}, {})
+async def show_form(page_request: PageRequest) -> web.Response:
+    draft = page_request.request.query.get("draft")
+    return await _render_form(
+        page_request, await page_request.get(DraftDetails, "/drafts/show", draft=draft) if draft else {}, {}
+    )
 
 
 async def _render_form(
-    visit: Visit, typed: Mapping[str, object], errors: Mapping[str, str], **values: Any
+    page_request: PageRequest, typed: Mapping[str, object], errors: Mapping[str, str], **values: Any
 ) -> web.Response:
-    for form in (await visit.get(DraftList, "/drafts"))["templates"]:
-        if form["name"] == visit.request.match_info["name"]:
+    for form in (await page_request.get(DraftList, "/drafts"))["templates"]:
+        if form["name"] == page_request.request.match_info["name"]:
             values["route_error"] = errors.get(ROUTE_FIELD)
-            return visit.render("drafts/form.html", form=form, typed=typed, errors=errors, **values)
+            return page_request.render("drafts/form.html", form=form, typed=typed, errors=errors, **values)
     raise NotFound("there is no such form for you")
 
 
-async def submit_form(visit: Visit) -> web.Response:
-    form = await visit.form()
+async def submit_form(page_request: PageRequest) -> web.Response:
+    form = await page_request.form()
     fields = {name.removeprefix(FIELD_PREFIX): text for name, text in form.items() if name.startswith(FIELD_PREFIX)}
     typed = {
-        **await _read_seen(visit),
+        **await _read_seen(page_request),
         **{key: form.get(key, "") for key in ("draft", "route", "reason")},
         "fields": fields,
     }
     try:
-        draft = await visit.post(DraftSummary, "/drafts/submit", template=visit.request.match_info["name"], **typed)
+        draft = await page_request.post(
+            DraftSummary, "/drafts/submit", template=page_request.request.match_info["name"], **typed
+        )
     except Refused as error:
         if error.status == 403:
             raise
         lines = [line.partition(" ") for line in (error.detail or str(error)).splitlines()]
         errors = {name: text.partition(" ")[2] for name, _, text in lines if name in (*fields, ROUTE_FIELD)}
         rest = " ".join("".join(line) for line in lines if line[0] not in errors)
-        notice = Notice("failing", f"Not sent. {rest or 'Correct the marked fields.'}")
-        return await _render_form(visit, typed, errors, http_status=error.status, notice=notice)
-    return visit.redirect(url(HOME, draft["draft"]), Notice("ok", "Sent. The route starts when it is approved."))
+        notice = ActionNotice("failing", f"Not sent. {rest or 'Correct the marked fields.'}")
+        return await _render_form(page_request, typed, errors, http_status=error.status, notice=notice)
+    return page_request.redirect(
+        url(HOME, draft["draft"]), ActionNotice("ok", "Sent. The route starts when it is approved.")
+    )
 
 
-async def show_plan(visit: Visit) -> web.Response:
-    draft = visit.request.match_info["id"]
-    moves = [item for item in visit.request.query.getall("move", ()) if item]
-    plan: DraftPlan | PlanErrors = await visit.get(
-        DraftPlan | PlanErrors, "/drafts/plan", draft=draft, move=",".join(moves), last=visit.request.query.get("last")
+async def show_plan(page_request: PageRequest) -> web.Response:
+    draft = page_request.request.match_info["id"]
+    moves = [item for item in page_request.request.query.getall("move", ()) if item]
+    plan: DraftPlan | PlanErrors = await page_request.get(
+        DraftPlan | PlanErrors,
+        "/drafts/plan",
+        draft=draft,
+        move=",".join(moves),
+        last=page_request.request.query.get("last"),
     )
     if "errors" in plan:
-        return visit.redirect(
-            url(HOME, draft), Notice("failing", "There is no plan.", detail="\n".join(plan["errors"]))
+        return page_request.redirect(
+            url(HOME, draft), ActionNotice("failing", "There is no plan.", detail="\n".join(plan["errors"]))
         )
     if not plan["hash"]:
-        return visit.redirect(url(HOME, draft), Notice("info", "The draft changes nothing that runs."))
-    nodes = [] if visit.refusal("GET", "/nodes") else (await visit.get(NodeList, "/nodes"))["nodes"]
+        return page_request.redirect(url(HOME, draft), ActionNotice("info", "The draft changes nothing that runs."))
+    nodes = [] if page_request.refusal("GET", "/nodes") else (await page_request.get(NodeList, "/nodes"))["nodes"]
     config = {"approve": plan["approve"], "approvers": plan["approvers"], "reload": "plan"}
     return render_plan(
-        visit, "drafts/plan.html", plan, moves, config=config, nodes=nodes, draft=plan["draft"], command=_no_command
+        page_request,
+        "drafts/plan.html",
+        plan,
+        moves,
+        config=config,
+        nodes=nodes,
+        draft=plan["draft"],
+        command=_no_command,
     )
 
 
@@ -153,34 +175,40 @@ def _no_command(*words: str) -> str:
     return ""
 
 
-async def apply(visit: Visit) -> web.Response:
-    form, moves, fields = await read_plan_form(visit)
-    seen = await _read_seen(visit)
+async def apply(page_request: PageRequest) -> web.Response:
+    form, moves, fields = await read_plan_form(page_request)
+    seen = await _read_seen(page_request)
     try:
-        response = await visit.post(
+        response = await page_request.post(
             AppliedDraft, "/drafts/apply", **seen, **fields, probe="probe" in form, break_glass="break_glass" in form
         )
     except Refused as error:
-        return visit.redirect(url(HOME, seen["draft"], "plan", move=moves), describe_refusal("Not applied", error))
-    notice = Notice("ok", f"The file is written, and configuration {response['hash'][:12]} is running.")
-    notice = await after_change(visit, response["waiting"], notice, update="update" in form, reason=fields["reason"])
-    return visit.redirect(HOME, notice)
+        return page_request.redirect(
+            url(HOME, seen["draft"], "plan", move=moves), describe_refusal("Not applied", error)
+        )
+    notice = ActionNotice("ok", f"The file is written, and configuration {response['hash'][:12]} is running.")
+    notice = await after_change(
+        page_request, response["waiting"], notice, update="update" in form, reason=fields["reason"]
+    )
+    return page_request.redirect(HOME, notice)
 
 
-async def sign(visit: Visit) -> web.Response:
+async def sign(page_request: PageRequest) -> web.Response:
     """Adds the person's signature to the plan of a draft, and returns to the plan."""
-    form, moves, fields = await read_plan_form(visit)
+    form, moves, fields = await read_plan_form(page_request)
     try:
-        response = await visit.post(Approved, "/approve", **fields, key=form.get("key", ""), wanted=form.get("wanted"))
-        notice = Notice("ok", f"The plan is signed by {', '.join(response['signed'])}.")
+        response = await page_request.post(
+            Approved, "/approve", **fields, key=form.get("key", ""), wanted=form.get("wanted")
+        )
+        notice = ActionNotice("ok", f"The plan is signed by {', '.join(response['signed'])}.")
     except Refused as error:
         notice = describe_refusal("Not signed", error)
-    return visit.redirect(url(HOME, visit.request.match_info["id"], "plan", move=moves), notice)
+    return page_request.redirect(url(HOME, page_request.request.match_info["id"], "plan", move=moves), notice)
 
 
-async def _count_submissions(visit: Visit) -> int:
+async def _count_submissions(page_request: PageRequest) -> int:
     """Counts the submitted forms that wait for the approval of this person."""
-    drafts = (await visit.get(DraftList, "/drafts"))["drafts"]
+    drafts = (await page_request.get(DraftList, "/drafts"))["drafts"]
     return sum(1 for item in drafts if item["template"] and item["may_apply"] and not item["rejection"])
 
 
@@ -198,7 +226,7 @@ _PAGES: Final = (
     Page("POST", HOME + "/{id}/reject", reject),
     Page("POST", HOME + "/{id}/discard", discard),
 )
-_SUBMISSIONS: Final = Count("drafts", "attention", _count_submissions)
+_SUBMISSIONS: Final = MenuCount("drafts", "attention", _count_submissions)
 PAGE_PART: Final = PagePart(
     pages=_PAGES,
     menu=[MenuEntry("Drafts", HOME, "edit", "Change", count=_SUBMISSIONS, is_for_editors=True, under="/ui/config")],

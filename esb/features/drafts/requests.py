@@ -2,10 +2,10 @@
 
 from typing import Required
 
-from esb.admin.request_types import OnBehalf, PlanRequest, PlaygroundRequest
+from esb.admin.request_types import ActingUser, PlanRequest, PlaygroundRequest
 
 
-class DraftRequest(OnBehalf):
+class DraftRequest(ActingUser):
     """A request that names a draft by its ID."""
 
     draft: str
@@ -18,7 +18,7 @@ class RevisionRequest(DraftRequest, total=False):
     reason: str
 
 
-class OpenRequest(OnBehalf, total=False):
+class OpenRequest(ActingUser, total=False):
     """A request to begin a draft of a file, by default of the main file."""
 
     file: str
@@ -30,7 +30,7 @@ class SaveRequest(RevisionRequest):
     text: str
 
 
-class FormRequest(OnBehalf, total=False):
+class FormRequest(ActingUser, total=False):
     """A request to submit the form of a template.
 
     With `draft` and `revision` an earlier submission is changed.

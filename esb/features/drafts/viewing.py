@@ -13,13 +13,22 @@ from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.playground import PastedExplanation, explain_with
 from esb.admin.request_parsing import DraftOutdated, Forbidden
-from esb.admin.request_types import OnBehalf
+from esb.admin.request_types import ActingUser
 from esb.admin.serializers import format_time
 from esb.config.toml.writer import format_value
 from esb.engine.bus import Bus
 from esb.errors import with_hint
 from esb.features.drafts.checking import check_draft, find_hidden, is_writable
-from esb.features.drafts.draft import Draft, actor_of, is_admin, may_apply, may_fill_in, may_see, read_all, read_draft
+from esb.features.drafts.draft import (
+    ConfigDraft,
+    actor_of,
+    is_admin,
+    may_apply,
+    may_fill_in,
+    may_see,
+    read_all,
+    read_draft,
+)
 from esb.features.drafts.new_files import select_lookups
 from esb.features.drafts.requests import DraftMessage, DraftPlanRequest, DraftRequest
 from esb.features.drafts.text.hidden_texts import without_numbers
@@ -107,7 +116,7 @@ class DraftPlan(SignedPlan):
     approvers: str
 
 
-def summarize(control: ControlBus, draft: Draft, caller: OnBehalf) -> DraftSummary:
+def summarize(control: ControlBus, draft: ConfigDraft, caller: ActingUser) -> DraftSummary:
     """Describes a draft for a response. `defaults` are the values of the fields that were left empty."""
     has_form = draft.template in control.config.templates
     form = _describe_form(control.require_bus(), draft.template)["fields"] if has_form else []
@@ -130,7 +139,7 @@ def summarize(control: ControlBus, draft: Draft, caller: OnBehalf) -> DraftSumma
     }
 
 
-async def list_drafts(control: ControlBus, request: OnBehalf) -> DraftList:
+async def list_drafts(control: ControlBus, request: ActingUser) -> DraftList:
     """The drafts, files and forms that the caller has a right to."""
     bus = control.require_bus()
     config = control.config
@@ -190,7 +199,7 @@ async def show_draft(control: ControlBus, request: DraftRequest) -> DraftDetails
     }
 
 
-def _compare(bus: Bus, draft: Draft, on_disk: str) -> tuple[list[str], list[str]]:
+def _compare(bus: Bus, draft: ConfigDraft, on_disk: str) -> tuple[list[str], list[str]]:
     """Returns two unified differences from the draft's base: to the draft's text, and to the file on disk."""
     base, disk = (find_hidden(bus, draft.file, text).hide() for text in (draft.base, on_disk))
     old = without_numbers(base).splitlines()
@@ -200,7 +209,7 @@ def _compare(bus: Bus, draft: Draft, on_disk: str) -> tuple[list[str], list[str]
     return own, other or ([] if on_disk == draft.base else ["Only hidden values or line ends differ."])
 
 
-async def require_approver(control: ControlBus, draft: Draft, caller: OnBehalf) -> None:
+async def require_approver(control: ControlBus, draft: ConfigDraft, caller: ActingUser) -> None:
     """Raises Forbidden unless the caller may apply the draft.
 
     Raises DraftOutdated if an approver who is no admin would also apply other changes on disk.

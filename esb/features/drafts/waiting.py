@@ -8,7 +8,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.bus_status import WaitingDraft
 from esb.config.model import Config
 from esb.config.person_names import is_among, listed_names
-from esb.features.drafts.draft import Draft, read_all
+from esb.features.drafts.draft import ConfigDraft, read_all
 
 
 def describe_wait(subject: str, authors: Sequence[str], approvers: Sequence[str]) -> str:
@@ -25,7 +25,7 @@ async def list_waiting(control: ControlBus) -> list[WaitingDraft]:
     ]
 
 
-def _describe(draft: Draft, config: Config) -> WaitingDraft:
+def _describe(draft: ConfigDraft, config: Config) -> WaitingDraft:
     named = config.templates[draft.template].approvers if draft.template in config.templates else ()
     approvers = [name for name in sorted(listed_names(config, named)) if not is_among(name, [draft.author])]
     title = describe_wait(draft.title, [draft.author], approvers)

@@ -46,7 +46,7 @@ ROW_GROWTH_BYTES: Final = 150
 """The space that a row gains by its encryption, with the pages that are split for it."""
 
 
-class Position(Struct, frozen=True):
+class ConversionPosition(Struct, frozen=True):
     """How far the conversion has come: the tables that are `finished`, and in the next one the key of the last row that
     is done. Rows behind `last` were written with the current key."""
 
@@ -62,16 +62,16 @@ class Position(Struct, frozen=True):
         return next((name for name in TABLES if name not in self.finished), None)
 
 
-def read_position(db: sqlite3.Connection) -> Position:
+def read_position(db: sqlite3.Connection) -> ConversionPosition:
     found = select_value(db, "SELECT position FROM conversion")
-    return Position() if found is None else msgspec.msgpack.decode(found, type=Position)
+    return ConversionPosition() if found is None else msgspec.msgpack.decode(found, type=ConversionPosition)
 
 
-def save_position(db: sqlite3.Connection, position: Position) -> None:
+def save_position(db: sqlite3.Connection, position: ConversionPosition) -> None:
     db.execute("INSERT OR REPLACE INTO conversion (id, position) VALUES (1, ?)", (msgspec.msgpack.encode(position),))
 
 
-def convert_chunk(db: sqlite3.Connection) -> Position:
+def convert_chunk(db: sqlite3.Connection) -> ConversionPosition:
     """Converts the next rows and saves the position behind them, in the open transaction."""
     at = read_position(db)
     if at.table is None:
@@ -82,7 +82,7 @@ def convert_chunk(db: sqlite3.Connection) -> Position:
     if keys:
         at = replace(at, after=keys[-1], last=last, rows=at.rows + len(keys))
     else:
-        at = Position((*at.finished, table.name), rows=at.rows, total=at.total)
+        at = ConversionPosition((*at.finished, table.name), rows=at.rows, total=at.total)
     save_position(db, at)
     return at
 
@@ -218,12 +218,12 @@ async def _run_to_its_end(job: Callable[[], None]) -> None:
         raise
 
 
-def _convert_chunk(transaction: Transaction) -> Position:
+def _convert_chunk(transaction: Transaction) -> ConversionPosition:
     return convert_chunk(transaction.db)
 
 
 def _restart(transaction: Transaction, total: int) -> None:
-    save_position(transaction.db, Position(total=total))
+    save_position(transaction.db, ConversionPosition(total=total))
 
 
 def _remove_old_bytes(db: sqlite3.Connection, folder: Path, keys: StoreKeys) -> None:

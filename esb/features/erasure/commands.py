@@ -18,7 +18,7 @@ from esb.cli.terminal import print_json, print_line, print_lines
 from esb.errors import counted
 
 if TYPE_CHECKING:
-    from esb.features.erasure.erasing import Exported, Found, Place, Receipt, SavedKeys
+    from esb.features.erasure.erasing import ErasureReceipt, Exported, Found, Place, SavedKeys
     from esb.features.erasure.holding import Holds, Placed, Released
     from esb.features.erasure.proof import Proof, Remainder
 
@@ -104,7 +104,7 @@ def _print_unseen(places: Sequence[Place]) -> None:
     print_lines((f"! not seen: {place['name']}: {place['what']}" for place in places), err=True)
 
 
-def _describe(found: Found | Receipt, verb: str, dropped: str) -> list[str]:
+def _describe(found: Found | ErasureReceipt, verb: str, dropped: str) -> list[str]:
     counts = found["counts"]
     things = [
         counted(counts["messages"], "own message"),
@@ -170,9 +170,9 @@ def erase(
     if not yes:
         _confirm(found)
     request = {"subject": subject, "receipt": uuid4().hex[:12], "reason": reason, "accept": list(accept)}
-    erased: Receipt = call_api(file, "POST", "/subject/erase", {**request, "links": found["links"]})
+    erased: ErasureReceipt = call_api(file, "POST", "/subject/erase", {**request, "links": found["links"]})
     proof = _finish_search(file, request, erased)
-    receipt: Receipt = {**erased, **proof}
+    receipt: ErasureReceipt = {**erased, **proof}
     missing: list[str] = list(
         dict.fromkeys(line for response in (found, erased, proof) for line in describe_absent(response))
     )
@@ -213,7 +213,7 @@ def _confirm(found: Found) -> None:
         raise CommandError("nothing was erased", 1)
 
 
-def _print_receipt(receipt: Receipt, missing: Sequence[str], state: str) -> None:
+def _print_receipt(receipt: ErasureReceipt, missing: Sequence[str], state: str) -> None:
     print_line(f"receipt {receipt['receipt']}: erasure of a subject by {receipt['key']}, {state}")
     print_line(f"at {receipt['erased_at']} by {receipt['actor']}, in {', '.join(receipt['stores'])}")
     lines = _describe(receipt, "erased", "dropped")

@@ -28,7 +28,7 @@ from esb.engine.store.journeys import DeliveryRow
 from esb.errors import StoreError, counted
 from esb.features.caller_limits.counts import CallerCounts
 from esb.features.cluster.status import count_unstored
-from esb.features.erasure.erasures import Outcome, describe_sources
+from esb.features.erasure.erasures import ErasureOutcome, describe_sources
 from esb.features.erasure.late_keys import LateKeys, compute_late_keys
 from esb.features.erasure.proof import INBOX_NOT_SEARCHED, FinalSearch, Proof
 from esb.features.erasure.requests import (
@@ -43,8 +43,8 @@ from esb.features.erasure.requests import (
 )
 from esb.features.erasure.store import erasure, traces
 from esb.features.erasure.store.batch_responses import without_response
-from esb.features.erasure.store.erasure import Effects, Plan
-from esb.features.erasure.store.family import Member, Sources
+from esb.features.erasure.store.erasure import Effects, ErasureScope
+from esb.features.erasure.store.family import RelatedMessage, Sources
 from esb.features.erasure.store.own_rows import read_own_rows
 from esb.features.erasure.store.subject import Subject
 from esb.features.erasure.store.tokens import UNUSED_KEY_ADVICE, find_other_tokens, has_encrypted_fields
@@ -153,7 +153,7 @@ class Exported(Findings):
     inboxes: list[Place]
 
 
-class Receipt(Findings, Proof):
+class ErasureReceipt(Findings, Proof):
     """The receipt of an erasure: what was erased, what is left, and what was not reached.
 
     `not_purged` says why erased bytes may still be in the files of a store.
@@ -275,7 +275,7 @@ def _without_others(config: Config, row: DeliveryRow) -> DeliveryRow:
     return replace(row, note=note, reason=reason, attempt_rows=[replace(item, params={}) for item in row.attempt_rows])
 
 
-async def erase_subject(control: ControlBus, request: EraseRequest) -> Receipt:
+async def erase_subject(control: ControlBus, request: EraseRequest) -> ErasureReceipt:
     """Erases the subject in this store, purges its files, and begins the search for what is left. Raises OnHold."""
     subject = await parse_subject(control, request["subject"])
     receipt = _parse_receipt(request)
@@ -284,7 +284,7 @@ async def erase_subject(control: ControlBus, request: EraseRequest) -> Receipt:
     late = await compute_late_keys(control, subject.name, save=True)
     outcome = await erasures.erase(control.config, subject, request.get("links", []), receipt, action)
     effects = outcome.effects
-    effects.queued.update(outcome.under_way)
+    effects.queued.update(outcome.in_flight)
     if control.bus is not None:
         with suppress(StoreError):  # the maintenance reports it
             await control.bus.parts[CallerCounts].save()
@@ -357,7 +357,7 @@ def _may_exist(folder: Path) -> bool:
         return True
 
 
-def _list_unreached(control: ControlBus, outcome: Outcome) -> Mapping[str, str]:
+def _list_unreached(control: ControlBus, outcome: ErasureOutcome) -> Mapping[str, str]:
     """Lists the places that an erasure cannot reach, such as targets and backups, each with what may be there."""
     effects = outcome.effects
     targets = sorted(control.names.shown("target", name) for name in effects.received | effects.queued)
@@ -391,7 +391,7 @@ async def _parse(control: ControlBus, request: SubjectRequest) -> tuple[Subject,
 
 def _survey(
     db: sqlite3.Connection, sources: Sources, subject: Subject, links: Collection[str]
-) -> tuple[Plan, Effects, set[str]]:
+) -> tuple[ErasureScope, Effects, set[str]]:
     """Plans an erasure without changing anything. Returns the plan, its effects, and the links for other stores."""
     plan = erasure.plan_erasure(db, sources, subject, links)
     more = traces.find_links(db, plan.family, plan.erased)
@@ -403,12 +403,16 @@ def _action(request: SubjectRequest | SearchRequest, name: str, subject: Subject
     return replace(action, why=subject.removed_from(action.why))
 
 
-async def _record(control: ControlBus, request: SubjectRequest, name: str, subject: Subject, plan: Plan) -> None:
+async def _record(
+    control: ControlBus, request: SubjectRequest, name: str, subject: Subject, plan: ErasureScope
+) -> None:
     count = counted(len(plan.erased) + len(plan.waiting), "message")
     await control.record_action(_action(request, name, subject), f"subject by {subject.name}: {count}")
 
 
-async def _describe(control: ControlBus, subject: Subject, plan: Plan, effects: Effects, late: LateKeys) -> Findings:
+async def _describe(
+    control: ControlBus, subject: Subject, plan: ErasureScope, effects: Effects, late: LateKeys
+) -> Findings:
     own = sum(row in plan.family.own for row in plan.erased)
     members = [*plan.waiting.values(), *((item, "") for _, item in sorted(plan.erased.items()))]
     keys = await control.query(message_keys.find_keys, subject.value)
@@ -438,6 +442,6 @@ async def _describe(control: ControlBus, subject: Subject, plan: Plan, effects: 
     }
 
 
-def _item(member: Member, plan: Plan, why: str) -> Item:
+def _item(member: RelatedMessage, plan: ErasureScope, why: str) -> Item:
     is_shared = member.row in plan.family.shared
     return {"id": member.uid, "route": member.route, "state": member.state, "shared": is_shared, "stays": why}

@@ -33,7 +33,7 @@ from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError
 from esb.features.erasure.proof import FinalSearch
 from esb.features.erasure.store import erasure, holds
-from esb.features.erasure.store.erasure import Effects, Plan
+from esb.features.erasure.store.erasure import Effects, ErasureScope
 from esb.features.erasure.store.family import Sources
 from esb.features.erasure.store.subject import Subject
 from esb.features.erasure.store.tokens import read_tokens
@@ -149,16 +149,16 @@ class RunningParts(Struct, frozen=True):
     staged: StagedWork
 
 
-class Outcome(Struct, frozen=True):
+class ErasureOutcome(Struct, frozen=True):
     """The result of an erasure in one store.
 
-    `under_way` counts the attempts that ran during the erasure, by target. `not_purged` says why the bytes may still be
+    `in_flight` counts the attempts that ran during the erasure, by target. `not_purged` says why the bytes may still be
     in the files.
     """
 
-    plan: Plan
+    plan: ErasureScope
     effects: Effects
-    under_way: Mapping[str, int]
+    in_flight: Mapping[str, int]
     not_purged: str
 
 
@@ -182,7 +182,7 @@ class Erasures:
 
     async def erase(
         self, config: Config, subject: Subject, links: Collection[str], receipt: str, act: OperatorAction
-    ) -> Outcome:
+    ) -> ErasureOutcome:
         """Erases a subject, also when the caller stops waiting. Raises OnHold and StoreError."""
         sources = self.sources(config)
         uids = {link[8:] for link in links if link.startswith("receipt:")}
@@ -191,14 +191,16 @@ class Erasures:
         )
         return await asyncio.shield(self._run(change, uids))
 
-    async def _run(self, erase: Callable[[Transaction], tuple[Plan, Effects]], uids: Collection[str] = ()) -> Outcome:
+    async def _run(
+        self, erase: Callable[[Transaction], tuple[ErasureScope, Effects]], uids: Collection[str] = ()
+    ) -> ErasureOutcome:
         """Commits an erasure, wakes what waits for its messages, and purges the database's files.
 
         `uids` are messages of other nodes, whose receipts are erased too.
         """
         from esb.features.cluster.nodes.receipts import erase_receipts
 
-        def change(transaction: Transaction) -> tuple[Plan, Effects]:
+        def change(transaction: Transaction) -> tuple[ErasureScope, Effects]:
             plan, effects = erase(transaction)
             effects.sent_records += erase_receipts(transaction, {*uids, *(item.uid for item in plan.erased.values())})
             return plan, effects
@@ -206,17 +208,17 @@ class Erasures:
         async with self._turn:
             async with nullcontext() if self._running is None else self._running.staged.aggregator.turn:
                 plan, effects = await self._store.write(change)
-            under_way = await self._notify(plan, effects)
+            in_flight = await self._notify(plan, effects)
             self._not_purged = await self._purge()
-            return Outcome(plan, effects, under_way, self._store.bodies.removal_problem or self._not_purged)
+            return ErasureOutcome(plan, effects, in_flight, self._store.bodies.removal_problem or self._not_purged)
 
-    async def _notify(self, plan: Plan, effects: Effects) -> Counter[str]:
+    async def _notify(self, plan: ErasureScope, effects: Effects) -> Counter[str]:
         """Wakes all that waits for the erased messages. Returns the attempts that have begun before, by target."""
         if self._running is None:
             return Counter()
         outbound = self._running.outbound
         begun = {
-            name: effects.due.intersection(lane.outcomes.commits.under_way) for name, lane in outbound.lanes.items()
+            name: effects.due.intersection(lane.outcomes.commits.in_flight) for name, lane in outbound.lanes.items()
         }
         outbound.wake()
         for member in plan.erased.values():

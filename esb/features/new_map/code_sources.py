@@ -9,7 +9,7 @@ from typing import Final
 from esb.features.new_map.date_terms import find_formats
 from esb.features.new_map.names import GENERAL_WORDS
 from esb.features.new_map.outline import CodeSource
-from esb.features.new_map.scopes import Column, Scope
+from esb.features.new_map.scopes import Scope, SourceColumn
 from esb.features.new_map.terms import Wanted
 from esb.features.new_map.values import has_value, text_of
 
@@ -38,12 +38,12 @@ def find_code_sources(wanted: Wanted, scope: Scope) -> list[CodeSource]:
     return list(islice(found, _MAX_SOURCES))
 
 
-def _is_named_alike(column: Column, wanted: Wanted) -> bool:
+def _is_named_alike(column: SourceColumn, wanted: Wanted) -> bool:
     common = (wanted.name.own & column.name.near) | (wanted.name.near & column.name.own)
     return bool(common - GENERAL_WORDS)
 
 
-def _rate(column: Column, wanted: Wanted) -> float:
+def _rate(column: SourceColumn, wanted: Wanted) -> float:
     texts = [text_of(column.values[case]) for case in wanted.probes]
     results = [text_of(value) for value in wanted.distinct]
     same_start = sum(text[:1].lower() == result[:1].lower() for text, result in zip(texts, results, strict=True))
@@ -53,7 +53,7 @@ def _rate(column: Column, wanted: Wanted) -> float:
     return 3 * likeness + same_start / len(texts) + is_code / 2 - 2 * is_other - column.cost / 2
 
 
-def _find_rows(column: Column, wanted: Wanted) -> list[tuple[str, str]]:
+def _find_rows(column: SourceColumn, wanted: Wanted) -> list[tuple[str, str]]:
     """Returns the lookup rows from a column's values to the wanted values; [] if a key is ambiguous or no code."""
     rows: dict[str, str] = {}
     for case in wanted.filled:

@@ -22,13 +22,13 @@ from esb.cli.terminal import print_line, print_lines
 from esb.config.durable_write import write_whole
 from esb.config.file_paths import optional_environment
 from esb.config.loader import load
-from esb.config.marks import Mark, read_marks
+from esb.config.marks import MapMark, read_marks
 from esb.config.model import Config
 from esb.config.sections.tables.table_uses import find_table_uses
 from esb.config.toml.structs import NAME_PATTERN
 from esb.errors import ConfigError, counted
 from esb.features.new_map.project import NEW_PROJECT, list_files
-from esb.features.new_map.samples import MAX_SAMPLE_BYTES, Sample, UnusableSample, detect_format
+from esb.features.new_map.samples import MAX_SAMPLE_BYTES, SampleDocument, UnusableSample, detect_format
 from esb.features.new_map.schema_kinds import find_schema_kind
 from esb.message.config_format import LATEST_FORMAT
 from esb.plugin.registry import Registry, load_plugins
@@ -150,7 +150,7 @@ def _read_given(names: Sequence[str], project: Path, planned: Mapping[str, bytes
         path = Path(file)
         with path.open("rb") as stream:
             content = stream.read(MAX_SAMPLE_BYTES + 1)
-        sample = Sample(content, detect_format(path.name, content), click.format_filename(path.name))
+        sample = SampleDocument(content, detect_format(path.name, content), click.format_filename(path.name))
         if not find_schema_kind(content):
             if part:
                 raise UnusableSample(f"{sample.name} is no schema, so #{part} chooses nothing")
@@ -197,7 +197,7 @@ def _write_files(config: Config, registry: Registry, files: Mapping[Path, bytes]
         raise CommandError(f"{error}\nnothing was written", 2) from error
 
 
-def _print_summary(file: Path, route: str, suggestion: Suggestion, marks: Sequence[Mark]) -> None:
+def _print_summary(file: Path, route: str, suggestion: Suggestion, marks: Sequence[MapMark]) -> None:
     kinds = Counter(mark.kind for mark in marks)
     state = f"{kinds['GUESS']} GUESS and {kinds['GAP']} GAP" if marks else "all proven by the samples"
     state = state if marks or suggestion.results else "and the schema requires no others"

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from esb.expressions.library.date_functions import DateFunctions
 from esb.features.new_map.expression import compose, literal
-from esb.features.new_map.scopes import Column, Scope
+from esb.features.new_map.scopes import Scope, SourceColumn
 from esb.features.new_map.terms import Term, Wanted, fit
 from esb.features.new_map.values import text_of
 from esb.groups import first_of_each
@@ -93,7 +93,7 @@ class DateTerms:
         self._functions = DateFunctions(zone, ConfigFormat(LATEST_FORMAT))
         self.readings: Final = [term for column in scope.columns for term in self._read(column)]
 
-    def _read(self, column: Column) -> Iterator[Term]:
+    def _read(self, column: SourceColumn) -> Iterator[Term]:
         """Terms that give the day or the time of a column."""
         values = self._scope.probe(column)
         copy = Term.of(column)

@@ -16,8 +16,8 @@ from esb.features.new_map.date_terms import DateTerms, find_formats
 from esb.features.new_map.expression import Ref, literal
 from esb.features.new_map.marks import ONE_ITEM, ONE_VALUE, describe_rival
 from esb.features.new_map.names import GENERAL_WORDS, OFTEN_MISSING, can_repeat_in_hl7, is_line_name
-from esb.features.new_map.outline import Gap, Rule
-from esb.features.new_map.scopes import Column, Scope, hl7_level
+from esb.features.new_map.outline import MapGap, MapRule
+from esb.features.new_map.scopes import Scope, SourceColumn, hl7_level
 from esb.features.new_map.terms import Term, Wanted, fit, list_fallbacks, with_default
 from esb.features.new_map.values import ABSENT, has_value, loose_keys, number_of, show, text_of
 
@@ -32,7 +32,7 @@ _MONEY: Final = ("amount", "price", "value")
 class FieldChooser:
     """Chooses the rule for each field of one map. `index` is the position of the map's item in its list."""
 
-    def __init__(self, scope: Scope, zone: tzinfo, index: Column | None = None) -> None:
+    def __init__(self, scope: Scope, zone: tzinfo, index: SourceColumn | None = None) -> None:
         self.scope: Final = scope
         self._zone = zone
         self._index = index
@@ -47,7 +47,7 @@ class FieldChooser:
         fields = numbers.list_operands(self.scope, [column for column in self.scope.columns if not column.doubt])
         return [*fields, *numbers.list_operands(self.scope, [one for one in self._totals if not one.doubt], 6)]
 
-    def choose(self, wanted: Wanted) -> Rule | Gap:
+    def choose(self, wanted: Wanted) -> MapRule | MapGap:
         """Returns the simplest rule that gives the wanted values, or a gap if there is none.
 
         More complex kinds of rules are tried only if no simple rule is proven.
@@ -70,29 +70,31 @@ class FieldChooser:
         doubt = self._find_doubt(fitting, wanted)
         if not best.is_guarded and wanted.path[-1:] != ("[]",) and self._may_be_missing(best, wanted):
             best = with_default(best, _choose_default(wanted))
-        return Rule(best.expression, doubt)
+        return MapRule(best.expression, doubt)
 
-    def _find_related(self, wanted: Wanted, cases: Sequence[int]) -> list[Column]:
+    def _find_related(self, wanted: Wanted, cases: Sequence[int]) -> list[SourceColumn]:
         """Returns the source columns whose values resemble the wanted ones in these cases, the closest first.
 
         Two values resemble each other if they share a word or their digits, or if one contains the other.
         """
         probes = [(case, text_of(wanted.values[case]).casefold()) for case in cases]
 
-        def is_related(column: Column) -> bool:
+        def is_related(column: SourceColumn) -> bool:
             for case, text in probes:
                 own = text_of(column.values[case]).casefold()
                 if own and (own in text or text in own or not loose_keys(own).isdisjoint(loose_keys(text))):
                     return True
             return False
 
-        def distance(column: Column) -> float:
+        def distance(column: SourceColumn) -> float:
             is_equal = text_of(column.values[probes[0][0]]).casefold() == probes[0][1]
             return column.cost - 2 * is_equal - wanted.name.likeness(column.name)
 
         return sorted(filter(is_related, self.scope.columns), key=distance)[:_MAX_RELATED]
 
-    def _list_simple(self, wanted: Wanted, shape: numbers.NumberShape, related: Sequence[Column]) -> Iterator[Term]:
+    def _list_simple(
+        self, wanted: Wanted, shape: numbers.NumberShape, related: Sequence[SourceColumn]
+    ) -> Iterator[Term]:
         for column in related:
             yield from texts.list_copies(column, wanted, self.scope)
         if shape.numbers:
@@ -102,7 +104,9 @@ class FieldChooser:
             for column in self.scope.columns:
                 yield from texts.list_truths(column, wanted, self.scope)
 
-    def _list_further(self, wanted: Wanted, shape: numbers.NumberShape, related: Sequence[Column]) -> Iterator[Term]:
+    def _list_further(
+        self, wanted: Wanted, shape: numbers.NumberShape, related: Sequence[SourceColumn]
+    ) -> Iterator[Term]:
         yield from numbers.list_calculations(wanted, shape, self.scope, self._operands)
         for column in related:
             yield from texts.list_parts(column, wanted)
@@ -150,7 +154,7 @@ class FieldChooser:
                 return f"{first.text} can repeat, and only its first repetition is read"
         return self._neutral_operand(best, wanted)
 
-    def _find_twin(self, column: Column, best: Term, wanted: Wanted) -> Column | None:
+    def _find_twin(self, column: SourceColumn, best: Term, wanted: Wanted) -> SourceColumn | None:
         """Returns another column with the same values that could replace this operand of a term, or None."""
         if column.is_derived:
             return None
@@ -196,15 +200,15 @@ class FieldChooser:
             return is_spare and bool(wanted.side.blanks) and not (term.is_copy and "" in wanted.side.blanks)
         return term.keeps_missing and ((is_spare and wanted.side.has_rows) or not names.isdisjoint(OFTEN_MISSING))
 
-    def _choose_constant(self, wanted: Wanted) -> Rule | Gap:
+    def _choose_constant(self, wanted: Wanted) -> MapRule | MapGap:
         value = wanted.distinct[0]
         source = self.scope.source.name
         codes = find_code_sources(wanted, self.scope)
         is_constant = len(wanted.distinct) == 1 and not _is_of_one_document(wanted) and not self._has_origin(wanted)
         if is_constant and len(wanted.filled) == len(wanted.values):
             doubt = f"{show(value)} is not in {source}, so taken for a constant"
-            return Rule((literal(value),), doubt, value, codes)
-        return Gap(f"no rule gives {', '.join(map(show, wanted.distinct[:3]))} from {source}", codes)
+            return MapRule((literal(value),), doubt, value, codes)
+        return MapGap(f"no rule gives {', '.join(map(show, wanted.distinct[:3]))} from {source}", codes)
 
     def _has_origin(self, wanted: Wanted) -> bool:
         """Whether a source field seems to determine the only wanted value, which then is no constant.
@@ -220,13 +224,13 @@ class FieldChooser:
             if (own := text_of(column.values[wanted.probes[0]]))
         )
 
-    def _choose_blank(self, wanted: Wanted) -> Rule:
+    def _choose_blank(self, wanted: Wanted) -> MapRule:
         """Chooses the rule for a field that is empty in all samples: a copy of a similar field, or a constant."""
         blank = next((value for value in wanted.values if value is not ABSENT), None)
         similar = (column for column in self.scope.columns if wanted.name.own & column.name.own)
         if fitting := _fit_all(map(Term.of, islice(similar, _MAX_RELATED)), wanted):
-            return Rule(_rank(fitting, wanted)[0].expression, "it is empty in the samples; only the names agree")
-        return Rule((literal(blank),), "it is empty in the samples, so taken for a constant", blank)
+            return MapRule(_rank(fitting, wanted)[0].expression, "it is empty in the samples; only the names agree")
+        return MapRule((literal(blank),), "it is empty in the samples, so taken for a constant", blank)
 
 
 def _is_of_one_document(wanted: Wanted) -> bool:
@@ -243,7 +247,7 @@ def _choose_default(wanted: Wanted) -> object:
     return None if blank == "" and wanted.side.has_types and not wanted.needs_text else blank
 
 
-def _is_first_repetition(column: Column) -> bool:
+def _is_first_repetition(column: SourceColumn) -> bool:
     """Whether the path passes a field of HL7 that can repeat, without a selector or a loop."""
     level = hl7_level(column.keys)
     ref = column.expression[0]
@@ -264,7 +268,7 @@ def _is_written_position(term: Term) -> bool:
 
 def _fit_all(terms: Iterable[Term], wanted: Wanted) -> list[Term]:
     """Returns the terms that give the wanted values. Of terms with the same sources, only the first is kept."""
-    found: dict[tuple[Column, ...], Term] = {}
+    found: dict[tuple[SourceColumn, ...], Term] = {}
     for term in terms:
         if term.sources in found:
             continue
@@ -297,7 +301,7 @@ def _resembles(term: Term, wanted: Wanted) -> bool:
     return is_amount or any(wanted.name.resembles(column.name) for column in term.sources)
 
 
-def _has_same_name(column: Column, wanted: Wanted) -> bool:
+def _has_same_name(column: SourceColumn, wanted: Wanted) -> bool:
     return "price" in column.name.own & wanted.name.own or not column.name.spelled.isdisjoint(wanted.name.spelled)
 
 
@@ -333,7 +337,7 @@ def _is_rival(other: Term, best: Term, wanted: Wanted) -> bool:
     return not is_settled and not _is_repetition(its, own, wanted, is_named=is_named)
 
 
-def _is_repetition(other: Column, best: Column, wanted: Wanted, *, is_named: bool) -> bool:
+def _is_repetition(other: SourceColumn, best: SourceColumn, wanted: Wanted, *, is_named: bool) -> bool:
     """Whether another field only repeats the best field, as order lines repeat a value of the header."""
     distance = other.cost - best.cost
     if best.name.has("currency") and other.name.has("currency"):

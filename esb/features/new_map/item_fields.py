@@ -14,7 +14,7 @@ from msgspec import Struct
 from esb.features.new_map.date_terms import DateTerms
 from esb.features.new_map.expression import Expression, Ref, compose, literal, spell, with_variables
 from esb.features.new_map.number_terms import read_numbers
-from esb.features.new_map.scopes import Column, Place, Reader, Scope
+from esb.features.new_map.scopes import Scope, ScopeReader, SourceColumn, SourcePath
 from esb.features.new_map.terms import Term
 from esb.features.new_map.values import ABSENT, has_value, is_number, text_of
 
@@ -54,7 +54,7 @@ class ItemFields:
     """
 
     def __init__(self, outer: Scope, items: Sequence[Any]) -> None:
-        reader = Reader(outer.source).read_item(Place(Ref("item", outer.depth + 1), ()), items)
+        reader = ScopeReader(outer.source).read_item(SourcePath(Ref("item", outer.depth + 1), ()), items)
         self.columns: Final = [column for column in reader.columns if column.cost < 0.2][:_MAX_FIELDS]
         self._scope = Scope(outer.source, outer.depth + 1, len(items), self.columns, ())
 
@@ -121,7 +121,7 @@ class ItemFields:
         return with_variables(term.expression, self._scope.depth, "x")
 
 
-def _weigh_key(column: Column) -> float:
+def _weigh_key(column: SourceColumn) -> float:
     return 0 if column.name.has("position", "date", "time") else 0.1 if column.name.has("id") else 0.3
 
 

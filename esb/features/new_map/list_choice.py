@@ -17,7 +17,7 @@ from esb.features.new_map.flat_lists import Levels, flatten
 from esb.features.new_map.item_fields import ItemFields, Numbers
 from esb.features.new_map.marks import ONE_VALUE, describe_rival, join_reasons
 from esb.features.new_map.names import Name, is_in_line, is_line_name
-from esb.features.new_map.scopes import Column, Keys, Place, Reader, Scope, SourceList, single_of
+from esb.features.new_map.scopes import Keys, Scope, ScopeReader, SourceColumn, SourceList, SourcePath, single_of
 from esb.features.new_map.values import leaves_of, loose_keys, number_of, text_of
 
 _PROBED_PAIRS: Final = 30
@@ -153,7 +153,7 @@ class ListChooser:
             yield replace(plain, expression=levels.write(), items=flat, levels=levels, cost=cost + 0.3)
         if not found.is_single and len(above) < 2:
             items = list(islice((item for items in lists for item in items), 200))
-            for inner in Reader(scope.source).read_item(Place(Ref("item"), found.keys), items).lists:
+            for inner in ScopeReader(scope.source).read_item(SourcePath(Ref("item"), found.keys), items).lists:
                 if inner.cost < 0.2 and (not inner.is_single or is_line_name(inner.keys[-1])):
                     yield from self._list_flattened(flatten(found, inner, scope.source), (*above, found))
 
@@ -222,7 +222,7 @@ class ListChooser:
                 return False
         return True
 
-    def _list_groups(self, source: Arrangement, fields: Sequence[Column]) -> Iterator[Arrangement]:
+    def _list_groups(self, source: Arrangement, fields: Sequence[SourceColumn]) -> Iterator[Arrangement]:
         """Yields the groupings by one field, or else by two, that give the wanted numbers of items."""
         found: list[tuple[float, Arrangement]] = []
         for size in (1, 2):
@@ -237,13 +237,13 @@ class ListChooser:
             doubt = f"groups by {spell(rivals[0].by[0])} fit too" if rivals else ""
             yield replace(one, doubt=join_reasons(one.doubt, doubt))
 
-    def _shows_key(self, groups: Lists, key: Column) -> bool:
+    def _shows_key(self, groups: Lists, key: SourceColumn) -> bool:
         """Whether the first wanted item has the key of its group. If not, a filter that fits as well is more likely."""
         case, at = self._probes[0]
         value = single_of(groups[case][at][0], key.keys, self._scope.source)
         return _is_among(value, self._keys_of(self._wanted[case][at]))
 
-    def _group(self, source: Arrangement, keys: Sequence[Column]) -> Lists | None:
+    def _group(self, source: Arrangement, keys: Sequence[SourceColumn]) -> Lists | None:
         lists = []
         for items, count in zip(source.items, self._counts, strict=True):
             groups: dict[tuple[str, ...], list[Any]] = {}
@@ -257,7 +257,7 @@ class ListChooser:
             lists.append(list(groups.values()))
         return lists
 
-    def _rank_key(self, key: Column) -> float:
+    def _rank_key(self, key: SourceColumn) -> float:
         """Rates a field as the key of groups. An identifier that is named like the wanted list rates highest."""
         name = key.name
         is_value = name.has("date", "amount", "price", "quantity", "name")

@@ -14,13 +14,23 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.marks import ALSO_FITS, Mark, MarkKind
+from esb.config.marks import ALSO_FITS, MapMark, MarkKind
 from esb.config.toml.writer import format_expression, format_key, format_value
 from esb.features.new_map.expression import Expression, Ref, compose, if_present, join, literal, with_variables
 from esb.features.new_map.marks import ONE_ITEM, Rival, shorten
-from esb.features.new_map.named_values import Names
+from esb.features.new_map.named_values import NamedValues
 from esb.features.new_map.names import local_name, singular
-from esb.features.new_map.outline import CodeSource, Each, Fields, Gap, Node, Rule, Wrapped, children_of, format_path
+from esb.features.new_map.outline import (
+    CodeSource,
+    Each,
+    Fields,
+    MapGap,
+    MapRule,
+    Node,
+    Wrapped,
+    children_of,
+    format_path,
+)
 from esb.features.new_map.outline import without_lists as field_path
 from esb.features.new_map.scopes import Keys
 from esb.redaction import printable
@@ -55,7 +65,7 @@ class LookupOffer(Struct, frozen=True):
     keys: Sequence[LookupKey]
 
 
-class Line(Struct, frozen=True):
+class MapLine(Struct, frozen=True):
     """A line of TOML. `path` is the field that it gives a rule, and `place` is how errors name that rule."""
 
     text: str
@@ -70,25 +80,25 @@ class MapWriter:
         self._name = name
         self._form = form
         self._taken = set(taken)
-        self._maps: dict[str, list[Line]] = {}
+        self._maps: dict[str, list[MapLine]] = {}
         self.offers: Final[list[LookupOffer]] = []
 
     @property
-    def lines(self) -> list[Line]:
-        return [line for lines in self._maps.values() for line in (*lines, Line(""))][:-1]
+    def lines(self) -> list[MapLine]:
+        return [line for lines in self._maps.values() for line in (*lines, MapLine(""))][:-1]
 
     def write_root(self, root: Node) -> list[dict[str, Any]]:
         """Writes all maps, and returns the steps that use them."""
         name = self.new_name(self._name)
-        names = Names(None)
+        names = NamedValues(None)
         if isinstance(root, Wrapped) and self._form in ("csv", "xlsx"):
             root = with_doubt(root.item, root.doubt)
         if isinstance(root, Each) and isinstance(root.item, Fields):
-            step = {"map": name, "each": names.write(root.items)} | _by_option(root, Names(names))
+            step = {"map": name, "each": names.write(root.items)} | _by_option(root, NamedValues(names))
             is_open = root.doubt == ONE_ITEM  # any other doubt of the list is one of each value in it
             item = root.item if is_open else with_doubt(root.item, root.doubt)
-            self._write_map(name, item, ("[]",), Names(names, root.name))
-            self._maps[name][1:1] = [Line(self.comment("GUESS", ("[]",), ONE_ITEM))] * is_open
+            self._write_map(name, item, ("[]",), NamedValues(names, root.name))
+            self._maps[name][1:1] = [MapLine(self.comment("GUESS", ("[]",), ONE_ITEM))] * is_open
             return [step]
         if isinstance(root, Fields):
             names.name_long_paths(root)
@@ -107,30 +117,30 @@ class MapWriter:
         self._taken.add(name)
         return name
 
-    def _write_map(self, name: str, node: Node, path: Keys | None, names: Names) -> None:
+    def _write_map(self, name: str, node: Node, path: Keys | None, names: NamedValues) -> None:
         """Without a `path` the only field of the map is the whole document."""
         assert isinstance(node, Fields)
         self._maps[name] = []  # keeps its place before the maps within
         own = _FieldWriter(self, name, names, path)
         fields = list(own.write_sections((), node))
-        lets = [Line(f'"let {key}" = {format_expression(text)}') for text, key in names.values.items()]
+        lets = [MapLine(f'"let {key}" = {format_expression(text)}') for text, key in names.values.items()]
         has_own_lines = bool(lets or own.lists) or fields[0].text != ""
-        header = [Line(f"[map.{name}]")] if has_own_lines else []
+        header = [MapLine(f"[map.{name}]")] if has_own_lines else []
         self._maps[name] = [*header, *lets, *own.lists, *fields[0 if has_own_lines else 1 :]]
 
-    def write_each(self, node: Each, path: Keys, names: Names) -> str:
+    def write_each(self, node: Each, path: Keys, names: NamedValues) -> str:
         """Writes the map of the items, and returns the value that uses it."""
         wish = singular(local_name(next(key for key in reversed(("item", *path)) if key != "[]")))
         name = self.new_name(f"{self._name}-{wish}")
-        inner = Names(names, node.name)
+        inner = NamedValues(names, node.name)
         options = {"each": names.write(node.items), **_by_option(node, inner), "map": name}
         self._write_map(name, node.item, (*path, "[]"), inner)
         return format_step(options)
 
     def comment(self, kind: MarkKind, path: Keys, reason: str) -> str:
-        return Mark(kind, format_path(path, self._form), reason).comment
+        return MapMark(kind, format_path(path, self._form), reason).comment
 
-    def offer_lookup(self, codes: Sequence[CodeSource], path: Keys, map_name: str, key: str, names: Names) -> str:
+    def offer_lookup(self, codes: Sequence[CodeSource], path: Keys, map_name: str, key: str, names: NamedValues) -> str:
         """Proposes a lookup table for a field, and returns the map's line for its most probable key."""
         name = self.new_name(f"{self._name}-{_name_field(path)}")
         keys = []
@@ -150,12 +160,12 @@ class _FieldWriter:
 
     _writer: MapWriter
     _name: str
-    _names: Names
+    _names: NamedValues
     _path: Keys | None
-    lists: list[Line] = field(default_factory=list)
+    lists: list[MapLine] = field(default_factory=list)
     """The named values that are lists."""
 
-    def write_sections(self, keys: Keys, node: Fields) -> Iterator[Line]:
+    def write_sections(self, keys: Keys, node: Fields) -> Iterator[MapLine]:
         """Yields the TOML lines of an object's fields.
 
         An object that contains only objects gets section headers, where that avoids long keys.
@@ -167,33 +177,33 @@ class _FieldWriter:
                 yield from self.write_sections((*keys, key), inner)
             return
         if keys:
-            yield from (Line(""), Line(f"[map.{self._name}.{format_keys(keys)}]"))
+            yield from (MapLine(""), MapLine(f"[map.{self._name}.{format_keys(keys)}]"))
         for below, child in _list_fields(node, ()):
             yield from self._write_field(format_keys(below), (*keys, *below), child)
 
-    def _write_field(self, key: str, keys: Keys, node: Node) -> Iterator[Line]:
+    def _write_field(self, key: str, keys: Keys, node: Node) -> Iterator[MapLine]:
         path = () if self._path is None else (*self._path, *keys)
         place = ".".join(("map", self._name, *keys))
         comments = list(self._list_comments(node, path, key))
         if _is_gap(node):
-            yield from map(Line, comments)
+            yield from map(MapLine, comments)
             return
         line = f"{key} = {self._write_value(node, path)}"
         if len(comments) == 1 and "\n" not in line and len(line) + len(comments[0]) < _LINE_CHARS - 2:
             line = f"{line}  {comments.pop()}"
-        yield from map(Line, comments)
-        yield from (Line(text, field_path(path), place) for text in line.split("\n"))
+        yield from map(MapLine, comments)
+        yield from (MapLine(text, field_path(path), place) for text in line.split("\n"))
 
     def _list_comments(self, node: Node, path: Keys, key: str) -> Iterator[str]:
         """Yields the GUESS and GAP comments of a field and of the nodes inlined in it, and lookup offers."""
         writer = self._writer
-        if reason := node.reason if isinstance(node, Gap) else getattr(node, "doubt", ""):
-            if isinstance(reason, Rival) and isinstance(node, Rule) and key:
+        if reason := node.reason if isinstance(node, MapGap) else getattr(node, "doubt", ""):
+            if isinstance(reason, Rival) and isinstance(node, MapRule) and key:
                 reason = ALSO_FITS + self._names.write(reason.expression)
             else:
                 reason = shorten(reason)
-            yield writer.comment("GAP" if isinstance(node, Gap) else "GUESS", path, reason)
-        if isinstance(node, (Rule, Gap)) and node.codes and key:
+            yield writer.comment("GAP" if isinstance(node, MapGap) else "GUESS", path, reason)
+        if isinstance(node, (MapRule, MapGap)) and node.codes and key:
             rule = writer.offer_lookup(node.codes, path, self._name, key, self._names)
             yield printable(f"# if it is a code: {rule}")
         if not (isinstance(node, Each) and isinstance(node.item, Fields)):  # else the items have their own map
@@ -201,9 +211,9 @@ class _FieldWriter:
                 yield from self._list_comments(child, (*path, name), "")
 
     def _write_value(self, node: Node, path: Keys) -> str:
-        if isinstance(node, Rule) and isinstance(node.constant, str):
+        if isinstance(node, MapRule) and isinstance(node.constant, str):
             return f"{{ text = {format_value(node.constant)} }}"
-        if isinstance(node, Rule) and isinstance(node.constant, (int, Decimal)) and -(2**63) < node.constant < 2**63:
+        if isinstance(node, MapRule) and isinstance(node.constant, (int, Decimal)) and -(2**63) < node.constant < 2**63:
             return f"{node.constant:f}" if isinstance(node.constant, Decimal) else format_value(node.constant)
         if isinstance(node, Each) and isinstance(node.item, Fields) and not node.is_optional:
             return self._writer.write_each(node, path, self._names)
@@ -216,7 +226,7 @@ class _FieldWriter:
     def _inline(self, node: Node, path: Keys, loops: int = 0) -> Expression:
         """Writes a node as one expression. A nested list that needs its own map becomes a named value."""
         match node:
-            case Rule():
+            case MapRule():
                 return node.expression
             case Fields(fields):
                 entries = [
@@ -231,7 +241,7 @@ class _FieldWriter:
             case Each() if isinstance(node.item, Fields) and not loops:
                 name = self._names.add(field_path(("items", *path))[-1])
                 value = self._writer.write_each(node, path, self._names)
-                self.lists.append(Line(f'"let {name}" = {value}', field_path(path)))
+                self.lists.append(MapLine(f'"let {name}" = {value}', field_path(path)))
                 return (name,)
             case Each():
                 return self._inline_loop(node, path, loops + 1)
@@ -273,7 +283,7 @@ def _is_gap(node: Node) -> bool:
         return not isinstance(node.item, Fields) and _is_gap(node.item)
     if isinstance(node, (Fields, Wrapped)):
         return all(_is_gap(child) for _, child in children_of(node))
-    return isinstance(node, Gap)
+    return isinstance(node, MapGap)
 
 
 def with_doubt(node: Node, doubt: str) -> Node:
@@ -281,14 +291,14 @@ def with_doubt(node: Node, doubt: str) -> Node:
 
     This is used for a list at the top of a document, which has no path of its own for a mark.
     """
-    if not doubt or isinstance(node, Gap):
+    if not doubt or isinstance(node, MapGap):
         return node
     if isinstance(node, Fields):
         return Fields({key: with_doubt(child, doubt) for key, child in node.fields.items()})
     return replace(node, doubt=node.doubt or str(doubt))  # the rival of a list is none of a field
 
 
-def _by_option(node: Each, names: Names) -> dict[str, Any]:
+def _by_option(node: Each, names: NamedValues) -> dict[str, Any]:
     return {"by": [names.write(key) for key in node.by]} if node.by else {}
 
 

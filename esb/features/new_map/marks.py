@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from esb.config.marks import Mark, read_marks
+from esb.config.marks import MapMark, read_marks
 from esb.config.model import Config
-from esb.config.rules import Rules, Verdict
+from esb.config.rules import Rules, RuleVerdict
 from esb.errors import Problem
 from esb.features.new_map.expression import Expression, spell
 
@@ -48,12 +48,12 @@ def shorten(reason: str) -> str:
     )
 
 
-def _warn_about_marks(config: Config, now: float) -> Verdict:
+def _warn_about_marks(config: Config, now: float) -> RuleVerdict:
     marks = ((name, mark) for name, text in config.file_texts.items() for mark in read_marks(text))
-    return Verdict([_as_warning(mark, str(config.file.parent / name)) for name, mark in marks])
+    return RuleVerdict([_as_warning(mark, str(config.file.parent / name)) for name, mark in marks])
 
 
-def _as_warning(mark: Mark, file: str) -> Problem:
+def _as_warning(mark: MapMark, file: str) -> Problem:
     message = mark.comment.removeprefix("# ").removesuffix(": ")
     return Problem("W940", message, _ADVICE[mark.kind], file, mark.line, mark.column, mark.path, severity="warning")
 

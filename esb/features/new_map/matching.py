@@ -18,9 +18,9 @@ from esb.features.new_map.names import Name, is_in_line, is_line_name, is_list_i
 from esb.features.new_map.outline import (
     Each,
     Fields,
-    Gap,
+    MapGap,
+    MapRule,
     Node,
-    Rule,
     Wrapped,
     list_refs,
     rewrite,
@@ -29,7 +29,7 @@ from esb.features.new_map.outline import (
 )
 from esb.features.new_map.project_tables import CodeTable
 from esb.features.new_map.samples import Side, UnusableSample
-from esb.features.new_map.scopes import Column, Keys, Place, Reader, Scope, as_items, child_of, keys_of
+from esb.features.new_map.scopes import Keys, Scope, ScopeReader, SourceColumn, SourcePath, as_items, child_of, keys_of
 from esb.features.new_map.table_choice import prefer_table
 from esb.features.new_map.terms import Wanted
 from esb.features.new_map.values import ABSENT, has_value
@@ -76,7 +76,7 @@ class _Matcher:
                 keys.insert(0, text_key)
             return self._match_fields(chooser, path, nodes, keys)
         if any(isinstance(node, dict) for node in nodes):
-            return Rule(("{}",), "it is empty in the samples, so taken for a constant")
+            return MapRule(("{}",), "it is empty in the samples, so taken for a constant")
         self._field_count += 1
         if self._field_count > MAX_FIELDS:
             raise UnusableSample(f"{self._wanted.name} has over {MAX_FIELDS:,} different fields")
@@ -131,14 +131,14 @@ class _Matcher:
     def _match_list(self, chooser: FieldChooser, path: Keys, nodes: Sequence[Any]) -> Node:
         lists = [as_items(node) for node in nodes]
         if not any(lists):
-            return Gap("the list is empty in the samples")
+            return MapGap("the list is empty in the samples")
         if each := self._match_each(chooser, path, nodes, ListChooser(chooser.scope, path, lists).choose()):
             return each
         if max(map(len, lists)) == 1:
             wrapped = self._match_only_item(chooser, path, lists)
             if wrapped:
                 return replace(wrapped, is_optional=any(node is ABSENT for node in nodes))
-        gap = Gap("no list of the source gives its items")
+        gap = MapGap("no list of the source gives its items")
         keys = [] if path else keys_of([item for items in lists for item in items])
         return Each(("[]",), (), Fields(dict.fromkeys(keys, gap)), "") if keys else gap  # a document needs a map
 
@@ -152,10 +152,10 @@ class _Matcher:
         item = self._match_some(chooser, (*path, "[]"), present)
         is_always = all(lists)
         condition = () if is_always else _find_condition(chooser.scope, item, present)
-        is_read = isinstance(item, Rule if path else Rule | Fields) or _is_read(item, None)
+        is_read = isinstance(item, MapRule if path else MapRule | Fields) or _is_read(item, None)
         if not is_read or not (is_always or condition):
             return None
-        if self._source.format == "hl7" and isinstance(item, Rule):  # an empty component is absent there
+        if self._source.format == "hl7" and isinstance(item, MapRule):  # an empty component is absent there
             item = replace(item, expression=compose("optional({})", item.expression))
         if is_always and not path:
             return Wrapped(item)
@@ -175,7 +175,7 @@ class _Matcher:
         scope = self._enter(chooser.scope, found)
         positions = [at for items in lists for at in range(len(items))]
         name = Name(("position",), "", ("line", "id"))
-        index = Column(expression=(Ref("index", scope.depth),), values=positions, name=name, is_derived=True)
+        index = SourceColumn(expression=(Ref("index", scope.depth),), values=positions, name=name, is_derived=True)
         item = self._match(FieldChooser(scope, self._zone, index), below, [item for items in lists for item in items])
         is_one = max(map(len, lists)) == 1 and (found.keys != ("rows",) or bool(found.by))
         is_line = found.is_single and is_line_name(found.keys[-1]) and not is_in_line(path)
@@ -200,25 +200,25 @@ class _Matcher:
         """The scope of the items of a list."""
         items = [item for items in found.items for item in items]
         parents = [case for case, items in enumerate(found.items) for _ in items]
-        reader = Reader(self._source, self._repeating)
+        reader = ScopeReader(self._source, self._repeating)
         item = Ref("item", scope.depth + 1)
         if found.by:
-            reader.read_group(Place(item, found.keys), items)
+            reader.read_group(SourcePath(item, found.keys), items)
         elif found.levels:
             _read_levels(reader, item, found.levels, items)
         elif any(isinstance(one, list) for one in items):
-            reader.read(Place(item, found.keys), items)
+            reader.read(SourcePath(item, found.keys), items)
         else:
-            reader.read_item(Place(item, found.keys), items)
+            reader.read_item(SourcePath(item, found.keys), items)
         return scope.enter(reader, parents, found.levels.keys if found.levels else [found.keys])
 
 
-def _read_levels(reader: Reader, item: Ref, levels: Levels, items: Sequence[dict[str, Any]]) -> None:
+def _read_levels(reader: ScopeReader, item: Ref, levels: Levels, items: Sequence[dict[str, Any]]) -> None:
     """Adds the columns of each level of a flattened list to a reader, without the fields of the next level."""
     inner: Keys | None = None
     for name, keys in reversed(list(zip(levels.names, levels.keys, strict=True))):
         start = len(reader.columns)
-        place = Place(item.with_steps(f".{name}"), keys, cost=0.5 * bool(inner))
+        place = SourcePath(item.with_steps(f".{name}"), keys, cost=0.5 * bool(inner))
         reader.read_item(place, [one[name] for one in items])
         reader.columns[start:] = [one for one in reader.columns[start:] if not inner or one.keys[: len(inner)] != inner]
         inner = keys
@@ -229,14 +229,14 @@ def _is_read(item: Node, depth: int | None) -> bool:
 
     With the depth None, any source field counts. A proven value from outside the item counts for neither half.
     """
-    leaves = [node for _, node in walk(item) if isinstance(node, (Rule, Gap))]
+    leaves = [node for _, node in walk(item) if isinstance(node, (MapRule, MapGap))]
     own = [node for node in leaves if any(depth in (None, ref.depth) for ref in list_refs(node))]
-    others = [node for node in leaves if node not in own and (isinstance(node, Gap) or node.doubt)]
+    others = [node for node in leaves if node not in own and (isinstance(node, MapGap) or node.doubt)]
     return 2 * sum(not _reads_first_item(node) for node in own) >= len(own) + len(others)
 
 
 def _reads_first_item(node: Node) -> bool:
-    return isinstance(node, Rule) and bool(node.doubt) and any("[0]" in ref.steps for ref in list_refs(node))
+    return isinstance(node, MapRule) and bool(node.doubt) and any("[0]" in ref.steps for ref in list_refs(node))
 
 
 def _unless_open(node: Node) -> Node:
@@ -245,22 +245,22 @@ def _unless_open(node: Node) -> Node:
     They are weak if one reads the first item of a list, and the object has constants or reads a nested first item.
     """
     own = list(node.fields.values()) if isinstance(node, Fields) else []
-    rules = [one for one in own if isinstance(one, Rule)]
+    rules = [one for one in own if isinstance(one, MapRule)]
     is_nested = len(own) > 1 and any(ref.steps.count("[0]") > 1 for rule in rules for ref in list_refs(rule))
     is_weak = is_nested or any(rule.constant is not ABSENT for rule in rules)
     if is_weak and any(map(_reads_first_item, rules)) and all(rule.doubt for rule in rules):
-        return Gap("it depends on an item of a list, and the samples do not show on which")
-    is_open = len(own) > 1 and all(isinstance(one, Gap) and not one.codes for one in own)
-    return Gap("no rule gives any of its fields") if is_open else node
+        return MapGap("it depends on an item of a list, and the samples do not show on which")
+    is_open = len(own) > 1 and all(isinstance(one, MapGap) and not one.codes for one in own)
+    return MapGap("no rule gives any of its fields") if is_open else node
 
 
 def _with_condition(root: Node, condition: Expression) -> Node:
     def change(path: Keys, node: Node) -> Node:
-        if isinstance(node, Rule):
+        if isinstance(node, MapRule):
             value = compose("{}" if node.expression[0] == "optional(" else "optional.of({})", node.expression)
             rule = compose("{} ? {} : optional.none()", condition, value)
-            return Rule(rule, node.doubt or f"it is written only if {spell(condition)}")
-        return node if isinstance(node, (Fields, Gap)) else Gap("no rule shows when this list is written")
+            return MapRule(rule, node.doubt or f"it is written only if {spell(condition)}")
+        return node if isinstance(node, (Fields, MapGap)) else MapGap("no rule shows when this list is written")
 
     return rewrite(root, change)
 

@@ -13,13 +13,13 @@ from esb.features.new_map.outline import Node, list_refs
 _LONG_PATH_CHARS: Final = 40
 
 
-class Names:
+class NamedValues:
     """The named values (`let`) of one map, with which its expressions are written.
 
     `outer` are the names of the enclosing map, and `item_name` is the name of this map's items.
     """
 
-    def __init__(self, outer: Names | None, item_name: str = "") -> None:
+    def __init__(self, outer: NamedValues | None, item_name: str = "") -> None:
         self.outer: Final = outer
         self.depth: Final[int] = 0 if outer is None else outer.depth + 1
         self.taken: Final[set[str]] = set() if outer is None else outer.taken

@@ -18,7 +18,7 @@ from esb.features.new_map.expression import Expression, Ref, compose, literal, w
 from esb.features.new_map.flat_lists import flatten
 from esb.features.new_map.marks import ONE_ITEM
 from esb.features.new_map.names import Name
-from esb.features.new_map.scopes import Column, Computed, Place, Reader, Scope, SourceList, single_of
+from esb.features.new_map.scopes import Computed, Scope, ScopeReader, SourceColumn, SourceList, SourcePath, single_of
 from esb.features.new_map.terms import Term, Wanted
 from esb.features.new_map.values import ABSENT, find_decimal_mark, has_value, is_number, number_of, places_of, text_of
 
@@ -29,7 +29,7 @@ _GROUPED: Final = re.compile(r"-?\d{1,3}(?:([.,' \u00a0\u202f’])\d{3})+")
 _OPERATORS: Final = {"*": operator.mul, "+": operator.add, "-": operator.sub}
 
 
-def read_numbers(column: Column, scope: Scope) -> Iterator[Term]:
+def read_numbers(column: SourceColumn, scope: Scope) -> Iterator[Term]:
     """The ways to read a column as numbers, the most probable first. A text such as 1.234 has two."""
     values = scope.probe(column)
     if values and all(map(is_number, values)):
@@ -118,7 +118,7 @@ class NumberShape:
         return term.then("formatNumber({}, {})", write, ", ".join(map(literal, arguments)), cost=0.4)
 
 
-def list_conversions(column: Column, wanted: Wanted, shape: NumberShape, scope: Scope) -> Iterator[Term]:
+def list_conversions(column: SourceColumn, wanted: Wanted, shape: NumberShape, scope: Scope) -> Iterator[Term]:
     """Yields terms that convert a column's number to the wanted format, also scaled by 10, 100 or 1000."""
     readings = list(read_numbers(column, scope))
     values = scope.probe(column)
@@ -137,7 +137,7 @@ def list_conversions(column: Column, wanted: Wanted, shape: NumberShape, scope: 
             yield from shape.write(replace(scaled, needs=4), is_exact=wanted.needs_number)
 
 
-def list_positions(wanted: Wanted, shape: NumberShape, index: Column) -> Iterator[Term]:
+def list_positions(wanted: Wanted, shape: NumberShape, index: SourceColumn) -> Iterator[Term]:
     """Yields terms that number the items of a list: from 0, from 1, or in steps such as 10."""
     if not shape.numbers or shape.numbers[0] != int(shape.numbers[0]):
         return
@@ -154,7 +154,7 @@ def list_positions(wanted: Wanted, shape: NumberShape, index: Column) -> Iterato
         yield from shape.write(stepped)
 
 
-def list_operands(scope: Scope, columns: Sequence[Column], most: int = _MAX_OPERANDS) -> list[Term]:
+def list_operands(scope: Scope, columns: Sequence[SourceColumn], most: int = _MAX_OPERANDS) -> list[Term]:
     """Returns the nearest numeric columns as operands. Positions, postcodes, dates and phones are left out."""
     amounts = (column for column in columns if not column.name.has("position", "zip", "date", "phone"))
     numbers = (next(read_numbers(column, scope), None) for column in sorted(amounts, key=lambda column: column.cost))
@@ -217,21 +217,23 @@ def _with_sign(compute: Callable[[Any], Any], negative: Any, amount: Any, code: 
     return -compute(amount) if code == negative else compute(amount)
 
 
-def list_totals(scope: Scope) -> Iterator[Column]:
+def list_totals(scope: Scope) -> Iterator[SourceColumn]:
     """The count of each list, and the sums of its fields and of their products."""
     for found in scope.lists:
         if not found.is_single:
             yield from _list_totals_of(found, scope, 0)
 
 
-def _list_totals_of(found: SourceList, scope: Scope, level: int) -> Iterator[Column]:
+def _list_totals_of(found: SourceList, scope: Scope, level: int) -> Iterator[SourceColumn]:
     doubt = found.doubt or (f"only the items of {found.ref.steps[-1]} count" if found.is_selection else "")
     cost = found.cost + 0.4 + level + found.is_selection
     depth = scope.depth + 1
 
-    def total(expression: Expression, parts: Callable[[int], Sequence[Any]], name: Name, more: float = 0) -> Column:
+    def total(
+        expression: Expression, parts: Callable[[int], Sequence[Any]], name: Name, more: float = 0
+    ) -> SourceColumn:
         has_two = any(sum(map(bool, parts(case))) > 1 for case in scope.probes)
-        return Column(
+        return SourceColumn(
             expression=expression,
             values=Computed(cache(lambda case: _add_up(parts(case)))),
             name=name,
@@ -246,7 +248,7 @@ def _list_totals_of(found: SourceList, scope: Scope, level: int) -> Iterator[Col
     name = Name(found.keys, "", ("count", "id", "total"))
     yield total(compose("count({})", listed), lambda case: [1] * len(found.items[case]), name)
     items = list(islice((item for case in scope.probes for item in found.items[case]), 40))
-    reader = Reader(scope.source).read_item(Place(Ref("item", depth), found.keys), items)
+    reader = ScopeReader(scope.source).read_item(SourcePath(Ref("item", depth), found.keys), items)
     plain = [column for column in reader.columns if column.cost < 0.2]
     operands = list_operands(Scope(scope.source, depth, len(items), plain, ()), plain, 8)
     for term in (*operands, *(_multiply(*pair) for pair in combinations(operands, 2))):

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from esb.features.new_map.expression import Expression, compose, refs_of, spell
-from esb.features.new_map.outline import Each, Fields, Node, Rule
-from esb.message.shapes.shape import UNKNOWN_SHAPE, Field, Shape
+from esb.features.new_map.outline import Each, Fields, MapRule, Node
+from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape, ShapeField
 
 
 def with_optional(node: Node, wanted: Shape, scopes: Sequence[Shape]) -> Node:
@@ -27,7 +27,7 @@ def with_optional(node: Node, wanted: Shape, scopes: Sequence[Shape]) -> Node:
     children = dict(node.fields)
     for key, child in node.fields.items():
         field = wanted.field(key) or wanted.field(re.sub(r"[\w.-]+:", "", key))
-        if field and not field.least and field.name not in chosen and isinstance(child, Rule) and not child.doubt:
+        if field and not field.least and field.name not in chosen and isinstance(child, MapRule) and not child.doubt:
             may_lack = any(not one.least for one in _follow(child.expression, scopes))
             if may_lack and "optional" not in spell(child.expression):
                 children[key] = replace(child, expression=compose("optional({})", child.expression))
@@ -36,7 +36,7 @@ def with_optional(node: Node, wanted: Shape, scopes: Sequence[Shape]) -> Node:
     return Fields(children)
 
 
-def _follow(expression: Expression, scopes: Sequence[Shape]) -> list[Field]:
+def _follow(expression: Expression, scopes: Sequence[Shape]) -> list[ShapeField]:
     """Returns the schema's fields along an expression's only path; [] if a step is unknown or selects items."""
     refs = refs_of(expression)
     if len(refs) != 1 or refs[0].variable not in ("body", "item") or refs[0].depth >= len(scopes):

@@ -24,7 +24,7 @@ class CodeSource(Struct, frozen=True):
     is_optional: bool = False
 
 
-class Rule(Struct, frozen=True):
+class MapRule(Struct, frozen=True):
     """The expression that computes a wanted field.
 
     With a `doubt` it is a GUESS. `constant` is set for a fixed value.
@@ -36,7 +36,7 @@ class Rule(Struct, frozen=True):
     codes: Sequence[CodeSource] = ()
 
 
-class Gap(Struct, frozen=True):
+class MapGap(Struct, frozen=True):
     """A wanted field for which no rule was found. `codes` are source fields that could be the key of a lookup."""
 
     reason: str
@@ -70,7 +70,7 @@ class Wrapped(Struct, frozen=True):
     condition: Expression = ()
 
 
-Node = Rule | Gap | Fields | Each | Wrapped
+Node = MapRule | MapGap | Fields | Each | Wrapped
 
 
 def children_of(node: Node) -> Iterator[tuple[str, Node]]:
@@ -91,8 +91,8 @@ def walk(node: Node, path: Keys = ()) -> Iterator[tuple[Keys, Node]]:
 def list_refs(node: Node) -> Iterator[Ref]:
     """The paths that a node and the nodes below it read."""
     for _, below in walk(node):
-        if isinstance(below, (Rule, Each)):
-            yield from refs_of(below.expression if isinstance(below, Rule) else below.items)
+        if isinstance(below, (MapRule, Each)):
+            yield from refs_of(below.expression if isinstance(below, MapRule) else below.items)
 
 
 def without_lists(path: Keys) -> Keys:
@@ -113,8 +113,8 @@ def with_gaps(root: Node, reasons: Mapping[Keys, str]) -> Node:
     """The tree with a gap at each of these paths."""
 
     def change(path: Keys, node: Node) -> Node:
-        is_gap = path in reasons and (path or isinstance(node, Rule)) and not isinstance(node, Gap)
-        return Gap(reasons[path]) if is_gap else node
+        is_gap = path in reasons and (path or isinstance(node, MapRule)) and not isinstance(node, MapGap)
+        return MapGap(reasons[path]) if is_gap else node
 
     return rewrite(root, change)
 
@@ -123,7 +123,7 @@ def without_doubts(root: Node, is_marked: Callable[[str], bool]) -> Node:
     """Removes the doubts for which `is_marked` is true, because the mark of the enclosing list covers them."""
 
     def change(path: Keys, node: Node) -> Node:
-        return node if isinstance(node, (Fields, Gap)) or not is_marked(node.doubt) else replace(node, doubt="")
+        return node if isinstance(node, (Fields, MapGap)) or not is_marked(node.doubt) else replace(node, doubt="")
 
     return rewrite(root, change)
 
@@ -135,7 +135,9 @@ def with_texts(root: Node, paths: Collection[Keys]) -> Node:
     """
 
     def change(path: Keys, node: Node) -> Node:
-        return replace(node, expression=_as_text(node.expression)) if isinstance(node, Rule) and path in paths else node
+        return (
+            replace(node, expression=_as_text(node.expression)) if isinstance(node, MapRule) and path in paths else node
+        )
 
     return rewrite(root, change)
 

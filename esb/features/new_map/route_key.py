@@ -7,7 +7,7 @@ from typing import Final
 
 from esb.features.new_map.names import local_name, words_of
 from esb.features.new_map.samples import Side
-from esb.features.new_map.scopes import Column, Scope
+from esb.features.new_map.scopes import Scope, SourceColumn
 from esb.features.new_map.values import text_of
 
 _DOCUMENTS: Final = {
@@ -43,14 +43,14 @@ def find_route_keys(source: Side) -> dict[str, str]:
     return {name: f"{{{columns[at].text}}}"}
 
 
-def _is_single_number(column: Column, samples: int) -> bool:
+def _is_single_number(column: SourceColumn, samples: int) -> bool:
     is_plain = not (column.doubt or column.is_derived) and not any(sign in column.text for sign in "{}=")
     values = (column.values[case] for case in range(samples))
     is_filled = is_plain and all(_IDENTIFIER.fullmatch(text_of(value)) for value in values)
     return is_filled and column.name.has("id") and column.name.spelled.isdisjoint(_OTHER_NUMBERS)
 
 
-def _name_key(column: Column, source: Side) -> str:
+def _name_key(column: SourceColumn, source: Side) -> str:
     """The name of the key, such as `order`; "" if the field identifies something else, such as the customer."""
     if source.format == "hl7":
         return "message" if column.keys[:2] == ("MSH", "10") else ""
@@ -62,7 +62,7 @@ def _name_key(column: Column, source: Side) -> str:
     return next((_DOCUMENTS[word] for word in own_first if word in _DOCUMENTS), "id")
 
 
-def _rank(column: Column, source: Side) -> tuple[bool, bool, int]:
+def _rank(column: SourceColumn, source: Side) -> tuple[bool, bool, int]:
     """Returns the sort key of an identifier: the document's own number comes before a message's or another
     document's.
     """

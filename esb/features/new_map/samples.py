@@ -40,7 +40,7 @@ class UnusableSample(Exception):
     """No map can be made from a sample. The text names the sample and the cause."""
 
 
-class Sample(Struct, frozen=True):
+class SampleDocument(Struct, frozen=True):
     """An example document of the input or of the wanted result.
 
     `format` is one of `FORMATS`. `name` stands for it in reasons and errors.
@@ -112,7 +112,7 @@ def detect_format(name: str, content: bytes) -> str:
     return next((form for sign, form in signs.items() if start.startswith(sign)), "csv")
 
 
-def read_side(samples: Sequence[Sample], make_codec: MakeCodec, *, is_wanted: bool) -> Side:
+def read_side(samples: Sequence[SampleDocument], make_codec: MakeCodec, *, is_wanted: bool) -> Side:
     """Reads all samples of one side with the same options. Raises UnusableSample."""
     first = samples[0]
     for sample in samples:
@@ -126,7 +126,7 @@ def read_side(samples: Sequence[Sample], make_codec: MakeCodec, *, is_wanted: bo
     return Side(format=first.format, name=first.name, trees=trees, options=options, decimal_mark=mark)
 
 
-def _check_sample(sample: Sample, first: Sample) -> None:
+def _check_sample(sample: SampleDocument, first: SampleDocument) -> None:
     if sample.format not in FORMATS:
         raise UnusableSample(f"{sample.name}: a sample is {', '.join(FORMATS)}, not {sample.format}")
     if sample.format != first.format:
@@ -143,7 +143,7 @@ def _check_sample(sample: Sample, first: Sample) -> None:
         raise UnusableSample(f"{sample.name} is a schema ({kind}), and no sample: give a document with values")
 
 
-def read_tree(sample: Sample, options: Mapping[str, Any], make_codec: MakeCodec, *, is_wanted: bool) -> Any:
+def read_tree(sample: SampleDocument, options: Mapping[str, Any], make_codec: MakeCodec, *, is_wanted: bool) -> Any:
     """The tree of a sample, without the keys that are no fields. A wanted table is the list of its rows."""
     limits = {"depth": MAX_LEVELS} if sample.format in ("xml", "json") else {}
     try:
@@ -159,7 +159,7 @@ def read_tree(sample: Sample, options: Mapping[str, Any], make_codec: MakeCodec,
     return tree["rows"] if is_wanted and sample.format in ("csv", "xlsx") else tree
 
 
-def _tidy(tree: Any, sample: Sample, is_wanted: bool) -> Any:
+def _tidy(tree: Any, sample: SampleDocument, is_wanted: bool) -> Any:
     is_hl7 = sample.format == "hl7"
     if isinstance(tree, list):
         items = [_tidy(item, sample, is_wanted) for item in tree]
@@ -173,7 +173,7 @@ def _tidy(tree: Any, sample: Sample, is_wanted: bool) -> Any:
     }
 
 
-def find_options(samples: Sequence[Sample], is_wanted: bool) -> dict[str, Any]:
+def find_options(samples: Sequence[SampleDocument], is_wanted: bool) -> dict[str, Any]:
     """The options with which the samples can be read."""
     match samples[0].format:
         case "csv":
@@ -190,7 +190,7 @@ def find_options(samples: Sequence[Sample], is_wanted: bool) -> dict[str, Any]:
     return {}
 
 
-def _find_encoding(sample: Sample) -> str:
+def _find_encoding(sample: SampleDocument) -> str:
     """The encoding of a CSV file; "" for UTF-8, and for one that the reader must refuse."""
     if sample.content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return "utf-16"
@@ -201,7 +201,7 @@ def _find_encoding(sample: Sample) -> str:
     return ""
 
 
-def _find_namespaces(samples: Sequence[Sample]) -> dict[str, str]:
+def _find_namespaces(samples: Sequence[SampleDocument]) -> dict[str, str]:
     """A prefix for each namespace: its own, unless another namespace has that too."""
     prefixes: dict[str, str] = {}
     for sample in samples:
@@ -231,7 +231,7 @@ def _text_columns(source: Side) -> list[str]:
     return list({name: None for name, value in cells if any(map(str.isalpha, value))})
 
 
-def make_write_step(wanted: Side, first: Sample, *, needs_columns: bool, may_be_null: bool) -> dict[str, Any]:
+def make_write_step(wanted: Side, first: SampleDocument, *, needs_columns: bool, may_be_null: bool) -> dict[str, Any]:
     """The step that writes documents like the samples."""
     step: dict[str, Any] = {"write": wanted.format}
     if wanted.format == "xml":

@@ -9,7 +9,7 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.marks import Mark, read_marks
+from esb.config.marks import MapMark, read_marks
 from esb.config.sections.option_values import leaves
 from esb.config.toml.writer import format_value
 from esb.features.new_map.map_text import MapWriter, format_keys
@@ -17,12 +17,12 @@ from esb.features.new_map.names import local_name, singular
 from esb.features.new_map.outline import format_path, without_lists
 from esb.features.new_map.project_tables import NO_TABLES, ProjectTables
 from esb.features.new_map.route_key import find_route_keys
-from esb.features.new_map.samples import Sample, Side, UnusableSample, make_read_step, read_side
-from esb.features.new_map.schemas import Schema, list_some
+from esb.features.new_map.samples import SampleDocument, Side, UnusableSample, make_read_step, read_side
+from esb.features.new_map.schemas import TargetSchema, list_some
 from esb.features.new_map.scopes import Keys
 from esb.features.new_map.suggestion import Suggestion, suggest_maps
 from esb.features.new_map.trial import open_codecs
-from esb.message.shapes.shape import Field, Shape
+from esb.message.shapes.shape import Shape, ShapeField
 from esb.message.shapes.walks import first_paths
 from esb.plugin.registry import Registry
 
@@ -36,8 +36,8 @@ _MAX_GAPS: Final = 1000
 class Given(Struct, frozen=True):
     """The samples and the schema of the input, or those of the result."""
 
-    samples: Sequence[Sample] = ()
-    schema: Schema | None = None
+    samples: Sequence[SampleDocument] = ()
+    schema: TargetSchema | None = None
 
 
 def suggest_route(
@@ -84,7 +84,7 @@ def suggest_route(
     return replace(found, maps=maps, marks=read_marks(maps))
 
 
-def _find_namespaces(schema: Schema) -> dict[str, str]:
+def _find_namespaces(schema: TargetSchema) -> dict[str, str]:
     """The namespaces of all fields by their prefixes. The root's is `default`, unless an element has none."""
     if not schema.root:
         return {}
@@ -107,7 +107,7 @@ class _GapWriter:
     They get no gap.
     """
 
-    def __init__(self, name: str, schema: Schema, taken: Collection[str], present: Collection[Keys] = ()) -> None:
+    def __init__(self, name: str, schema: TargetSchema, taken: Collection[str], present: Collection[Keys] = ()) -> None:
         self._name = name
         self._schema = schema
         self._present = present
@@ -116,7 +116,7 @@ class _GapWriter:
         self._maps: dict[str, list[str]] = {}
         self._field_count = 0
 
-    def suggest(self, source: Side | None, shape: Schema | None) -> Suggestion:
+    def suggest(self, source: Side | None, shape: TargetSchema | None) -> Suggestion:
         """The maps of gaps, and the steps for an input with these samples and this schema."""
         read: dict[str, Any] = {"read": shape.format, **shape.options} if shape else {"read": "json"}
         read = (make_read_step(source) if source else read) | ({"shape": shape.contract} if shape else {})
@@ -161,7 +161,7 @@ class _GapWriter:
             elif name in written:
                 yield from self._write_field(field, (*path, name), (*keys, self._spell(field)), name in given)
 
-    def _write_field(self, field: Field, path: Keys, keys: Keys, is_given: bool) -> Iterator[str]:
+    def _write_field(self, field: ShapeField, path: Keys, keys: Keys, is_given: bool) -> Iterator[str]:
         shape = field.shape
         is_list = field.most > 1 or field.shape.is_list
         has_fields = bool(shape.fields()) and len(path) < _MAX_DEPTH and self._field_count < _MAX_GAPS
@@ -192,9 +192,9 @@ class _GapWriter:
         return self._mark(path, "; ".join(filter(None, (", ".join(filter(None, (need, kind))), key))))
 
     def _mark(self, path: Keys, reason: str) -> str:
-        return Mark("GAP", format_path(path, self._schema.format), reason).comment
+        return MapMark("GAP", format_path(path, self._schema.format), reason).comment
 
-    def _spell(self, field: Field) -> str:
+    def _spell(self, field: ShapeField) -> str:
         sign, name = ("@", field.name[1:]) if field.name.startswith("@") else ("", field.name)
         known = {**self._namespaces, "xml": _XML}
         prefix = next(

@@ -21,7 +21,7 @@ from esb.config.contracts.folder import ContractFolder
 from esb.config.locations import write_files
 from esb.config.toml.writer import format_key
 from esb.errors import ConfigError, EsbError
-from esb.features.new_map.samples import Sample, UnusableSample, find_options
+from esb.features.new_map.samples import SampleDocument, UnusableSample, find_options
 from esb.features.new_map.schema_kinds import find_schema_kind, parse_json, parse_xml, read_header
 from esb.message.shapes.shape import Shape
 from esb.message.temporary_files import temporary_folder
@@ -61,7 +61,7 @@ class MissingFile(UnusableSample):
     """A schema refers to a file that is not there."""
 
 
-class Schema(Struct, frozen=True, kw_only=True):
+class TargetSchema(Struct, frozen=True, kw_only=True):
     """A given schema as a contract of the project, with the files that it needs.
 
     `files` are by their paths in the project. `root` is the root element of XML, and `prefixes` has the schema's own
@@ -80,7 +80,7 @@ class Schema(Struct, frozen=True, kw_only=True):
 
 def open_schema(
     found: Mapping[str, bytes], part: str, project: Path, planned: Mapping[str, bytes] = {}, *, is_input: bool = False
-) -> Schema:
+) -> TargetSchema:
     """Turns the files of `gather_files` into a contract. Nothing is written to the project.
 
     The contract gets a name that the project lacks, or has with the same content. `part` names a root element, a
@@ -164,12 +164,12 @@ def list_references(content: bytes) -> list[str]:
     return list(dict.fromkeys(unquote(name.strip()).replace("\\", "/") for name in names if name))
 
 
-def _make_schema(found: Mapping[str, bytes], name: str, part: str, folder: Path, is_input: bool) -> Schema:
+def _make_schema(found: Mapping[str, bytes], name: str, part: str, folder: Path, is_input: bool) -> TargetSchema:
     path, content = next(iter(found.items()))
     title = posixpath.basename(path)
     kind = find_schema_kind(content)
     root = ""
-    options = find_options([Sample(content, "csv")], is_wanted=False) if kind == "CSV header" else None
+    options = find_options([SampleDocument(content, "csv")], is_wanted=False) if kind == "CSV header" else None
     if options is not None:
         contract = f"{name}@1"
         files = {f"{name}@1.toml": _format_field_list(read_header(content), is_input)}
@@ -195,7 +195,7 @@ def _make_schema(found: Mapping[str, bytes], name: str, part: str, folder: Path,
     schemas = [one for one in map(parse_xml, found.values()) if one is not None] if shape.is_xml_body else []
     if schemas and not root and not is_input:
         root = _choose_root(title, part, shape, schemas)
-    return Schema(
+    return TargetSchema(
         name=title,
         contract=contract,
         shape=shape,

@@ -42,7 +42,7 @@ class Computed:
         return self._compute(case)
 
 
-class Column(Struct, frozen=True, eq=False, kw_only=True):
+class SourceColumn(Struct, frozen=True, eq=False, kw_only=True):
     """The values that one source expression has in all cases.
 
     `keys` are the names on the path from the body. `cost` grows with the complexity of the expression. `doubt` says why
@@ -80,7 +80,7 @@ class SourceList(Struct, frozen=True, eq=False, kw_only=True):
     is_selection: bool = False
 
 
-class Place(Struct, frozen=True):
+class SourcePath(Struct, frozen=True):
     """A path in the source, with the cost and the doubt that have accumulated along it."""
 
     ref: Ref
@@ -124,16 +124,16 @@ def keys_of(nodes: Sequence[Any]) -> list[str]:
         return list(dict.fromkeys(key for shape in shapes for key in shape))
 
 
-class Reader:
+class ScopeReader:
     """Lists the columns and the lists below a variable. `repeating` are elements that are known to be lists."""
 
     def __init__(self, source: Side, repeating: frozenset[Keys] = frozenset()) -> None:
         self._source = source
         self._repeating = repeating
-        self.columns: list[Column] = []
+        self.columns: list[SourceColumn] = []
         self.lists: list[SourceList] = []
 
-    def read(self, place: Place, nodes: Sequence[Any]) -> Reader:
+    def read(self, place: SourcePath, nodes: Sequence[Any]) -> ScopeReader:
         """Adds the columns and lists at and below a place. `nodes` has the place's value in each case.
 
         Raises UnusableSample for too many fields.
@@ -145,7 +145,7 @@ class Reader:
             self._add_list(place, [as_items(node) for node in nodes], is_single=True)
         return self.read_item(self._with_constant_qualifier(place, nodes), nodes)
 
-    def read_item(self, place: Place, nodes: Sequence[Any]) -> Reader:
+    def read_item(self, place: SourcePath, nodes: Sequence[Any]) -> ScopeReader:
         """Adds the columns and lists at and below a place whose nodes are not lists themselves."""
         source = self._source
         keys = keys_of(nodes)
@@ -160,7 +160,7 @@ class Reader:
                 self.read(below, [child_of(node, key, source) for node in nodes])
         return self
 
-    def read_group(self, place: Place, groups: Sequence[Sequence[Any]]) -> None:
+    def read_group(self, place: SourcePath, groups: Sequence[Sequence[Any]]) -> None:
         """Reads the first row of each group, and the group as a list."""
         self.read_item(place, [rows[0] for rows in groups])
         for at, column in enumerate(self.columns):
@@ -179,13 +179,13 @@ class Reader:
         is_named = self._source.format == "xml" and len(keys) > 1 and is_list_in(*keys[-2:])
         return keys in self._repeating or (is_named and not self._source.is_once(keys))
 
-    def _add_column(self, place: Place, values: Sequence[Any], *, is_parent: bool) -> None:
+    def _add_column(self, place: SourcePath, values: Sequence[Any], *, is_parent: bool) -> None:
         if all(value is ABSENT for value in values) or (is_parent and not any(map(has_value, values))):
             return
         if len(self.columns) >= MAX_COLUMNS:
             raise UnusableSample(f"{self._source.name} has over {MAX_COLUMNS:,} different fields")
         self.columns.append(
-            Column(
+            SourceColumn(
                 expression=(place.ref,),
                 values=values,
                 name=Name(place.keys, self._source.format),
@@ -196,17 +196,17 @@ class Reader:
             )
         )
 
-    def _add_list(self, place: Place, items: Sequence[Sequence[Any]], **kind: bool) -> None:
+    def _add_list(self, place: SourcePath, items: Sequence[Sequence[Any]], **kind: bool) -> None:
         self.lists.append(
             SourceList(ref=place.ref, items=items, keys=place.keys, cost=place.cost, doubt=place.doubt, **kind)
         )
 
-    def _read_list(self, place: Place, lists: Sequence[Sequence[Any]]) -> None:
+    def _read_list(self, place: SourcePath, lists: Sequence[Sequence[Any]]) -> None:
         self._add_list(place, lists)
         if any(lists):
             self._read_first(place, lists, has_qualifier=self._read_qualified(place, lists))
 
-    def _read_qualified(self, place: Place, lists: Sequence[Sequence[Any]]) -> bool:
+    def _read_qualified(self, place: SourcePath, lists: Sequence[Sequence[Any]]) -> bool:
         """Reads the items by their most probable qualifier, and returns whether they have one."""
         ranks = {} if place.doubt else dict(self._rank_qualifiers(place.keys, lists))
         if ranks:
@@ -214,7 +214,7 @@ class Reader:
             self._read_selected(place, lists, best, is_clear=ranks[best] > 1.3)
         return bool(ranks)
 
-    def _read_first(self, place: Place, lists: Sequence[Sequence[Any]], *, has_qualifier: bool) -> None:
+    def _read_first(self, place: SourcePath, lists: Sequence[Sequence[Any]], *, has_qualifier: bool) -> None:
         is_alone = all(len(items) <= 1 for items in lists)
         is_head = is_alone and (self._source.has_rows or (self._source.format == "hl7" and not has_qualifier))
         # An index would drop further groups. A selector gives their lists too, and refuses a second single value.
@@ -229,8 +229,8 @@ class Reader:
             self.columns[start:] = self._without_uniform(place, lists, self.columns[start:])
 
     def _without_uniform(
-        self, place: Place, lists: Sequence[Sequence[Any]], columns: Sequence[Column]
-    ) -> Iterator[Column]:
+        self, place: SourcePath, lists: Sequence[Sequence[Any]], columns: Sequence[SourceColumn]
+    ) -> Iterator[SourceColumn]:
         """Rewrites the columns that are equal in all items of a list, from the first item to `same()`.
 
         Such a column is proven, and a document in which the items differ is refused.
@@ -273,7 +273,7 @@ class Reader:
             if len(above) < 2:
                 yield from self._selector_paths(nodes, (*above, key))
 
-    def _read_selected(self, place: Place, lists: Sequence[Sequence[Any]], path: Keys, *, is_clear: bool) -> None:
+    def _read_selected(self, place: SourcePath, lists: Sequence[Sequence[Any]], path: Keys, *, is_clear: bool) -> None:
         field = ".".join(path)
         doubt = "" if is_clear else f"the samples do not show that {field} selects the item"
         grouped = [group_by(items, lambda item: text_of(single_of(item, path, self._source))) for items in lists]
@@ -292,7 +292,7 @@ class Reader:
             own = (*place.keys, *path)
             self.columns[start:] = [column for column in self.columns[start:] if column.keys[: len(own)] != own]
 
-    def _with_constant_qualifier(self, place: Place, nodes: Sequence[Any]) -> Place:
+    def _with_constant_qualifier(self, place: SourcePath, nodes: Sequence[Any]) -> SourcePath:
         """Adds a selector such as `[@role=BY]` to an XML element whose qualifier is always the same.
 
         An element with a qualifier can repeat in other documents.
@@ -355,19 +355,19 @@ class Scope(Struct, frozen=True, eq=False, dict=True):
     source: Side
     depth: int
     size: int
-    columns: Sequence[Column]
+    columns: Sequence[SourceColumn]
     lists: Sequence[SourceList]
 
     @classmethod
     def of_body(cls, source: Side, repeating: frozenset[Keys]) -> Scope:
-        reader = Reader(source, repeating).read(Place(Ref("body"), ()), source.trees)
+        reader = ScopeReader(source, repeating).read(SourcePath(Ref("body"), ()), source.trees)
         return cls(source, 0, len(source.trees), reader.columns, reader.lists)
 
-    def enter(self, own: Reader, parents: Sequence[int], walked: Sequence[Keys]) -> Scope:
+    def enter(self, own: ScopeReader, parents: Sequence[int], walked: Sequence[Keys]) -> Scope:
         """The scope of the items of a list. `parents` has the case of this scope for each item. Other paths into the
         lists `walked` are left out, because they lead to one fixed item."""
 
-        def is_visible(found: Column | SourceList) -> bool:
+        def is_visible(found: SourceColumn | SourceList) -> bool:
             is_below = any(found.keys[: len(keys)] == keys for keys in walked)
             is_element = isinstance(found, SourceList) and found.is_single
             is_around = is_element and any(keys[: len(found.keys)] == found.keys for keys in walked)
@@ -394,7 +394,7 @@ class Scope(Struct, frozen=True, eq=False, dict=True):
         """Some cases from the beginning and from the rest, for tests that need no certainty."""
         return sorted({*range(min(self.size, 20)), *range(0, self.size, self.size // 20 + 1)})
 
-    def probe(self, column: Column) -> list[Any]:
+    def probe(self, column: SourceColumn) -> list[Any]:
         """Returns the non-empty values of a column in the probed cases."""
         values = [column.values[case] for case in self.probes]
         return [value for value in values if has_value(value)]

@@ -12,18 +12,25 @@ from zoneinfo import ZoneInfo
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.marks import Mark, read_marks
+from esb.config.marks import MapMark, read_marks
 from esb.features.new_map.map_text import LookupOffer, MapWriter, format_step, with_doubt
 from esb.features.new_map.matching import find_outline
 from esb.features.new_map.optional_rules import with_optional
-from esb.features.new_map.outline import Each, Gap, Node, Rule, walk, with_gaps, with_texts, without_lists
+from esb.features.new_map.outline import Each, MapGap, MapRule, Node, walk, with_gaps, with_texts, without_lists
 from esb.features.new_map.project_tables import NO_TABLES, ProjectTables
 from esb.features.new_map.route_key import find_route_keys
-from esb.features.new_map.samples import Sample, Side, UnusableSample, make_read_step, make_write_step, read_side
-from esb.features.new_map.schemas import Schema
+from esb.features.new_map.samples import (
+    SampleDocument,
+    Side,
+    UnusableSample,
+    make_read_step,
+    make_write_step,
+    read_side,
+)
+from esb.features.new_map.schemas import TargetSchema
 from esb.features.new_map.scopes import Keys
 from esb.features.new_map.table_choice import list_used_tables
-from esb.features.new_map.trial import Trial, mark_order, open_codecs
+from esb.features.new_map.trial import MapTrial, mark_order, open_codecs
 from esb.groups import group_pairs
 from esb.plugin.registry import Registry
 from esb.redaction import printable
@@ -43,7 +50,7 @@ class Suggestion(Struct, frozen=True, kw_only=True):
     maps: str
     steps: Sequence[Mapping[str, Any]]
     keys: Mapping[str, str]
-    marks: Sequence[Mark]
+    marks: Sequence[MapMark]
     lookups: Sequence[LookupOffer]
     results: Sequence[bytes]
     field_count: int
@@ -57,14 +64,14 @@ class Suggestion(Struct, frozen=True, kw_only=True):
 
 def suggest_maps(
     name: str,
-    pairs: Sequence[tuple[Sample, Sample]],
+    pairs: Sequence[tuple[SampleDocument, SampleDocument]],
     registry: Registry,
     *,
     time_zone: str = "UTC",
     taken: Collection[str] = (),
     project: ProjectTables = NO_TABLES,
-    shape: Schema | None = None,
-    accepts: Schema | None = None,
+    shape: TargetSchema | None = None,
+    accepts: TargetSchema | None = None,
 ) -> Suggestion:
     """Infers the maps, in format 2, that make the second sample of each pair from the first.
 
@@ -88,7 +95,7 @@ def suggest_maps(
         outline = with_doubt(outline, "taken from the first row; further rows are left out")
     tables = list_used_tables(outline, project.tables)
     taken = {*taken, *(table.name for table in tables if table.name != name)}
-    trial = Trial(sources, wanted, registry, time_zone, tables, shape.files if shape else {})
+    trial = MapTrial(sources, wanted, registry, time_zone, tables, shape.files if shape else {})
     # Spares the log its warnings about attributes that are left out. For XML each rule says that itself.
     quiet = {"attributes": False} if source.format == "xml" and wanted.format != "xml" else {}
     for _ in range(_MAX_TRIALS):
@@ -104,7 +111,7 @@ def suggest_maps(
             maps = "".join(f"{line.text}\n" for line in writer.lines)
             maps += mark_order([pair[1] for pair in pairs], outcome.results, wanted, make_codec)
             maps += _write_tables(outline, project, has_offers=bool(writer.offers))
-            count = len({without_lists(path) for path, node in walk(outline) if isinstance(node, (Rule, Gap))})
+            count = len({without_lists(path) for path, node in walk(outline) if isinstance(node, (MapRule, MapGap))})
             return Suggestion(
                 maps=maps,
                 steps=steps,
@@ -129,8 +136,8 @@ def _write_tables(outline: Node, project: ProjectTables, *, has_offers: bool) ->
 
 
 def _require_rule(outline: Node, wanted: Side) -> None:
-    if not any(isinstance(node, (Rule, Each)) for _, node in walk(outline)):
-        reason = next((node.reason for _, node in walk(outline) if isinstance(node, Gap)), "")
+    if not any(isinstance(node, (MapRule, Each)) for _, node in walk(outline)):
+        reason = next((node.reason for _, node in walk(outline) if isinstance(node, MapGap)), "")
         raise UnusableSample(f"{wanted.name} has no field with a rule: {reason}. Both must show the same document")
 
 
@@ -140,7 +147,7 @@ def _find_rules_at_fault(outline: Node, differences: Mapping[Keys, str]) -> dict
     faults = {}
     for path, reason in differences.items():
         known = next(path[:length] for length in range(len(path), -1, -1) if path[:length] in nodes)
-        if not any(isinstance(below, Gap) for node in nodes[known] for _, below in walk(node)):
+        if not any(isinstance(below, MapGap) for node in nodes[known] for _, below in walk(node)):
             faults[known] = reason
     return faults
 

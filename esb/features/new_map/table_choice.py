@@ -9,9 +9,9 @@ from typing import Final
 from esb.features.new_map.expression import Expression, compose, field_step, if_present, literal
 from esb.features.new_map.marks import describe_rival
 from esb.features.new_map.names import Name
-from esb.features.new_map.outline import Gap, Node, Rule, walk
+from esb.features.new_map.outline import MapGap, MapRule, Node, walk
 from esb.features.new_map.project_tables import CodeTable
-from esb.features.new_map.scopes import Column, Scope
+from esb.features.new_map.scopes import Scope, SourceColumn
 from esb.features.new_map.terms import Term, Wanted, fit
 from esb.features.new_map.values import ABSENT, has_value, show, text_of, weigh_evidence
 from esb.message.values.value_rules import key_of
@@ -20,24 +20,24 @@ _ROWS_EVIDENCE: Final = 6
 """Several rows prove a lookup if their keys and values together have so much evidence."""
 
 
-def prefer_table(node: Rule | Gap, wanted: Wanted, scope: Scope, tables: Sequence[CodeTable]) -> Rule | Gap:
+def prefer_table(node: MapRule | MapGap, wanted: Wanted, scope: Scope, tables: Sequence[CodeTable]) -> MapRule | MapGap:
     """Replaces a gap or a guess by a lookup, if a project's table gives all wanted values. A copy is kept."""
-    if not tables or not wanted.filled or (isinstance(node, Rule) and not node.doubt):
+    if not tables or not wanted.filled or (isinstance(node, MapRule) and not node.doubt):
         return node
     fitting = sorted(_list_fitting(wanted, scope, tables), key=lambda pair: _cost(pair[0], pair[1], wanted))
     copies = (fit(Term.of(column), wanted) for column in scope.columns if not column.doubt)
-    if not fitting or (isinstance(node, Rule) and any(copies)):
+    if not fitting or (isinstance(node, MapRule) and any(copies)):
         return node
     (best, table), *others = fitting
     rivals = [term.expression for term, _ in others if best.any_doubt or not term.sources[0].doubt]
-    rivals += [node.expression] if isinstance(node, Rule) and node.constant is ABSENT else []
+    rivals += [node.expression] if isinstance(node, MapRule) and node.constant is ABSENT else []
     doubt = describe_rival(rivals[0]) if rivals else best.any_doubt or _describe_chance(best, table, wanted)
-    return Rule(_write_rule(best, table, wanted), doubt)
+    return MapRule(_write_rule(best, table, wanted), doubt)
 
 
 def list_used_tables(outline: Node, tables: Sequence[CodeTable]) -> list[CodeTable]:
     """The lookups that the rules call, each once."""
-    parts = {part for _, node in walk(outline) if isinstance(node, Rule) for part in node.expression}
+    parts = {part for _, node in walk(outline) if isinstance(node, MapRule) for part in node.expression}
     return list({table.name: table for table in tables if _begin_call(table) in parts}.values())
 
 
@@ -66,7 +66,7 @@ def _list_fitting(wanted: Wanted, scope: Scope, tables: Sequence[CodeTable]) -> 
                     yield term, table
 
 
-def _make_term(column: Column, table: CodeTable, wanted: Wanted) -> Term:
+def _make_term(column: SourceColumn, table: CodeTable, wanted: Wanted) -> Term:
     field = field_step(table.value, "") if table.gives_row else ""
     call = compose("{}{}){}", _begin_call(table), column.expression, field)
     term = Term(expression=call, sources=(column,), compute=table.find, keeps_missing=False)

@@ -15,7 +15,7 @@ from esb.errors import EsbError
 from esb.features.new_map.expression import Expression, compose, literal
 from esb.features.new_map.names import Name
 from esb.features.new_map.samples import Side
-from esb.features.new_map.scopes import Column, Keys
+from esb.features.new_map.scopes import Keys, SourceColumn
 from esb.features.new_map.values import ABSENT, PLAIN_NUMBER, has_value, is_number, show, text_of, weigh_evidence
 from esb.groups import first_of_each
 
@@ -66,7 +66,7 @@ class Wanted:
         """Whether all wanted values are typed as numbers, so that a string would not match."""
         return all(map(is_number, self.distinct))
 
-    def has_fixed_places(self, source: Side, column: Column) -> bool:
+    def has_fixed_places(self, source: Side, column: SourceColumn) -> bool:
         """Whether a column's number needs formatting, because the field is a text with two decimal places.
 
         A cell of a workbook, a sum and an amount in JSON have two places only by chance.
@@ -99,7 +99,7 @@ class Term(Struct, frozen=True, kw_only=True):
     the expression would refuse. `needs` is the evidence that proves the rule when the names do not agree."""
 
     expression: Expression
-    sources: tuple[Column, ...]
+    sources: tuple[SourceColumn, ...]
     compute: Callable[..., Any]
     cost: float = 0
     doubt: str = ""
@@ -115,7 +115,7 @@ class Term(Struct, frozen=True, kw_only=True):
     """The expression says what a source without a value gives."""
 
     @classmethod
-    def of(cls, column: Column) -> Term:
+    def of(cls, column: SourceColumn) -> Term:
         """Returns the term that copies a column unchanged."""
         return cls(
             expression=column.expression,

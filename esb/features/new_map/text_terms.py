@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from esb.features.new_map.expression import Ref, compose, join, literal, refs_of
 from esb.features.new_map.marks import describe_rival
-from esb.features.new_map.scopes import Column, Computed, Place, Reader, Scope, SourceList, single_of
+from esb.features.new_map.scopes import Computed, Scope, ScopeReader, SourceColumn, SourceList, SourcePath, single_of
 from esb.features.new_map.terms import Term, Wanted, fit
 from esb.features.new_map.values import ABSENT, has_value, show, text_of
 
@@ -24,7 +24,7 @@ _TRUTHS: Final = (
 _MAX_JOINED_CHARS: Final = 400
 
 
-def list_copies(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
+def list_copies(column: SourceColumn, wanted: Wanted, scope: Scope) -> Iterator[Term]:
     """Yields terms that copy a column: unchanged, in another letter case, trimmed or padded."""
     copy = Term.of(column)
     values = scope.probe(column)
@@ -53,7 +53,7 @@ def _list_paddings(term: Term, texts: Sequence[str]) -> Iterator[Term]:
         yield term.then_text("padRight({}, {})", lambda text: text.ljust(width), str(width))
 
 
-def list_truths(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
+def list_truths(column: SourceColumn, wanted: Wanted, scope: Scope) -> Iterator[Term]:
     """Yields a term that converts words such as Y and N to a boolean, or to another pair of such words."""
     seen = {text_of(column.values[case]) for case in scope.probes}
     words = find_truths(seen)
@@ -95,7 +95,7 @@ def find_truths(values: Iterable[Any]) -> tuple[str, str] | None:
     return None
 
 
-def list_parts(column: Column, wanted: Wanted) -> Iterator[Term]:
+def list_parts(column: SourceColumn, wanted: Wanted) -> Iterator[Term]:
     """Yields a term that takes a part of a text: before or after a separator, or its first characters."""
     case = max(wanted.probes, key=lambda case: len(text_of(column.values[case])))
     whole = text_of(column.values[case])
@@ -145,7 +145,7 @@ def list_joined_lists(scope: Scope, wanted: Wanted) -> Iterator[Term]:
         text = wanted.values[case]
         if not isinstance(text, str) or not 1 < len(items) <= len(text):
             continue
-        for column in Reader(scope.source).read_item(Place(Ref("item"), found.keys), items[:2]).columns:
+        for column in ScopeReader(scope.source).read_item(SourcePath(Ref("item"), found.keys), items[:2]).columns:
             first, second = (re.escape(text_of(column.values[at])) for at in (0, 1))
             if not first or not second or column.cost >= 0.2:
                 continue
@@ -154,7 +154,7 @@ def list_joined_lists(scope: Scope, wanted: Wanted) -> Iterator[Term]:
                 yield replace(Term.of(_join_items(found, column, start[1], scope)), keeps_values=False)
 
 
-def _join_items(found: SourceList, field: Column, sign: str, scope: Scope) -> Column:
+def _join_items(found: SourceList, field: SourceColumn, sign: str, scope: Scope) -> SourceColumn:
     def compute(case: int) -> str:
         values = (single_of(item, field.keys[len(found.keys) :], scope.source) for item in found.items[case])
         return sign.join(text_of(value) for value in values if value is not ABSENT)
@@ -167,12 +167,12 @@ def _join_items(found: SourceList, field: Column, sign: str, scope: Scope) -> Co
     )
 
 
-def list_joins(columns: Sequence[Column], wanted: Wanted) -> Iterator[Term]:
+def list_joins(columns: Sequence[SourceColumn], wanted: Wanted) -> Iterator[Term]:
     """Yields terms that concatenate whole fields and constants. The second term leaves out empty fields."""
     if not all(isinstance(value, str) and len(value) <= _MAX_JOINED_CHARS for value in wanted.distinct):
         return
     pieces = _find_pieces(columns, wanted)
-    fields = tuple(piece for piece in pieces if isinstance(piece, Column))
+    fields = tuple(piece for piece in pieces if isinstance(piece, SourceColumn))
     constants = [piece for piece in pieces if isinstance(piece, str) and re.search(r"[^\W_]", piece)]
     is_chance = len(wanted.distinct) == 1 and (len(constants) > 1 or any(map(str.isdigit, "".join(constants))))
     if not fields or len(pieces) == 1 or is_chance:
@@ -195,10 +195,10 @@ def list_joins(columns: Sequence[Column], wanted: Wanted) -> Iterator[Term]:
         )
 
 
-def _find_pieces(columns: Sequence[Column], wanted: Wanted) -> list[Column | str]:
+def _find_pieces(columns: Sequence[SourceColumn], wanted: Wanted) -> list[SourceColumn | str]:
     """Splits the wanted text with most words into the fields that each text has as whole words, and the rest."""
     case = max(wanted.probes, key=lambda case: len(wanted.values[case].split()))
-    pieces: list[Column | str] = [wanted.values[case]]
+    pieces: list[SourceColumn | str] = [wanted.values[case]]
     for column in sorted(columns, key=lambda column: (bool(column.doubt), -len(text_of(column.values[case])))):
         own = {text_of(column.values[case]): wanted.values[case] for case in wanted.probes}
         if has_value(column.values[case]) and len("".join(own)) > 1 and all(part in own[part] for part in own):
@@ -218,7 +218,7 @@ def _find_word(word: str, text: str) -> re.Match[str] | None:
     return re.search(border + re.escape(word) + border, text)
 
 
-def _concatenate(pieces: Sequence[Column | str], fields: tuple[Column, ...], wanted: Wanted) -> Term:
+def _concatenate(pieces: Sequence[SourceColumn | str], fields: tuple[SourceColumn, ...], wanted: Wanted) -> Term:
     def compute(*values: Any) -> Any:
         texts = map(text_of, values)
         text = "".join(piece if isinstance(piece, str) else next(texts) for piece in pieces)

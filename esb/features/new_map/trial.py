@@ -16,7 +16,7 @@ from esb.clock import SystemClock
 from esb.config.file_paths import optional_environment
 from esb.config.loader import load
 from esb.config.locations import write_files
-from esb.config.marks import Mark
+from esb.config.marks import MapMark
 from esb.config.model import Config
 from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 from esb.config.specs.bus import BusSettings
@@ -26,9 +26,9 @@ from esb.dry_run.explain import example_message
 from esb.dry_run.replan import ReplanResult, open_replanner
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, MessageError
-from esb.features.new_map.map_text import Line
+from esb.features.new_map.map_text import MapLine
 from esb.features.new_map.project_tables import CodeTable
-from esb.features.new_map.samples import MakeCodec, Sample, Side, UnusableSample, read_tree
+from esb.features.new_map.samples import MakeCodec, SampleDocument, Side, UnusableSample, read_tree
 from esb.features.new_map.scopes import Keys, as_items, child_of, keys_of
 from esb.features.new_map.values import has_value, show
 from esb.message.bodies.comparison import DocumentFormat, compare_documents
@@ -40,7 +40,7 @@ from esb.plugin.watchdog import Watchdog
 _TIME_LIMIT_S: Final = 600.0
 
 
-class Outcome(Struct, frozen=True):
+class TrialOutcome(Struct, frozen=True):
     """The result of running suggested maps on the samples.
 
     `results` has the body for each sample, and is empty if one fails. `faults` says for each path why its rule is
@@ -58,18 +58,18 @@ def open_codecs(registry: Registry, time_zone: str) -> MakeCodec:
     return BusServices(config, registry, SystemClock()).codec
 
 
-class Trial(Struct, frozen=True):
+class MapTrial(Struct, frozen=True):
     """Tries maps on the samples `sources`, whose results must be the trees of `wanted`. The maps may use `tables`,
     and the steps the files of `contracts`."""
 
-    sources: Sequence[Sample]
+    sources: Sequence[SampleDocument]
     wanted: Side
     registry: Registry
     time_zone: str
     tables: Sequence[CodeTable]
     contracts: Mapping[str, bytes]
 
-    def run(self, lines: Sequence[Line], steps: str) -> Outcome:
+    def run(self, lines: Sequence[MapLine], steps: str) -> TrialOutcome:
         """Runs the maps `lines` with the `steps` on all samples, and compares the results with the wanted ones.
 
         Raises UnusableSample for a failure that is not caused by one rule.
@@ -81,13 +81,13 @@ class Trial(Struct, frozen=True):
             found = {paths[one.line]: one.message for one in error.problems if one.line in paths}
             if not found:
                 raise UnusableSample(f"no valid map is known for these samples: {error.problems[0].message}") from error
-            return Outcome((), {path: f"its rule is not valid: {reason}" for path, reason in found.items()})
+            return TrialOutcome((), {path: f"its rule is not valid: {reason}" for path, reason in found.items()})
         if failed := next((plan for plan in plans if not plan.deliveries), None):
-            return Outcome((), {self._find_failed_field(lines, steps, failed): f"its rule fails: {failed.reason}"})
+            return TrialOutcome((), {self._find_failed_field(lines, steps, failed): f"its rule fails: {failed.reason}"})
         results = [plan.content(plan.deliveries[0]) for plan in plans]
-        return Outcome(results, dict(self._compare(results)))
+        return TrialOutcome(results, dict(self._compare(results)))
 
-    def _find_failed_field(self, lines: Sequence[Line], steps: str, failed: ReplanResult) -> Keys:
+    def _find_failed_field(self, lines: Sequence[MapLine], steps: str, failed: ReplanResult) -> Keys:
         """Returns the path of the field whose rule made a sample fail.
 
         If the error names no field, a binary search finds the first field with which the maps fail in that way.
@@ -108,8 +108,8 @@ class Trial(Struct, frozen=True):
                 return paths[count - 1]
         raise UnusableSample(f"no map is known that takes {self.sources[0].name}: {failed.reason}")
 
-    def _plan_all(self, lines: Sequence[Line], steps: str) -> list[ReplanResult]:
-        text = "".join(f"{line.text}\n" for line in [Line(f"esb = {LATEST_FORMAT}"), *lines]) + (
+    def _plan_all(self, lines: Sequence[MapLine], steps: str) -> list[ReplanResult]:
+        text = "".join(f"{line.text}\n" for line in [MapLine(f"esb = {LATEST_FORMAT}"), *lines]) + (
             f'[bus]\ntime_zone = {format_value(self.time_zone)}\n[defaults]\nowner = "trial"\n'
             f'[target.trial]\nmemory = "out"\n[route.trial]\nfrom = {{ memory = "in" }}\nto = ["trial"]\ndo = {steps}\n'
         )
@@ -130,13 +130,13 @@ class Trial(Struct, frozen=True):
         wanted = self.wanted
         make_codec = open_codecs(self.registry, self.time_zone)
         for result, tree in zip(results, wanted.trees, strict=True):
-            sample = Sample(result, wanted.format, "the result")
+            sample = SampleDocument(result, wanted.format, "the result")
             yield from _list_differences(
                 read_tree(sample, wanted.options, make_codec, is_wanted=True), tree, (), wanted
             )
 
 
-def mark_order(samples: Sequence[Sample], results: Sequence[bytes], side: Side, make_codec: MakeCodec) -> str:
+def mark_order(samples: Sequence[SampleDocument], results: Sequence[bytes], side: Side, make_codec: MakeCodec) -> str:
     """The marks for elements and columns that the results have in another order than the wanted samples."""
     format = DocumentFormat(
         side.format, make_codec(side.format, side.options).decode, side.options.get("encoding", "utf-8")
@@ -149,7 +149,7 @@ def mark_order(samples: Sequence[Sample], results: Sequence[bytes], side: Side, 
             for item in compare_documents(sample.content, result, format):
                 if item.comes_late is not None:
                     path = ".".join(key for key in (*item.path[:-1], item.comes_late) if isinstance(key, str))
-                    marks[path] = Mark("GUESS", path, f"another order is wanted: {item.wanted}")
+                    marks[path] = MapMark("GUESS", path, f"another order is wanted: {item.wanted}")
     return "".join(f"{mark.comment}\n" for mark in marks.values())
 
 

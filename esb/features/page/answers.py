@@ -11,14 +11,14 @@ from msgspec.structs import replace
 from esb.admin.held.dead_letter_commands import HeldList
 from esb.admin.monitoring.part_activity import LastAnswer
 from esb.admin.request_parsing import WITHHELD
-from esb.features.page.problems import Answer, Problem
-from esb.features.page.visit import Refused, Visit
+from esb.features.page.page_request import PageRequest, Refused
+from esb.features.page.problems import PageProblem, ResponseExcerpt
 
 MAX_ANSWERS: Final = 10
 """The worst problems of a page, whose answers are read."""
 
 
-async def with_answers(visit: Visit, problems: Sequence[Problem]) -> list[Problem]:
+async def with_answers(page_request: PageRequest, problems: Sequence[PageProblem]) -> list[PageProblem]:
     """Returns the problems, the first ones with the response of the target that has caused them.
 
     A problem stays without its answer when the view is refused, or cannot be recorded.
@@ -26,19 +26,19 @@ async def with_answers(visit: Visit, problems: Sequence[Problem]) -> list[Proble
     found = list(problems)
     for at, problem in enumerate(problems[:MAX_ANSWERS]):
         with suppress(Refused):
-            found[at] = replace(problem, answer=await _read_answer(visit, problem))
+            found[at] = replace(problem, answer=await _read_answer(page_request, problem))
     return found
 
 
-async def _read_answer(visit: Visit, problem: Problem) -> Answer | None:
+async def _read_answer(page_request: PageRequest, problem: PageProblem) -> ResponseExcerpt | None:
     if not problem.cause:
         return None
     response: HeldList | LastAnswer
     if "group" in problem.cause:
-        response = held = await visit.get(HeldList, "/held/{kind}", **problem.cause, answers="1", limit=1)
+        response = held = await page_request.get(HeldList, "/held/{kind}", **problem.cause, answers="1", limit=1)
         text = next((group.get("answer", "") for group in held["groups"]), "")
     else:
-        response = last = await visit.get(LastAnswer, "/last-answer", **problem.cause)
+        response = last = await page_request.get(LastAnswer, "/last-answer", **problem.cause)
         text = next((attempt["answer"] for attempt in last["failed_attempts"]), "")
-    is_shown = visit.principal.sees_payloads or response.get(WITHHELD) is False
-    return Answer(text if is_shown else "") if text else None
+    is_shown = page_request.principal.sees_payloads or response.get(WITHHELD) is False
+    return ResponseExcerpt(text if is_shown else "") if text else None

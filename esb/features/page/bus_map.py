@@ -20,8 +20,8 @@ from msgspec.structs import replace
 
 from esb.admin.monitoring.traffic import SOURCE_SEPARATOR, GraphJson
 from esb.config.tools.graph import RouteLinks, System
-from esb.config.tools.systems import SystemMap, Use
-from esb.features.page.figures import Overview, Row, State
+from esb.config.tools.systems import SystemMap, SystemUse
+from esb.features.page.figures import FigureRow, Overview, State
 from esb.features.page.formats import format_count, format_number, format_percent, wrap_address
 from esb.features.page.rendering import url
 from esb.groups import group_by, group_pairs
@@ -81,7 +81,7 @@ class Box(Struct, frozen=True):
         return COLUMNS[self.column][2] + _LINE_HEIGHT * len(self.lines[1:])
 
 
-class Line(Struct, frozen=True):
+class MapConnector(Struct, frozen=True):
     """A connection between two boxes of the flow diagram, as an SVG path.
 
     `tone` is the tone of a state, or "flowing".
@@ -96,12 +96,12 @@ class Drawing(Struct, frozen=True):
     """The finished flow diagram: its boxes, its lines and its height."""
 
     boxes: Sequence[Box]
-    lines: Sequence[Line]
+    lines: Sequence[MapConnector]
     height: float
 
 
 def draw_map(
-    graph: GraphJson, systems: SystemMap, overview: Overview, routes: Sequence[Row], conditions: Conditions
+    graph: GraphJson, systems: SystemMap, overview: Overview, routes: Sequence[FigureRow], conditions: Conditions
 ) -> Drawing:
     """Lays out the flow diagram of these routes, from the response of `/graph`."""
     sketch = _Sketch(graph, systems, overview, shown=routes, conditions=conditions)
@@ -127,21 +127,23 @@ def spread(wanted: Sequence[float], distance: float, first: float) -> list[float
     return [start(run) + distance * number for run in runs for number in range(len(run))]
 
 
-def _connect(left: Box, right: Box, per_minute: int, tone: str = "") -> Line:
+def _connect(left: Box, right: Box, per_minute: int, tone: str = "") -> MapConnector:
     """Draws the curve between two boxes. A higher rate gives a thicker line."""
     x1 = sum(COLUMNS[left.column][:2])
     x2 = COLUMNS[right.column][0]
     middle = (x1 + x2) / 2
     path = f"M{x1} {left.y:.0f}C{middle} {left.y:.0f} {middle} {right.y:.0f} {x2} {right.y:.0f}"
-    return Line(path, tone or ("flowing" if per_minute else "idle"), round(1.25 + math.log10(1 + per_minute) / 1.5, 1))
+    return MapConnector(
+        path, tone or ("flowing" if per_minute else "idle"), round(1.25 + math.log10(1 + per_minute) / 1.5, 1)
+    )
 
 
-def _lead_back(target: Box, queue: Box, level: float, lane: int) -> Line:
+def _lead_back(target: Box, queue: Box, level: float, lane: int) -> MapConnector:
     """The line from a target to the queue that it fills. It runs between the columns, and at `level` between two
     bands. Lines with different lanes stay apart."""
     gutter = COLUMNS["target"][0] - 10 - 5 * (lane % 6)
     path = f"M{COLUMNS['target'][0]} {target.y + 16:.0f}H{gutter}V{level:.0f}H4V{queue.y:.0f}H{COLUMNS['source'][0]}"
-    return Line(f"{path}m-6 -4l6 4l-6 4", "joining", 1.25)
+    return MapConnector(f"{path}m-6 -4l6 4l-6 4", "joining", 1.25)
 
 
 def _source_box(name: str, connection: str = "") -> Box:
@@ -178,7 +180,7 @@ def _measure(boxes: Sequence[Box]) -> int:
     return sum(box.height + _GAP for box in boxes) - _GAP
 
 
-def _describe(row: Row, waiting: int) -> str:
+def _describe(row: FigureRow, waiting: int) -> str:
     """Returns the note in the box of a route or target: its rate, and the figure that matters most beside it."""
     rates = row.rates
     parts = [f"{format_number(rates.per_minute)}/min"]
@@ -200,7 +202,12 @@ class _Sketch:
     """Builds the flow diagram route by route, from the top down."""
 
     def __init__(
-        self, graph: GraphJson, systems: SystemMap, overview: Overview, shown: Sequence[Row], conditions: Conditions
+        self,
+        graph: GraphJson,
+        systems: SystemMap,
+        overview: Overview,
+        shown: Sequence[FigureRow],
+        conditions: Conditions,
     ) -> None:
         self._conditions = conditions
         self._joins = systems.joins
@@ -224,13 +231,13 @@ class _Sketch:
             for name in self._routes[row.name].to
         )
         self._boxes: list[Box] = []
-        self._lines: list[Line] = []
+        self._lines: list[MapConnector] = []
         self._cases_of: dict[str, list[tuple[Box, int, str]]] = {}
         self._queues: dict[int, tuple[Box, float]] = {}
         """By the number of a join: its box, and the free height above its band."""
         self._bottom: float = _TOP
 
-    def add_route(self, row: Row) -> None:
+    def add_route(self, row: FigureRow) -> None:
         """Adds the band of a route below the others."""
         sources = self._list_sources(row.name)
         cases = self._list_cases(row.name)
@@ -269,7 +276,7 @@ class _Sketch:
         sources += [(_source_box(name), None) for name in callers]
         return sources
 
-    def _match_uses(self, route: str, sources: Sequence[str]) -> dict[int, Use]:
+    def _match_uses(self, route: str, sources: Sequence[str]) -> dict[int, SystemUse]:
         """Maps the index of each source of a route to its use of a system. The index is not the position in `from`,
         because topics come last.
         """

@@ -19,7 +19,7 @@ from esb.admin.monitoring.status import Summary
 from esb.features.page.formats import format_number
 from esb.features.page.help import list_error_codes
 from esb.features.page.page_part import View, list_menu_entries
-from esb.features.page.visit import Refused, Visit
+from esb.features.page.page_request import PageRequest, Refused
 
 _ANY_CODE: Final = re.compile(r"[A-Z][0-9]{3}\b")
 _PIECES: Final = re.compile(
@@ -51,36 +51,36 @@ def link_error_codes(html: str) -> str:
     return html if known.isdisjoint(_ANY_CODE.findall(html)) else _PIECES.sub(link, html)
 
 
-async def show_complete(view: View, visit: Visit) -> web.Response:
+async def show_complete(view: View, page_request: PageRequest) -> web.Response:
     """Runs a view. If the response is HTML, adds the counts of the menu, the links of error codes and the names of
     messages.
     """
-    response = await view(visit)
+    response = await view(page_request)
     html = response.text if response.content_type == "text/html" else None
     if html:
-        counts, of_features = await asyncio.gather(_read_counts(visit), _read_counts_of_features(visit))
+        counts, of_features = await asyncio.gather(_read_counts(page_request), _read_counts_of_features(page_request))
         html = _fill_counts(html, counts | of_features)
-        response.text = await _name_messages(visit, link_error_codes(html))
+        response.text = await _name_messages(page_request, link_error_codes(html))
     return response
 
 
-async def _read_counts(visit: Visit) -> dict[str, int]:
+async def _read_counts(page_request: PageRequest) -> dict[str, int]:
     """Reads the counts for the menu. Returns none if the bus refuses or a node is silent, because the manual must still
     open.
     """
     try:
-        summary = await asyncio.wait_for(visit.get(Summary, "/summary"), COUNTS_TIMEOUT_S)
+        summary = await asyncio.wait_for(page_request.get(Summary, "/summary"), COUNTS_TIMEOUT_S)
     except (Refused, TimeoutError):
         return {}
     return {**{kind: len(names) for kind, names in summary["named"].items()}, "held": sum(summary["held"].values())}
 
 
-async def _read_counts_of_features(visit: Visit) -> dict[str, int]:
+async def _read_counts_of_features(page_request: PageRequest) -> dict[str, int]:
     counts: dict[str, int] = {}
     for entry in list_menu_entries():
         if entry.count and entry.count.read:
             with suppress(Refused, TimeoutError):
-                counts[entry.count.name] = await asyncio.wait_for(entry.count.read(visit), COUNTS_TIMEOUT_S)
+                counts[entry.count.name] = await asyncio.wait_for(entry.count.read(page_request), COUNTS_TIMEOUT_S)
     return counts
 
 
@@ -89,7 +89,7 @@ def _fill_counts(html: str, counts: Mapping[str, int]) -> str:
     return _UNCOUNTED.sub(lambda found: f'data-count="{found[1]}">{shown.get(found[1], "")}</span>', html)
 
 
-async def _name_messages(visit: Visit, html: str) -> str:
+async def _name_messages(page_request: PageRequest, html: str) -> str:
     """Replaces the message ids in a page with the names of their messages.
 
     A message keeps the end of its id when it has no name, or when the person may not ask for it.
@@ -97,5 +97,5 @@ async def _name_messages(visit: Visit, html: str) -> str:
     names: dict[str, str] = {}
     with suppress(Refused):
         for ids in batch_ids(_UNNAMED.findall(html)):
-            names |= (await visit.get(MessageNames, "/names", ids=ids))["names"]
+            names |= (await page_request.get(MessageNames, "/names", ids=ids))["names"]
     return _UNNAMED.sub(lambda found: escape(names.get(found[1], "")) or found[0], html) if names else html

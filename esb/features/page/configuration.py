@@ -18,59 +18,66 @@ from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import NodeList
 from esb.features.page.formats import format_count
 from esb.features.page.overview import parse_paging, read_problems_of
+from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.rendering import command, url
-from esb.features.page.visit import Notice, Refused, Visit
 from esb.features.page.waiting_update import after_change
 
 HISTORY_ROWS: Final = 50
 SECTIONS_OF_PAGE: Final = 25
 
 
-async def show_running(visit: Visit) -> web.Response:
+async def show_running(page_request: PageRequest) -> web.Response:
     """Shows the running configuration and its history."""
     config, history, nodes = await asyncio.gather(
-        visit.get(ConfigJson, "/config"),
-        visit.get(History, "/history", limit=HISTORY_ROWS),
-        visit.get(NodeList, "/nodes"),
+        page_request.get(ConfigJson, "/config"),
+        page_request.get(History, "/history", limit=HISTORY_ROWS),
+        page_request.get(NodeList, "/nodes"),
     )
-    problems = [item for item in await read_problems_of(visit, "/ui/config") if item.component == "canary"]
-    return visit.render(
+    problems = [item for item in await read_problems_of(page_request, "/ui/config") if item.component == "canary"]
+    return page_request.render(
         "config.html", config=config, changes=history["changes"], nodes=nodes["nodes"], problems=problems
     )
 
 
-async def show_text(visit: Visit) -> web.Response:
+async def show_text(page_request: PageRequest) -> web.Response:
     """Shows all values of the running configuration, filtered by section and divided into pages."""
-    wanted = visit.request.query.get("filter", "")
-    count = (await visit.get(ConfigText, "/config/text", filter=wanted, limit=1))["sections"]
-    paging = parse_paging(visit.request.query.get("sections", ""), count, SECTIONS_OF_PAGE)
-    text = await visit.get(ConfigText, "/config/text", filter=wanted, offset=paging.start, limit=paging.size)
-    return visit.render("config_text.html", text=text, wanted=wanted, paging=paging)
+    wanted = page_request.request.query.get("filter", "")
+    count = (await page_request.get(ConfigText, "/config/text", filter=wanted, limit=1))["sections"]
+    paging = parse_paging(page_request.request.query.get("sections", ""), count, SECTIONS_OF_PAGE)
+    text = await page_request.get(ConfigText, "/config/text", filter=wanted, offset=paging.start, limit=paging.size)
+    return page_request.render("config_text.html", text=text, wanted=wanted, paging=paging)
 
 
 def _move_words(moves: Iterable[str]) -> list[str]:
     return [word for move in moves for word in ("--move", move)]
 
 
-async def show_plan(visit: Visit) -> web.Response:
+async def show_plan(page_request: PageRequest) -> web.Response:
     """Shows what the configuration files on disk would change."""
-    moves = [item for item in visit.request.query.getall("move", ()) if item]
+    moves = [item for item in page_request.request.query.getall("move", ()) if item]
     plan, config, nodes = await asyncio.gather(
-        visit.get(
-            SignedPlan | PlanHashes | PlanErrors, "/plan", move=",".join(moves), last=visit.request.query.get("last")
+        page_request.get(
+            SignedPlan | PlanHashes | PlanErrors,
+            "/plan",
+            move=",".join(moves),
+            last=page_request.request.query.get("last"),
         ),
-        visit.get(ConfigJson, "/config"),
-        visit.get(NodeList, "/nodes"),
+        page_request.get(ConfigJson, "/config"),
+        page_request.get(NodeList, "/nodes"),
     )
-    return render_plan(visit, "config_plan.html", plan, moves, config=config, nodes=nodes["nodes"], draft=None)
+    return render_plan(page_request, "config_plan.html", plan, moves, config=config, nodes=nodes["nodes"], draft=None)
 
 
 def render_plan(
-    visit: Visit, template: str, plan: SignedPlan | PlanHashes | PlanErrors, moves: list[str], **values: Any
+    page_request: PageRequest,
+    template: str,
+    plan: SignedPlan | PlanHashes | PlanErrors,
+    moves: list[str],
+    **values: Any,
 ) -> web.Response:
     """The page of a plan, for the files on disk or for a draft."""
     made = cast(SignedPlan, plan) if plan.get("hash") else None
-    return visit.render(
+    return page_request.render(
         template,
         plan=plan,
         moves=moves,
@@ -83,88 +90,88 @@ def render_plan(
     )
 
 
-async def read_plan_form(visit: Visit) -> tuple[Mapping[str, str], list[str], dict[str, Any]]:
+async def read_plan_form(page_request: PageRequest) -> tuple[Mapping[str, str], list[str], dict[str, Any]]:
     """Reads a posted plan form. Returns the form, its moves of waiting deliveries, and the parameters for the endpoint.
     Raises BadRequest.
     """
-    form = await visit.form()
-    moves = (await visit.form_lists()).get("move", [])
+    form = await page_request.form()
+    moves = (await page_request.form_lists()).get("move", [])
     if any("=" not in move for move in moves):
         raise BadRequest("a move of deliveries needs the form OLD=NEW, with the names of two targets")
     moved = dict(move.split("=", 1) for move in moves)
     return form, moves, {"plan": form.get("plan", ""), "moved": moved, "reason": form.get("reason", "").strip()}
 
 
-def describe_refusal(what: str, error: Refused) -> Notice:
+def describe_refusal(what: str, error: Refused) -> ActionNotice:
     """Turns a refused change into a notice that begins with `what`. Raises the error again for a person without the
     right, who could not see the next page either.
     """
     if error.status == 403:
         raise error
-    return Notice("failing", f"{what}: {error.code} {error}", detail=error.detail)
+    return ActionNotice("failing", f"{what}: {error.code} {error}", detail=error.detail)
 
 
-async def apply(visit: Visit) -> web.Response:
+async def apply(page_request: PageRequest) -> web.Response:
     """Applies the plan that the posted form names, and shows the result."""
-    form, moves, fields = await read_plan_form(visit)
+    form, moves, fields = await read_plan_form(page_request)
     probe = "probe" in form
     break_glass = "break_glass" in form
     reason = fields["reason"]
     try:
-        response = await visit.post(Applied, "/apply", **fields, probe=probe, break_glass=break_glass)
+        response = await page_request.post(Applied, "/apply", **fields, probe=probe, break_glass=break_glass)
     except Refused as error:
-        return visit.redirect(url("/ui/config/plan", move=moves), describe_refusal("Not applied", error))
+        return page_request.redirect(url("/ui/config/plan", move=moves), describe_refusal("Not applied", error))
     options = ["--probe" if probe else "", reason and ("--break-glass" if break_glass else "--why"), reason]
     line = command("apply", fields["plan"][:12], *_move_words(moves), *options)
-    return await _finish_change(visit, response, line)
+    return await _finish_change(page_request, response, line)
 
 
-async def approve(visit: Visit) -> web.Response:
+async def approve(page_request: PageRequest) -> web.Response:
     """Signs the plan that the posted form names, and goes back to it."""
-    form, moves, fields = await read_plan_form(visit)
+    form, moves, fields = await read_plan_form(page_request)
     try:
-        response = await visit.post(Approved, "/approve", **fields, key=form.get("key", ""))
+        response = await page_request.post(Approved, "/approve", **fields, key=form.get("key", ""))
     except Refused as error:
         notice = describe_refusal("Not signed", error)
     else:
         line = command("approve", fields["plan"][:12], *_move_words(moves))
-        notice = Notice("ok", f"The plan is signed by {', '.join(response['signed'])}.", line)
-    return visit.redirect(url("/ui/config/plan", move=moves), notice)
+        notice = ActionNotice("ok", f"The plan is signed by {', '.join(response['signed'])}.", line)
+    return page_request.redirect(url("/ui/config/plan", move=moves), notice)
 
 
-async def show_rollback(visit: Visit) -> web.Response:
+async def show_rollback(page_request: PageRequest) -> web.Response:
     """Shows what a rollback to an earlier configuration would change, with the form that confirms it."""
     earlier, nodes = await asyncio.gather(
-        visit.get(RollbackChanges, "/config/earlier", table=visit.request.match_info["table"]),
-        visit.get(NodeList, "/nodes"),
+        page_request.get(RollbackChanges, "/config/earlier", table=page_request.request.match_info["table"]),
+        page_request.get(NodeList, "/nodes"),
     )
-    return visit.render("config_rollback.html", earlier=earlier, nodes=nodes["nodes"])
+    return page_request.render("config_rollback.html", earlier=earlier, nodes=nodes["nodes"])
 
 
-async def roll_back(visit: Visit) -> web.Response:
+async def roll_back(page_request: PageRequest) -> web.Response:
     """Rolls back to the configuration in the address, and shows the result."""
-    config_hash = visit.request.match_info["table"]
-    reason = (await visit.form()).get("reason", "").strip()
-    restore = (await visit.form_lists()).get("restore", [])
+    config_hash = page_request.request.match_info["table"]
+    reason = (await page_request.form()).get("reason", "").strip()
+    restore = (await page_request.form_lists()).get("restore", [])
     try:
-        response = await visit.post(RolledBack, "/rollback", table=config_hash, reason=reason, restore=restore)
+        response = await page_request.post(RolledBack, "/rollback", table=config_hash, reason=reason, restore=restore)
     except Refused as error:
-        return visit.redirect("/ui/config", describe_refusal("Not rolled back", error))
+        return page_request.redirect("/ui/config", describe_refusal("Not rolled back", error))
     line = command("rollback", config_hash[:12], *(f"--restore={name}" for name in restore), reason and "--why", reason)
-    return await _finish_change(visit, response, line)
+    return await _finish_change(page_request, response, line)
 
 
-async def _finish_change(visit: Visit, response: Applied, line: str) -> web.Response:
+async def _finish_change(page_request: PageRequest, response: Applied, line: str) -> web.Response:
     """Updates the waiting deliveries if the form asks for it, and shows the result."""
-    form = await visit.form()
+    form = await page_request.form()
     update = "update" in form
     reason = form.get("reason", "").strip()
     notice = _describe_change(response, f"{line} --update" if update and response["waiting"] else line)
-    notice = await after_change(visit, response["waiting"], notice, update=update, reason=reason)
-    return visit.redirect("/ui/config", notice)
+    notice = await after_change(page_request, response["waiting"], notice, update=update, reason=reason)
+    return page_request.redirect("/ui/config", notice)
 
 
-def _describe_change(response: Applied, line: str) -> Notice:
+def _describe_change(response: Applied, line: str) -> ActionNotice:
     """The notice of a change, with the deliveries that need a decision after it."""
     remarks = [
         f"{format_count(item['homeless'], 'delivery is', 'deliveries are')} held for {item['target']}, which exists "
@@ -172,4 +179,4 @@ def _describe_change(response: Applied, line: str) -> Notice:
         for item in response["back"]
     ]
     text = f"Configuration {response['table'][:12]} is running; the one before was {response['before'][:12]}."
-    return Notice("attention" if remarks else "ok", text, line, "\n".join(remarks))
+    return ActionNotice("attention" if remarks else "ok", text, line, "\n".join(remarks))

@@ -11,10 +11,10 @@ from aiohttp import web
 from esb.admin.endpoints import list_endpoints
 from esb.admin.request_parsing import BadRequest, NotFound
 from esb.features.page.overview import read_overview
+from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.parts import done
 from esb.features.page.remedies import DECISIONS, Decision
 from esb.features.page.rendering import url
-from esb.features.page.visit import Notice, Refused, Visit
 
 
 class _Decided(TypedDict):
@@ -25,31 +25,31 @@ class _Decided(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-def _find_decision(visit: Visit) -> Decision:
+def _find_decision(page_request: PageRequest) -> Decision:
     """Returns the decision that the address names.
 
     Raises NotFound, also for the action of a feature that is not installed.
     """
-    decision = DECISIONS.get(visit.request.match_info["kind"])
+    decision = DECISIONS.get(page_request.request.match_info["kind"])
     if decision is None or all(endpoint.path != decision.path for endpoint in list_endpoints()):
         raise NotFound("there is no page at this address")
     return decision
 
 
-async def show_decision(visit: Visit) -> web.Response:
+async def show_decision(page_request: PageRequest) -> web.Response:
     """Shows the form that confirms an action, with the problems that it ends."""
-    return await _render(visit, visit.request.query)
+    return await _render(page_request, page_request.request.query)
 
 
-async def _render(visit: Visit, typed: Mapping[str, str], **values: Any) -> web.Response:
-    kind = visit.request.match_info["kind"]
+async def _render(page_request: PageRequest, typed: Mapping[str, str], **values: Any) -> web.Response:
+    kind = page_request.request.match_info["kind"]
     address = url("/ui/problems", kind, name=typed.get("name"), key=typed.get("key"))
-    overview = await read_overview(visit)
+    overview = await read_overview(page_request)
     problems = [item for item in overview.problems if any(remedy.address == address for remedy in item.remedies)]
-    return visit.render(
+    return page_request.render(
         "decision.html",
         kind=kind,
-        decision=_find_decision(visit),
+        decision=_find_decision(page_request),
         problems=problems,
         typed=typed,
         token=uuid4().hex,
@@ -57,26 +57,30 @@ async def _render(visit: Visit, typed: Mapping[str, str], **values: Any) -> web.
     )
 
 
-async def decide(visit: Visit) -> web.Response:
+async def decide(page_request: PageRequest) -> web.Response:
     """Carries out the action that a person has confirmed, such as acknowledging a notice.
 
     A refusal shows the form again, with what was typed.
     """
-    decision = _find_decision(visit)
-    form = await visit.form()
+    decision = _find_decision(page_request)
+    form = await page_request.form()
     try:
-        fields = _read_fields(visit.request.match_info["kind"], form)
-        response = await visit.post(_Decided, decision.path, **fields)
+        fields = _read_fields(page_request.request.match_info["kind"], form)
+        response = await page_request.post(_Decided, decision.path, **fields)
     except (BadRequest, Refused) as error:
         if isinstance(error, Refused) and error.status not in (400, 404):
             raise
-        return await _render(visit, form, notice=Notice("failing", f"Nothing was done: {error}."), http_status=400)
+        return await _render(
+            page_request, form, notice=ActionNotice("failing", f"Nothing was done: {error}."), http_status=400
+        )
     if decision is DECISIONS["resend"]:
         warnings = "".join(f" Warning: {warning}." for warning in response.get("warnings", ()))
         if not response.get("selected"):
-            return visit.redirect("/", done(response, "Nothing is left to send.", ""))
-        return visit.redirect(url("/ui/replays", form["token"]), done(response, f"Sending has begun.{warnings}", ""))
-    return visit.redirect("/", done(response, f"{decision.label}: done.", ""))
+            return page_request.redirect("/", done(response, "Nothing is left to send.", ""))
+        return page_request.redirect(
+            url("/ui/replays", form["token"]), done(response, f"Sending has begun.{warnings}", "")
+        )
+    return page_request.redirect("/", done(response, f"{decision.label}: done.", ""))
 
 
 def _read_fields(kind: str, form: Mapping[str, str]) -> dict[str, object]:

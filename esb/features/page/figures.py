@@ -12,7 +12,7 @@ from msgspec import Struct
 from esb.admin.messages.message_words import in_rows
 from esb.admin.monitoring.incidents import SEVERITIES
 from esb.admin.monitoring.traffic_meter import HISTORY_MINUTES
-from esb.features.page.problems import Problem, list_notes, list_problems
+from esb.features.page.problems import PageProblem, list_notes, list_problems
 
 if TYPE_CHECKING:
     from esb.admin.monitoring.bus_status import BusStatus
@@ -56,7 +56,7 @@ class Rates(Struct, frozen=True):
         return self.failures / self.attempts if self.attempts else None
 
 
-class Row(Struct, frozen=True):
+class FigureRow(Struct, frozen=True):
     """A route or a target: its entries in the status and in the traffic, and its counts of held items."""
 
     name: str
@@ -87,15 +87,15 @@ class Overview(Struct, frozen=True):
     """
 
     status: BusStatus
-    problems: Sequence[Problem]
-    routes: Sequence[Row]
-    targets: Sequence[Row]
+    problems: Sequence[PageProblem]
+    routes: Sequence[FigureRow]
+    targets: Sequence[FigureRow]
     links: Mapping[str, NamedRates]
     held: Mapping[str, int]
     rates: Rates
 
     @property
-    def notes(self) -> list[Problem]:
+    def notes(self) -> list[PageProblem]:
         """The entries of the status that only inform."""
         return list_notes(self.status)
 
@@ -118,10 +118,12 @@ def build_overview(
     nothing: Counter[str] = Counter()
     idle: RatesJson = {"last_minute": 0, "attempts": 0, "failures": 0}
 
-    def list_rows(kind: str, parts: Sequence[RouteStatus | TargetStatus], rates: Sequence[NamedRates]) -> list[Row]:
+    def list_rows(
+        kind: str, parts: Sequence[RouteStatus | TargetStatus], rates: Sequence[NamedRates]
+    ) -> list[FigureRow]:
         figures = {item["name"]: in_rows(item) for item in rates}
         rows = [
-            Row(name, states.get(key, well), item, figures.get(name, idle), counts.get(key, nothing), now)
+            FigureRow(name, states.get(key, well), item, figures.get(name, idle), counts.get(key, nothing), now)
             for item in map(in_rows, parts)
             for name, key in [(item["name"], f"{kind}.{item['name']}")]
         ]
@@ -152,7 +154,7 @@ def _name_minutes_before(present: int) -> Sequence[str]:
     return [str(minute) for minute in range(present - HISTORY_MINUTES, present)]
 
 
-def _find_states(problems: Sequence[Problem]) -> dict[str, State]:
+def _find_states(problems: Sequence[PageProblem]) -> dict[str, State]:
     """The state of each component that has problems, by its worst problem."""
     states: dict[str, State] = {}
     for problem in problems:
@@ -178,11 +180,11 @@ def _count_held(held: Mapping[str, Sequence[GroupJson]]) -> dict[str, Counter[st
     return counts
 
 
-def filter_rows(rows: Sequence[Row], text: str) -> Sequence[Row]:
+def filter_rows(rows: Sequence[FigureRow], text: str) -> Sequence[FigureRow]:
     """The rows whose name, owner, description, state or targets contain each word of the text."""
     words = text.casefold().split()
 
-    def matches(row: Row) -> bool:
+    def matches(row: FigureRow) -> bool:
         parts = [row.name, row.state.word, row.status.get("owner", ""), row.status["about"], *row.route.get("to", ())]
         searched = " ".join(parts).casefold()
         return all(word in searched for word in words)

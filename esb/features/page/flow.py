@@ -16,10 +16,10 @@ from esb.admin.monitoring.traffic import GraphJson
 from esb.config.tools.graph import RouteLinks
 from esb.config.tools.systems import SystemMap
 from esb.features.page import bus_map, ring_layout
-from esb.features.page.figures import Overview, Row, filter_rows
+from esb.features.page.figures import FigureRow, Overview, filter_rows
 from esb.features.page.overview import parse_paging, read_overview
+from esb.features.page.page_request import PageRequest, Refused
 from esb.features.page.system_picture import bundle_arrows, draw_picture, label_systems, list_routes_at
-from esb.features.page.visit import Refused, Visit
 
 ROUTES_OF_PAGE: Final = 30
 _CHOICE_KEYS: Final = ("system", "from", "to")
@@ -29,23 +29,25 @@ _UNNAMED_CASE: Final = re.compile(r"case-[0-9]+")
 _NO_SYSTEMS: Final = SystemMap(systems=(), routes=(), joins=(), arrows=(), outages={})
 
 
-async def show_flow(visit: Visit) -> web.Response:
+async def show_flow(page_request: PageRequest) -> web.Response:
     """Shows the picture of systems, or the diagram of routes. With `save` in the address it returns the drawing as an
     SVG file.
     """
-    query = visit.request.query
-    overview = await read_overview(visit)
-    graph = await visit.get(GraphJson, "/graph")
+    query = page_request.request.query
+    overview = await read_overview(page_request)
+    graph = await page_request.get(GraphJson, "/graph")
     systems = msgspec.convert(graph.get("system_map", _NO_SYSTEMS), SystemMap)  # an older node has none
     wants_picture = query.get("view") == "systems" or not any(key in query for key in _DETAIL_KEYS)
     if wants_picture and systems.arrows:
         picture = await asyncio.to_thread(draw_picture, graph, systems, overview)  # a first layout takes long
-        return _render(visit, "map_systems", overview, systems=systems, drawing=picture, width=ring_layout.WIDTH)
-    return await _show_routes(visit, overview, graph, systems)
+        return _render(page_request, "map_systems", overview, systems=systems, drawing=picture, width=ring_layout.WIDTH)
+    return await _show_routes(page_request, overview, graph, systems)
 
 
-async def _show_routes(visit: Visit, overview: Overview, graph: GraphJson, systems: SystemMap) -> web.Response:
-    query = visit.request.query
+async def _show_routes(
+    page_request: PageRequest, overview: Overview, graph: GraphJson, systems: SystemMap
+) -> web.Response:
+    query = page_request.request.query
     text = query.get("filter", "")
     choice = {key: query[key] for key in _CHOICE_KEYS if query.get(key)}
     routes = filter_rows(overview.routes, text)
@@ -55,9 +57,9 @@ async def _show_routes(visit: Visit, overview: Overview, graph: GraphJson, syste
     paging = parse_paging(query.get("routes", ""), len(routes), ROUTES_OF_PAGE)
     positions = {route["name"]: number for number, route in enumerate(overview.status["routes"])}
     shown = sorted(routes[paging.start : paging.end], key=lambda row: positions[row.name])  # a new state moves no box
-    conditions = await _read_conditions(visit, graph, shown)
+    conditions = await _read_conditions(page_request, graph, shown)
     return _render(
-        visit,
+        page_request,
         "map",
         overview,
         systems=systems,
@@ -79,7 +81,9 @@ def _choose_routes(systems: SystemMap, choice: Mapping[str, str]) -> set[str]:
     return {route for arrow in arrows for route in arrow.routes}
 
 
-async def _read_conditions(visit: Visit, graph: GraphJson, shown: Sequence[Row]) -> bus_map.Conditions:
+async def _read_conditions(
+    page_request: PageRequest, graph: GraphJson, shown: Sequence[FigureRow]
+) -> bus_map.Conditions:
     """The conditions of the cases without a name, as far as the route's own page shows them to this user."""
     cases = [(ending["route"], ending["case"]) for ending in graph["endings"]]
     for links in msgspec.convert(graph["routes"], list[RouteLinks]):
@@ -88,19 +92,19 @@ async def _read_conditions(visit: Visit, graph: GraphJson, shown: Sequence[Row])
     conditions = {}
     for route in with_unnamed.intersection(row.name for row in shown):
         with suppress(Refused):  # the cases keep their numbers
-            described = await visit.get(RouteConfig, "/config/route", name=route)
+            described = await page_request.get(RouteConfig, "/config/route", name=route)
             for case in described["cases"]:
                 if _UNNAMED_CASE.fullmatch(case["name"]):
                     conditions[route, case["name"]] = " ".join(case["when"].split()) or "otherwise"
     return conditions
 
 
-def _render(visit: Visit, view: str, overview: Overview, **values: Any) -> web.Response:
-    if "save" not in visit.request.query:
+def _render(page_request: PageRequest, view: str, overview: Overview, **values: Any) -> web.Response:
+    if "save" not in page_request.request.query:
         problems = [problem for problem in overview.problems if problem.stops_bus]
         labels = label_systems(values["systems"])
-        return visit.render(f"{view}.html", problems=problems, status=overview.status, labels=labels, **values)
-    response = visit.render("map.svg", view=view, **values)
+        return page_request.render(f"{view}.html", problems=problems, status=overview.status, labels=labels, **values)
+    response = page_request.render("map.svg", view=view, **values)
     response.content_type = "image/svg+xml"
     response.headers["Content-Disposition"] = 'attachment; filename="flow.svg"'
     return response

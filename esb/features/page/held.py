@@ -8,7 +8,7 @@ from aiohttp import web
 
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.held.dead_letter_commands import Discarded, HeldList, Released, Waived
-from esb.admin.held.running_release import HeldAgain, Setbacks
+from esb.admin.held.running_release import FailedItems, HeldAgain
 from esb.admin.messages.message_words import summarize_dropped
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import GroupJson
@@ -17,36 +17,38 @@ from esb.features.page.formats import format_count
 from esb.features.page.held_offers import MAX_SHOWN, make_offer, offer_causes, offer_items
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
 from esb.features.page.page_part import list_parts
+from esb.features.page.page_request import ActionNotice, PageRequest
 from esb.features.page.rendering import url
-from esb.features.page.visit import Notice, Visit
 
 
-async def show_held(visit: Visit) -> web.Response:
+async def show_held(page_request: PageRequest) -> web.Response:
     """Shows the selected held items, grouped by cause and one by one, with their actions."""
-    selection = await read_selection(visit)
-    found = await visit.get(HeldList, "/held/{kind}", **selection.parameters, limit=MAX_SHOWN, answers="1")
+    selection = await read_selection(page_request)
+    found = await page_request.get(HeldList, "/held/{kind}", **selection.parameters, limit=MAX_SHOWN, answers="1")
     is_filtered = bool(selection.fields) or selection.kind != "held"
-    everything = await visit.get(HeldList, "/held/{kind}", kind="held", limit=1) if is_filtered else found
+    everything = await page_request.get(HeldList, "/held/{kind}", kind="held", limit=1) if is_filtered else found
     groups = sorted(found["groups"], key=lambda group: -group["count"])
     items = sorted([*found["deliveries"], *found["messages"]], key=lambda item: item["accepted"])[:MAX_SHOWN]
-    visit.routes = selection.list_routes(item["route"] for item in (*groups, *items))
+    page_request.routes = selection.list_routes(item["route"] for item in (*groups, *items))
     seen = selection.up_to(max((group["last"] for group in groups), default=None))
     total = sum(group["count"] for group in groups) or len(items)
     offer = None
     if len(groups) > 1:
         offer = make_offer(seen, groups, count=total, example="")
     elif items and not groups:
-        offer = await offer_items(visit, selection.kind, items)
-    return visit.render(
+        offer = await offer_items(page_request, selection.kind, items)
+    return page_request.render(
         "held.html",
         selection=selection,
         is_filtered=is_filtered,
         offer=offer,
-        offers=await offer_causes(visit, seen, groups[:MAX_SHOWN]),
+        offers=await offer_causes(page_request, seen, groups[:MAX_SHOWN]),
         found=found,
         groups=groups[:MAX_SHOWN],
         causes=len(groups),
-        sections=[await part.queue_notice(visit, selection.kind, groups) for part in list_parts() if part.queue_notice],
+        sections=[
+            await part.queue_notice(page_request, selection.kind, groups) for part in list_parts() if part.queue_notice
+        ],
         items=items,
         queue_of=QUEUE_OF_STATE,
         total=total,
@@ -59,54 +61,58 @@ def _choices(selection: HeldSelection, name: Literal["route", "target"], groups:
     return sorted({group[name] for group in groups} - {""} | ({selection.fields.get(name, "")} - {""}))
 
 
-async def release(visit: Visit) -> web.Response:
-    return await release_selection(visit, await read_selection(visit))
+async def release(page_request: PageRequest) -> web.Response:
+    return await release_selection(page_request, await read_selection(page_request))
 
 
-async def release_selection(visit: Visit, selection: HeldSelection) -> web.Response:
+async def release_selection(page_request: PageRequest, selection: HeldSelection) -> web.Response:
     """Releases the selected items with the choices of the posted form. Leads to the first item that is still held, or
     else to the list.
     """
-    form = await visit.form()
-    writes = (await visit.form_lists()).get("writes")
+    form = await page_request.form()
+    writes = (await page_request.form_lists()).get("writes")
     choice = form.get("choice") or None
     fields = {**_change(selection), "choice": choice, "writes": writes, "keep_newer": not form.get("overwrite")}
-    found = await visit.post(Released, "/held/{kind}/release", **fields, reason=form.get("reason", "").strip())
+    found = await page_request.post(Released, "/held/{kind}/release", **fields, reason=form.get("reason", "").strip())
     dropped = _describe_dropped(found)
     if outdated := found.get("outdated"):
         text = f"{found['released']} sent, {len(outdated)} not: they would overwrite a newer value.{dropped}"
-        return visit.redirect(url("/ui/held", selection.kind, "item", outdated[0]), Notice("attention", text))
+        return page_request.redirect(
+            url("/ui/held", selection.kind, "item", outdated[0]), ActionNotice("attention", text)
+        )
     if undecided := found.get("undecided"):
         text = f"{found['released']} sent, {len(undecided)} not: a request that has gone out would be different."
         text += dropped
-        return visit.redirect(url("/ui/held", selection.kind, "item", undecided[0]["id"]), Notice("attention", text))
+        return page_request.redirect(
+            url("/ui/held", selection.kind, "item", undecided[0]["id"]), ActionNotice("attention", text)
+        )
     if again := found.get("held_again"):
         went_on = found["released"] - found.get("failed_again", 0)
-        return _show_held_again(visit, again, f"{len(again)} failed again, {went_on} went on.{dropped}")
+        return _show_held_again(page_request, again, f"{len(again)} failed again, {went_on} went on.{dropped}")
     command = selection.command("release") + (f" --{choice}" if choice else "")
-    return _report(visit, found, found["released"], "sent on", command)
+    return _report(page_request, found, found["released"], "sent on", command)
 
 
-async def discard(visit: Visit) -> web.Response:
+async def discard(page_request: PageRequest) -> web.Response:
     """Discards the items that the posted form selects, and goes back to the list."""
-    selection = await read_selection(visit)
-    reason = (await visit.form()).get("reason", "").strip()
-    found = await visit.post(Discarded, "/held/{kind}/discard", **_change(selection), reason=reason)
-    return _report(visit, found, found["discarded"], "discarded")
+    selection = await read_selection(page_request)
+    reason = (await page_request.form()).get("reason", "").strip()
+    found = await page_request.post(Discarded, "/held/{kind}/discard", **_change(selection), reason=reason)
+    return _report(page_request, found, found["discarded"], "discarded")
 
 
-async def send_anyway(visit: Visit) -> web.Response:
+async def send_anyway(page_request: PageRequest) -> web.Response:
     """Sends the selected items despite the one rule or doubt that the form names. The form needs a reason, which goes
     into the journal.
     """
-    selection = await read_selection(visit)
-    form = await visit.form()
+    selection = await read_selection(page_request)
+    form = await page_request.form()
     if not form.get("reason", "").strip():
         raise BadRequest("sending anyway needs a reason")
     if not form.get("rule"):
-        return await release_selection(visit, selection)
+        return await release_selection(page_request, selection)
     fields = {name: value for name, value in _change(selection).items() if name != "kind"}
-    found = await visit.post(
+    found = await page_request.post(
         Waived,
         "/waive",
         **fields,
@@ -117,20 +123,26 @@ async def send_anyway(visit: Visit) -> web.Response:
     dropped = _describe_dropped(found)
     if outdated := found.get("outdated"):
         text = f"{found['waived']} sent, {len(outdated)} not: they would overwrite a newer value.{dropped}"
-        return visit.redirect(url("/ui/held", selection.kind, "item", outdated[0]), Notice("attention", text))
+        return page_request.redirect(
+            url("/ui/held", selection.kind, "item", outdated[0]), ActionNotice("attention", text)
+        )
     if again := found.get("held_again"):
-        return _show_held_again(visit, again, f"{found['waived']} passed the rule, {len(again)} held again.{dropped}")
-    return _report(visit, found, found["waived"], "sent on")
+        return _show_held_again(
+            page_request, again, f"{found['waived']} passed the rule, {len(again)} held again.{dropped}"
+        )
+    return _report(page_request, found, found["waived"], "sent on")
 
 
-def _describe_dropped(found: Setbacks) -> str:
+def _describe_dropped(found: FailedItems) -> str:
     """A further sentence for a notice, if items have ended unsent."""
     return "".join(f" {warning}." for warning in summarize_dropped(found.get("dropped", ())))
 
 
-def _show_held_again(visit: Visit, again: list[HeldAgain], text: str) -> web.Response:
+def _show_held_again(page_request: PageRequest, again: list[HeldAgain], text: str) -> web.Response:
     """Leads to the page of the first item that is held again, which shows its new reason."""
-    return visit.redirect(url("/ui/held", again[0]["kind"], "item", again[0]["id"]), Notice("attention", text))
+    return page_request.redirect(
+        url("/ui/held", again[0]["kind"], "item", again[0]["id"]), ActionNotice("attention", text)
+    )
 
 
 def _change(selection: HeldSelection) -> dict[str, Any]:
@@ -143,20 +155,20 @@ def _change(selection: HeldSelection) -> dict[str, Any]:
 
 
 def _report(
-    visit: Visit, found: Released | Discarded | Waived, count: int, done: str, command: str = ""
+    page_request: PageRequest, found: Released | Discarded | Waived, count: int, done: str, command: str = ""
 ) -> web.Response:
     """Goes back to the list, with a notice about the result of an action."""
-    dropped = _describe_dropped(cast(Setbacks, found))
+    dropped = _describe_dropped(cast(FailedItems, found))
     if dropped:
-        notice = Notice("attention", f"{count} {done}.{dropped}")
+        notice = ActionNotice("attention", f"{count} {done}.{dropped}")
     elif count:
-        notice = Notice("ok", f"{format_count(count, 'item')} {done}.", command)
+        notice = ActionNotice("ok", f"{format_count(count, 'item')} {done}.", command)
     else:
-        notice = Notice(
+        notice = ActionNotice(
             "info", f"Nothing was {done}: these items are not held any more, or are held for another cause."
         )
     if warnings := cast("list[str]", found.get("warnings")):
-        notice = Notice("attention", f"{notice.text} Warning: {'. Warning: '.join(warnings)}.")
+        notice = ActionNotice("attention", f"{notice.text} Warning: {'. Warning: '.join(warnings)}.")
     if missing := ", ".join(member["name"] for member in gaps_of(found).get("absent", ())):
-        notice = Notice("attention", f"{notice.text} No answer from {missing}: items there may be unchanged.")
-    return visit.redirect("/ui/held", notice)
+        notice = ActionNotice("attention", f"{notice.text} No answer from {missing}: items there may be unchanged.")
+    return page_request.redirect("/ui/held", notice)

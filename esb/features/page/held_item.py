@@ -21,8 +21,8 @@ from esb.features.page.held import release_selection, send_anyway
 from esb.features.page.held_offers import offer_items
 from esb.features.page.held_selection import parse_held
 from esb.features.page.page_part import read_held_notices
+from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.rendering import url
-from esb.features.page.visit import Notice, Refused, Visit
 
 
 class Editor(Struct, frozen=True):
@@ -36,49 +36,49 @@ class Editor(Struct, frozen=True):
     obstacle: str = ""
 
 
-async def show_item(visit: Visit) -> web.Response:
-    return await _render(visit)
+async def show_item(page_request: PageRequest) -> web.Response:
+    return await _render(page_request)
 
 
-async def unmask(visit: Visit) -> web.Response:
+async def unmask(page_request: PageRequest) -> web.Response:
     """Shows a held item once with its hidden values. The reason is posted, so that no address repeats the view."""
-    form = await visit.form()
+    form = await page_request.form()
     try:
-        return await _render(visit, unmask=form.get("reason") or " ", key=form.get("key"))
+        return await _render(page_request, unmask=form.get("reason") or " ", key=form.get("key"))
     except Refused as error:
-        return await _render(visit, refusal=error)
+        return await _render(page_request, refusal=error)
 
 
-async def fix(visit: Visit) -> web.Response:
+async def fix(page_request: PageRequest) -> web.Response:
     """Saves the corrected body of a held item. The buttons that send or preview post this form too, so that they use
     what the person sees.
     """
-    form = await visit.form()
-    kind, name = _item_of(visit)
+    form = await page_request.form()
+    kind, name = _item_of(page_request)
     if "text" not in form:
         raise BadRequest("the form has no text. Load its page again")
-    typed = Editor(await _read_typed_text(visit, form["text"]), form.get("base", ""))
+    typed = Editor(await _read_typed_text(page_request, form["text"]), form.get("base", ""))
     try:
-        found = await visit.post(
+        found = await page_request.post(
             Edited, "/held/{kind}/fix", kind=kind, id=name, text=typed.text, base=typed.base, reason=form.get("reason")
         )
     except Refused as error:
-        return await _render(visit, refusal=error, typed=typed)
+        return await _render(page_request, refusal=error, typed=typed)
     selection = parse_held(kind, {"ids": [name]})
     if form.get("anyway"):
-        return await send_anyway(visit)
+        return await send_anyway(page_request)
     if form.get("release"):
-        return await release_selection(visit, selection)
+        return await release_selection(page_request, selection)
     if form.get("preview"):
-        return visit.redirect(selection.address("replay"))
-    return _report_edit(visit, found)
+        return page_request.redirect(selection.address("replay"))
+    return _report_edit(page_request, found)
 
 
-async def download(visit: Visit) -> web.Response:
+async def download(page_request: PageRequest) -> web.Response:
     """Returns the body of a held item as a file, for a body that no form can show. Hidden values need a reason."""
-    form = await visit.form()
-    kind, name = _item_of(visit)
-    found = await visit.get(
+    form = await page_request.form()
+    kind, name = _item_of(page_request)
+    found = await page_request.get(
         HeldPage, "/held/{kind}/show", kind=kind, ids=[name], body="1", unmask=form.get("reason"), key=form.get("key")
     )
     body = release_body(found["letters"][0]) if found["letters"] else None
@@ -90,33 +90,35 @@ async def download(visit: Visit) -> web.Response:
     return web.Response(body=body_bytes(body), content_type="application/octet-stream", headers=headers)
 
 
-async def upload(visit: Visit) -> web.Response:
+async def upload(page_request: PageRequest) -> web.Response:
     """Replaces the body with a corrected file."""
-    form = await visit.form()
-    kind, name = _item_of(visit)
-    file = (await visit.request.post()).get("file")
+    form = await page_request.form()
+    kind, name = _item_of(page_request)
+    file = (await page_request.request.post()).get("file")
     if not isinstance(file, web.FileField):
         raise BadRequest("choose the corrected file")
     with file.file:
         body = base64.b64encode(await asyncio.to_thread(file.file.read)).decode()
-    found = await visit.post(Edited, "/held/{kind}/edit", kind=kind, id=name, body=body, reason=form.get("reason"))
-    return _report_edit(visit, found)
+    found = await page_request.post(
+        Edited, "/held/{kind}/edit", kind=kind, id=name, body=body, reason=form.get("reason")
+    )
+    return _report_edit(page_request, found)
 
 
-def _report_edit(visit: Visit, found: Edited) -> web.Response:
-    kind, name = _item_of(visit)
-    saved = Notice("ok", "The body is saved, and the original is kept. Nothing has been sent yet.")
-    unchanged = Notice("info", "The stored body has this text already: nothing was changed.")
+def _report_edit(page_request: PageRequest, found: Edited) -> web.Response:
+    kind, name = _item_of(page_request)
+    saved = ActionNotice("ok", "The body is saved, and the original is kept. Nothing has been sent yet.")
+    unchanged = ActionNotice("info", "The stored body has this text already: nothing was changed.")
     address = url("/ui/held", kind, "item", name, saved=1 if found["edited"] else None)
-    return visit.redirect(address, saved if found["edited"] else unchanged)
+    return page_request.redirect(address, saved if found["edited"] else unchanged)
 
 
-async def _read_typed_text(visit: Visit, text: str) -> str:
+async def _read_typed_text(page_request: PageRequest, text: str) -> str:
     """The posted text, with the posted cells in its bad row. Raises BadRequest."""
-    cells = (await visit.form_lists()).get("cell")
+    cells = (await page_request.form_lists()).get("cell")
     if cells is None:
         return text
-    row = _find_row(await _read_letter(visit, {}), text)
+    row = _find_row(await _read_letter(page_request, {}), text)
     if row is None:
         raise BadRequest("this row is not held any more. Load its page again")
     return row.with_values(cells)
@@ -146,26 +148,26 @@ def _locate_error(letter: HeldDetails, text: str, error: Mapping[str, object]) -
     return find_wrong_value(text, place, str(error["message"]), is_unreadable=letter["class"] == "decode")
 
 
-def _item_of(visit: Visit) -> tuple[str, str]:
-    return visit.request.match_info["kind"], visit.request.match_info["id"]
+def _item_of(page_request: PageRequest) -> tuple[str, str]:
+    return page_request.request.match_info["kind"], page_request.request.match_info["id"]
 
 
 async def _render(
-    visit: Visit, *, refusal: Refused | None = None, typed: Editor | None = None, **unmasking: str | None
+    page_request: PageRequest, *, refusal: Refused | None = None, typed: Editor | None = None, **unmasking: str | None
 ) -> web.Response:
-    kind, name = _item_of(visit)
-    letter = await _read_letter(visit, unmasking)
-    visit.routes = [letter["route"]] if letter else []
+    kind, name = _item_of(page_request)
+    letter = await _read_letter(page_request, unmasking)
+    page_request.routes = [letter["route"]] if letter else []
     editor = (
         _open_editor(None, "") if letter is None else _open_editor(release_body(letter), letter.get("encoding", ""))
     )
     editor = replace(typed, encoding=editor.encoding) if typed and typed.base else editor
     row = _find_row(letter, editor.text)
     errors = _open_errors(letter) if letter else []
-    offer = await offer_items(visit, kind, [letter]) if letter else None
+    offer = await offer_items(page_request, kind, [letter]) if letter else None
     if offer and not errors and not offer.correction and not offer.overwrites and "try-again" in offer.actions:
         offer = replace(offer, advised="try-again")  # it is corrected already
-    return visit.render(
+    return page_request.render(
         "held_item.html",
         http_status=refusal.status if refusal else 200 if letter else 404,
         selection=parse_held(kind, {"ids": [letter["id"] if letter else name]}),
@@ -177,22 +179,22 @@ async def _render(
         fault=errors[0]["message"] if errors else "",
         offer=offer,
         is_unmasked=bool(unmasking),
-        sections=await read_held_notices(visit, letter["message"]) if letter else [],
-        **({"notice": Notice("failing", f"Nothing was done: {refusal}.")} if refusal else {}),
+        sections=await read_held_notices(page_request, letter["message"]) if letter else [],
+        **({"notice": ActionNotice("failing", f"Nothing was done: {refusal}.")} if refusal else {}),
     )
 
 
-async def _read_letter(visit: Visit, unmasking: Mapping[str, str | None]) -> HeldDetails | None:
+async def _read_letter(page_request: PageRequest, unmasking: Mapping[str, str | None]) -> HeldDetails | None:
     """Reads the held item in the address, with its whole body if that is small enough for the form. Returns None if it
     is not held.
     """
-    kind, name = _item_of(visit)
-    letters = (await visit.get(HeldPage, "/held/{kind}/show", kind=kind, ids=[name]))["letters"]
+    kind, name = _item_of(page_request)
+    letters = (await page_request.get(HeldPage, "/held/{kind}/show", kind=kind, ids=[name]))["letters"]
     body = release_body(letters[0]) if letters else None
     if body is not None and (unmasking or body.get("cut")):
         whole = "1" if body["size"] <= MAX_EDITED_BYTES else None
         ids = [letters[0]["id"]]
-        letters = (await visit.get(HeldPage, "/held/{kind}/show", kind=kind, ids=ids, body=whole, **unmasking))[
+        letters = (await page_request.get(HeldPage, "/held/{kind}/show", kind=kind, ids=ids, body=whole, **unmasking))[
             "letters"
         ]
     return letters[0] if letters else None

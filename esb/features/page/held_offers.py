@@ -13,7 +13,7 @@ from esb.admin.held.dead_letter_commands import HeldList, HeldRow
 from esb.admin.serializers import GroupJson, HeldItemJson
 from esb.features.page.held_selection import HeldSelection
 from esb.features.page.page_part import Correction, list_parts
-from esb.features.page.visit import Visit
+from esb.features.page.page_request import PageRequest
 from esb.groups import group_by
 
 MAX_SHOWN: Final = 50
@@ -22,7 +22,7 @@ MAX_SEARCHED: Final = 10
 """Causes on one page whose example is planned again, to find the best action."""
 
 
-class Offer(Struct, frozen=True, kw_only=True):
+class OfferedActions(Struct, frozen=True, kw_only=True):
     """The action buttons for `count` held items.
 
     Correct opens the item `example`, unless a feature has a `correction`.
@@ -46,7 +46,7 @@ class Offer(Struct, frozen=True, kw_only=True):
 
 def make_offer(
     selection: HeldSelection, members: Sequence[GroupJson | HeldItemJson], count: int, example: str
-) -> Offer:
+) -> OfferedActions:
     """Builds the offer of the actions that work for all these groups or items. Send anyway passes one rule or doubt, so
     it needs a common cause.
     """
@@ -54,13 +54,13 @@ def make_offer(
     if len({(item["group"], item.get("hold")) for item in members}) > 1:
         may_try = all("hold" in item and "try-again" in list_actions(item["hold"]) for item in members)
         common: list[HeldAction] = ["try-again", "discard"] if may_try else ["discard"]
-        return Offer(selection=selection, count=count, example=example, actions=common, advised=None)
+        return OfferedActions(selection=selection, count=count, example=example, actions=common, advised=None)
     hold = first.get("hold", "")
     advice = {item.get("advised") for item in members}
     if hold == "replaced" and count > len(members) and first.get("outdated") != count:
         hold = "failed"  # the example of this group is outdated, but others are not
         advice = set()
-    return Offer(
+    return OfferedActions(
         selection=selection,
         count=count,
         example=example,
@@ -72,7 +72,7 @@ def make_offer(
     )
 
 
-async def with_advice(visit: Visit, offer: Offer) -> Offer:
+async def with_advice(page_request: PageRequest, offer: OfferedActions) -> OfferedActions:
     """Returns the offer with a better recommendation, if a feature has one: Correct at the place of the cause, such as
     a table that lacks a row, or Try again after the configuration has been corrected.
     """
@@ -82,33 +82,35 @@ async def with_advice(visit: Visit, offer: Offer) -> Offer:
         for part in list_parts():
             if not part.held_correction:
                 continue
-            correction = await part.held_correction(visit, offer.example)
+            correction = await part.held_correction(page_request, offer.example)
             if correction:
                 return replace(offer, correction=correction, advised="correct")
     if offer.is_reconfigured and offer.advised != "try-again" and "try-again" in offer.actions:
         for part in list_parts():
-            if part.has_new_result and await part.has_new_result(visit, offer.example):
+            if part.has_new_result and await part.has_new_result(page_request, offer.example):
                 return replace(offer, advised="try-again")
     return offer
 
 
-async def offer_causes(visit: Visit, selection: HeldSelection, groups: Sequence[GroupJson]) -> list[Offer]:
+async def offer_causes(
+    page_request: PageRequest, selection: HeldSelection, groups: Sequence[GroupJson]
+) -> list[OfferedActions]:
     """Builds the action buttons for each group of held items."""
     offers = [make_offer(selection.of_cause(group), [group], group["count"], group["example"]) for group in groups]
-    searched = [await with_advice(visit, offer) for offer in offers[:MAX_SEARCHED]]
+    searched = [await with_advice(page_request, offer) for offer in offers[:MAX_SEARCHED]]
     return searched + offers[MAX_SEARCHED:]
 
 
-async def offer_items(visit: Visit, kind: str, items: Sequence[HeldItemJson]) -> Offer:
+async def offer_items(page_request: PageRequest, kind: str, items: Sequence[HeldItemJson]) -> OfferedActions:
     """Builds the action buttons for exactly these held items."""
     ids = [item["id"] for item in items]
     offer = make_offer(HeldSelection(kind, {"ids": ids}), items, count=len(ids), example=ids[0])
-    return await with_advice(visit, offer)
+    return await with_advice(page_request, offer)
 
 
-async def needs_consent(visit: Visit, selection: HeldSelection, *, as_stored: bool) -> bool:
+async def needs_consent(page_request: PageRequest, selection: HeldSelection, *, as_stored: bool) -> bool:
     """Whether a replay of these items would pass a doubt, as Send anyway does. A newer value is guarded in any case."""
-    found = await visit.get(HeldList, "/held/{kind}", **selection.parameters, limit=MAX_SHOWN, answers="1")
+    found = await page_request.get(HeldList, "/held/{kind}", **selection.parameters, limit=MAX_SHOWN, answers="1")
     members: list[GroupJson | HeldRow] = [*found["groups"], *found["deliveries"], *found["messages"]]
     doubted = [item for item in members if item.get("hold") == "doubted" and item["target"]]
     if any(as_stored or item.get("edited") for item in doubted):
@@ -117,10 +119,10 @@ async def needs_consent(visit: Visit, selection: HeldSelection, *, as_stored: bo
     return any("try-again" not in list_actions(hold) for hold in holds)
 
 
-async def offer_messages(visit: Visit, ids: Sequence[str]) -> list[tuple[list[HeldRow], Offer]]:
+async def offer_messages(page_request: PageRequest, ids: Sequence[str]) -> list[tuple[list[HeldRow], OfferedActions]]:
     """The held items of these messages by cause, each cause with its offer."""
     if not ids:
         return []
-    found = await visit.get(HeldList, "/held/{kind}", kind="held", ids=list(ids[:MAX_SHOWN]), answers="1")
+    found = await page_request.get(HeldList, "/held/{kind}", kind="held", ids=list(ids[:MAX_SHOWN]), answers="1")
     causes = group_by([*found["messages"], *found["deliveries"]], lambda item: (item["group"], item.get("hold")))
-    return [(items, await offer_items(visit, "held", items)) for items in causes.values()]
+    return [(items, await offer_items(page_request, "held", items)) for items in causes.values()]

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from esb.admin.request_parsing import parse_kind, selection_command
 from esb.admin.serializers import GroupJson
+from esb.features.page.page_request import PageRequest
 from esb.features.page.rendering import url
 from esb.features.page.time_fields import as_local, with_offset
-from esb.features.page.visit import Visit
 
 TITLES: Final = {"held": "Held", "dead": "Dead letters", "quarantine": "Quarantine", "parked": "Parked"}
 
@@ -74,10 +74,10 @@ def parse_held(kind: str, given: Mapping[str, Sequence[str]], zone: tzinfo = UTC
     return HeldSelection(parse_kind({"kind": kind}), {}).with_fields(**fields)
 
 
-async def read_selection(visit: Visit) -> HeldSelection:
+async def read_selection(page_request: PageRequest) -> HeldSelection:
     """The selection of a request, from its form or else from its address."""
-    query = visit.request.query
-    is_form = visit.request.method == "POST"
-    given = await visit.form_lists() if is_form else {name: query.getall(name) for name in query}
-    kind = visit.request.match_info.get("kind") or query.get("kind") or "held"
-    return parse_held(kind, given, visit.site.zone())
+    query = page_request.request.query
+    is_form = page_request.request.method == "POST"
+    given = await page_request.form_lists() if is_form else {name: query.getall(name) for name in query}
+    kind = page_request.request.match_info.get("kind") or query.get("kind") or "held"
+    return parse_held(kind, given, page_request.site.zone())

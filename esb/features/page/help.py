@@ -17,10 +17,10 @@ from aiohttp import web
 
 from esb.admin.request_parsing import BadRequest, NotFound
 from esb.config.tools.error_pages import MANUAL
-from esb.features.page.visit import Visit
+from esb.features.page.page_request import PageRequest
 from esb.manual.index import build_index
 from esb.manual.search import RANKING, search_manual
-from esb.manual.sections import CONDITION, INDEX, Section, next_anchor, split_sections
+from esb.manual.sections import CONDITION, INDEX, ManualSection, next_anchor, split_sections
 
 if TYPE_CHECKING:
     from markdown_it.token import Token
@@ -45,7 +45,7 @@ def list_error_codes() -> frozenset[str]:
 
 
 @cache
-def read_sections(name: str) -> Sequence[Section]:
+def read_sections(name: str) -> Sequence[ManualSection]:
     """The sections of a page. The first has its title."""
     return split_sections(list_files()[name].read_text("utf-8"))
 
@@ -78,22 +78,22 @@ def _drop_outer_links(tokens: Sequence[Token], folder: str) -> None:
             token.attrs = {"title": f"In the source of esb: {posixpath.normpath(posixpath.join('docs', folder, path))}"}
 
 
-async def show_search(visit: Visit) -> web.Response:
+async def show_search(page_request: PageRequest) -> web.Response:
     """Searches the manual, and shows the best pages. An error code leads to its page, and an empty search to the first
     page.
     """
-    text = visit.request.query.get("q", "").strip()
+    text = page_request.request.query.get("q", "").strip()
     if not text or text.upper() in list_error_codes():
-        return visit.redirect(HELP_PATH + (f"reference/errors/{text.upper()}.md" if text else INDEX))
+        return page_request.redirect(HELP_PATH + (f"reference/errors/{text.upper()}.md" if text else INDEX))
     if len(text.split()) > RANKING.max_words:
         raise BadRequest(f"a search in the manual has at most {RANKING.max_words} words")
     hits = await asyncio.to_thread(lambda: search_manual(build_index(MANUAL), text))
-    return visit.render("help_search.html", text=text, hits=hits)
+    return page_request.render("help_search.html", text=text, hits=hits)
 
 
-async def show_page(visit: Visit) -> web.Response:
+async def show_page(page_request: PageRequest) -> web.Response:
     """Shows a page or a picture of the manual. Raises NotFound."""
-    name = visit.request.match_info["path"] or INDEX
+    name = page_request.request.match_info["path"] or INDEX
     files = list_files()
     if name not in files:
         raise NotFound(f"the manual has no page {name!r:.60}")
@@ -102,4 +102,4 @@ async def show_page(visit: Visit) -> web.Response:
     html, sections = await asyncio.to_thread(lambda: (render_page(name), read_sections(name)))
     above = [str(folder / INDEX) for folder in reversed(PurePosixPath(name).parents)]
     crumbs = [(read_sections(item)[0].title, HELP_PATH + item) for item in above if item in files and item != name]
-    return visit.render("help.html", html=html, sections=sections, crumbs=crumbs, text="")
+    return page_request.render("help.html", html=html, sections=sections, crumbs=crumbs, text="")

@@ -22,7 +22,7 @@ from esb.clock import wait_for_event
 from esb.errors import EsbError
 from esb.features.page.completion import show_complete
 from esb.features.page.page_part import Page, list_menu_entries
-from esb.features.page.visit import Refused, Visit
+from esb.features.page.page_request import PageRequest, Refused
 
 MIN_ROUND_S: Final = 2.0
 MAX_ROUND_S: Final = 10.0
@@ -31,7 +31,7 @@ ROUND_PER_COST: Final = 50
 MAX_STREAMS: Final = 200
 
 
-class Event(Struct, frozen=True):
+class LiveEvent(Struct, frozen=True):
     """A server-sent event for an open page. The event `page` has the HTML, `same` says that it has not changed, and
     `stale` and `ended` have the reason.
     """
@@ -51,7 +51,7 @@ class Round(Struct):
     began: float
     cost: float = 0.0
     responses: dict[str, tuple[int, Any]] = {}
-    events: dict[tuple[str, Principal], Event] = {}
+    events: dict[tuple[str, Principal], LiveEvent] = {}
 
     @property
     def ends(self) -> float:
@@ -90,12 +90,12 @@ class LivePages:
 
     async def _send_events(self, page: Page, request: web.Request, response: web.StreamResponse) -> None:
         # The page in the browser is newer than the present round, so that the first event is of the next one.
-        last = Event("same")
+        last = LiveEvent("same")
         current = self._round
         await response.write(b": open\n\n")
         while last.name != "ended" and await self._outlast(current) and request.transport is not None:
             current, event = await self._next_event(page, request)
-            await response.write((Event("same") if event == last and event.name == "page" else event).encode())
+            await response.write((LiveEvent("same") if event == last and event.name == "page" else event).encode())
             last = event
 
     async def _outlast(self, current: Round) -> bool:
@@ -107,7 +107,7 @@ class LivePages:
             await wait_for_event(self._closing, left)
         return not self._closing.is_set()
 
-    async def _next_event(self, page: Page, request: web.Request) -> tuple[Round, Event]:
+    async def _next_event(self, page: Page, request: web.Request) -> tuple[Round, LiveEvent]:
         """Returns the current round, and its event for this page and person. The page is rendered once in a round."""
         async with self._working:
             time = asyncio.get_running_loop().time
@@ -118,18 +118,20 @@ class LivePages:
             try:
                 key = (request.path_qs, principal_of(request))
             except web.HTTPUnauthorized:
-                return current, Event("ended", "You are signed out.")
+                return current, LiveEvent("ended", "You are signed out.")
             if key not in current.events:
                 current.events[key] = await self._render(page, request)
                 current.cost += time() - began
             return current, current.events[key]
 
-    async def _render(self, page: Page, request: web.Request) -> Event:
+    async def _render(self, page: Page, request: web.Request) -> LiveEvent:
         try:
-            response = await show_complete(page.view, Visit(self._site, request, list_menu_entries(), {}, is_live=True))
-            return Event("page", response.text or "")
+            response = await show_complete(
+                page.view, PageRequest(self._site, request, list_menu_entries(), {}, is_live=True)
+            )
+            return LiveEvent("page", response.text or "")
         except (Refused, EsbError) as error:
-            return Event("stale", str(error).encode("utf-8", "backslashreplace").decode())
+            return LiveEvent("stale", str(error).encode("utf-8", "backslashreplace").decode())
 
     async def _call_once(self, caller: Principal, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:
         """Calls an endpoint, or returns its cached response of this round. All pages of a round get the same values,

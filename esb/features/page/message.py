@@ -25,11 +25,11 @@ from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.features.page.held_offers import offer_messages
 from esb.features.page.page_part import list_parts, read_held_notices
+from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.rendering import command, url
 from esb.features.page.states import name_outcome, name_state
 from esb.features.page.time_fields import as_local, with_offset
 from esb.features.page.timeline import list_events
-from esb.features.page.visit import Notice, Refused, Visit
 from esb.groups import group_pairs
 from esb.message.causes import received_cause
 
@@ -41,31 +41,31 @@ MAX_RERUN_BYTES: Final = 256_000
 """The steps of a larger message run again only on request."""
 
 
-async def show_search(visit: Visit) -> web.Response:
+async def show_search(page_request: PageRequest) -> web.Response:
     """Searches for messages by the criteria in the address, and shows the hits. One exact hit leads to its message."""
-    query = visit.request.query
-    zone = visit.site.zone()
+    query = page_request.request.query
+    zone = page_request.site.zone()
     typed = {name: query.get(name, "").strip() for name in _CRITERIA}
     if typed["bodies"] and not (typed["since"] or typed["until"]):
-        typed["since"] = f"{datetime.fromtimestamp(visit.site.now() - BODY_SEARCH_S, zone):%Y-%m-%dT%H:%M}"
+        typed["since"] = f"{datetime.fromtimestamp(page_request.site.now() - BODY_SEARCH_S, zone):%Y-%m-%dT%H:%M}"
     criteria = typed | {name: with_offset(typed[name], zone) for name in ("since", "until")}
     before = query.get("before", "")
     result = None
     problem = {}
     status = 200
     try:
-        result = await visit.get(SearchResult, "/search", **criteria, before=before)
+        result = await page_request.get(SearchResult, "/search", **criteria, before=before)
     except Refused as error:
         if error.status not in (400, 403, 404):
             raise
-        problem = {"notice": Notice("failing", str(error))}
+        problem = {"notice": ActionNotice("failing", str(error))}
         status = error.status
     if result is not None and not before:
         uid = single_hit(result)
         if uid is not None:
-            return visit.redirect(url("/ui/messages", uid))
-    known = await visit.get(BusStatus, "/status")
-    return visit.render(
+            return page_request.redirect(url("/ui/messages", uid))
+    known = await page_request.get(BusStatus, "/status")
+    return page_request.render(
         "search.html",
         http_status=status,
         result=result,
@@ -92,46 +92,52 @@ def _search_command(criteria: Mapping[str, str]) -> str:
     return command("messages", "search", *([*options, "--", text] if text.startswith("-") else [text, *options]))
 
 
-async def show_message(visit: Visit) -> web.Response:
+async def show_message(page_request: PageRequest) -> web.Response:
     """Shows the page of one message. The id of a delivery leads to its message."""
-    return await _render(visit, {})
+    return await _render(page_request, {})
 
 
-async def show_unmasked(visit: Visit) -> web.Response:
+async def show_unmasked(page_request: PageRequest) -> web.Response:
     """Shows the page of a message with its hidden values. The reason goes into the journal."""
-    form = await visit.form()
+    form = await page_request.form()
     try:
-        return await _render(visit, {"unmask": form.get("reason") or " ", "key": form.get("key")})
+        return await _render(page_request, {"unmask": form.get("reason") or " ", "key": form.get("key")})
     except Refused as error:
         if error.status not in (400, 401, 403):
             raise
-        return visit.redirect(url("/ui/messages", visit.request.match_info["id"]), Notice("failing", str(error)))
+        return page_request.redirect(
+            url("/ui/messages", page_request.request.match_info["id"]), ActionNotice("failing", str(error))
+        )
 
 
-async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Response:
-    name = visit.request.match_info["id"]
+async def _render(page_request: PageRequest, unmask: Mapping[str, str | None]) -> web.Response:
+    name = page_request.request.match_info["id"]
     try:
-        message = await visit.get(MessageWithBody, "/messages/{id}", id=name, body="1", cut=MAX_BODY_CHARS, **unmask)
+        message = await page_request.get(
+            MessageWithBody, "/messages/{id}", id=name, body="1", cut=MAX_BODY_CHARS, **unmask
+        )
     except Refused as error:
         if error.status != 404:
             raise
-        return visit.render("no_message.html", http_status=404, name=name)
+        return page_request.render("no_message.html", http_status=404, name=name)
     if message["id"] != name:
-        return visit.redirect(url("/ui/messages", message["id"]))
-    visit.routes = [message["route"]]
-    journeys = (await visit.get(Trace, "/trace/{id}", id=name))["journeys"]
-    explained, why_not, may_rerun = await _explain(visit, message, unmask)
+        return page_request.redirect(url("/ui/messages", message["id"]))
+    page_request.routes = [message["route"]]
+    journeys = (await page_request.get(Trace, "/trace/{id}", id=name))["journeys"]
+    explained, why_not, may_rerun = await _explain(page_request, message, unmask)
     states = [message["state"], *(item["state"] for item in message["deliveries"])]
     bodies = [message.get("body"), *(item["sent"]["body"] for item in message["deliveries"] if item["sent"])]
     followers = _list_followers(name, journeys)
-    return visit.render(
+    return page_request.render(
         "message.html",
         message=message,
-        actions=[part.message_actions(visit, message) for part in list_parts() if part.message_actions],
-        causes=[await part.message_causes(visit, message["route"]) for part in list_parts() if part.message_causes],
+        actions=[part.message_actions(page_request, message) for part in list_parts() if part.message_actions],
+        causes=[
+            await part.message_causes(page_request, message["route"]) for part in list_parts() if part.message_causes
+        ],
         journeys=journeys,
         followers=followers,
-        offers=await offer_messages(visit, [item["id"] for item in (message, *followers) if _has_held(item)]),
+        offers=await offer_messages(page_request, [item["id"] for item in (message, *followers) if _has_held(item)]),
         rows=format_rows(message),
         events=list_events(journeys),
         explained=explained,
@@ -142,7 +148,7 @@ async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Respons
         decision=format_decision(message["trace"]),
         differing=[] if explained is None else _differing_targets(message, explained),
         queue=next((QUEUE_OF_STATE[state] for state in states if state in QUEUE_OF_STATE), ""),
-        sections=await read_held_notices(visit, name) if QUEUE_OF_STATE.keys() & states else [],
+        sections=await read_held_notices(page_request, name) if QUEUE_OF_STATE.keys() & states else [],
         is_unmasked=bool(unmask),
         is_masked=any(body and body.get("masked") for body in bodies),
     )
@@ -165,21 +171,25 @@ def _list_followers(uid: str, journeys: Sequence[TracedMessage]) -> list[TracedM
 
 
 async def _explain(
-    visit: Visit, message: MessageWithBody, unmask: Mapping[str, str | None]
+    page_request: PageRequest, message: MessageWithBody, unmask: Mapping[str, str | None]
 ) -> tuple[MessageExplanation | None, str, bool]:
     """Runs the steps of a message again, and returns the explanation with the output of each step. If they are not run,
     returns None, the reason, and whether the person can ask for it.
     """
-    if not visit.principal.sees_payloads_of(message["route"]):
+    if not page_request.principal.sees_payloads_of(message["route"]):
         return None, "The output of the steps needs the right to see payloads.", False
     if message.get("body") is None:
         return None, "The body is deleted, so the steps cannot run again.", False
-    if not visit.request.query.get("steps"):
+    if not page_request.request.query.get("steps"):
         reason = _why_only_on_request(message)
         if reason:
             return None, reason, True
     try:
-        return await visit.get(MessageExplanation, "/explain/{id}", id=message["id"], steps="1", **unmask), "", False
+        return (
+            await page_request.get(MessageExplanation, "/explain/{id}", id=message["id"], steps="1", **unmask),
+            "",
+            False,
+        )
     except Refused as error:
         return None, f"The steps cannot run again: {error}.", False
 

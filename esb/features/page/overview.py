@@ -18,28 +18,28 @@ from esb.admin.monitoring.traffic import Traffic
 from esb.admin.request_parsing import KINDS
 from esb.admin.serializers import GroupJson, NamedTime
 from esb.features.page.answers import with_answers
-from esb.features.page.figures import Overview, Row, build_overview, filter_rows, has_held
-from esb.features.page.problems import Problem, list_problems
-from esb.features.page.visit import Visit
+from esb.features.page.figures import FigureRow, Overview, build_overview, filter_rows, has_held
+from esb.features.page.page_request import PageRequest
+from esb.features.page.problems import PageProblem, list_problems
 
 ROWS_OF_PAGE: Final = 50
 
 
-async def list_routes(visit: Visit) -> web.Response:
-    overview = await read_overview(visit)
-    return _render_rows(visit, overview, "routes", overview.routes)
+async def list_routes(page_request: PageRequest) -> web.Response:
+    overview = await read_overview(page_request)
+    return _render_rows(page_request, overview, "routes", overview.routes)
 
 
-async def list_targets(visit: Visit) -> web.Response:
-    overview = await read_overview(visit)
-    return _render_rows(visit, overview, "targets", overview.targets)
+async def list_targets(page_request: PageRequest) -> web.Response:
+    overview = await read_overview(page_request)
+    return _render_rows(page_request, overview, "targets", overview.targets)
 
 
-def _render_rows(visit: Visit, overview: Overview, kind: str, rows: Sequence[Row]) -> web.Response:
-    text = visit.request.query.get("filter", "")
+def _render_rows(page_request: PageRequest, overview: Overview, kind: str, rows: Sequence[FigureRow]) -> web.Response:
+    text = page_request.request.query.get("filter", "")
     rows = filter_rows(rows, text)
-    paging = parse_paging(visit.request.query.get(kind, ""), len(rows), ROWS_OF_PAGE)
-    return visit.render("part_list.html", status=overview.status, kind=kind, rows=rows, text=text, paging=paging)
+    paging = parse_paging(page_request.request.query.get(kind, ""), len(rows), ROWS_OF_PAGE)
+    return page_request.render("part_list.html", status=overview.status, kind=kind, rows=rows, text=text, paging=paging)
 
 
 class Paging(Struct, frozen=True):
@@ -65,42 +65,44 @@ def parse_paging(text: str, count: int, size: int) -> Paging:
     return Paging(max(1, min(wanted, pages)), pages, size)
 
 
-async def read_overview(visit: Visit) -> Overview:
+async def read_overview(page_request: PageRequest) -> Overview:
     """The problems and figures of the whole bus. Raises Refused."""
-    status, traffic = await asyncio.gather(visit.get(BusStatus, "/status"), visit.get(Traffic, "/traffic"))
+    status, traffic = await asyncio.gather(
+        page_request.get(BusStatus, "/status"), page_request.get(Traffic, "/traffic")
+    )
     held: dict[str, list[GroupJson]] = {
-        kind: (await visit.get(HeldList, "/held/{kind}", kind=kind, limit=1))["groups"]
+        kind: (await page_request.get(HeldList, "/held/{kind}", kind=kind, limit=1))["groups"]
         for kind in KINDS
         if has_held(status, kind)
     }
-    return build_overview(status, traffic, held, visit.site.now())
+    return build_overview(status, traffic, held, page_request.site.now())
 
 
-async def read_problems_of(visit: Visit, address: str) -> list[Problem]:
+async def read_problems_of(page_request: PageRequest, address: str) -> list[PageProblem]:
     """The problems that link to the page with this address, which must not be a page of held items. Raises Refused."""
-    status: BusStatus = {**await visit.get(BusStatus, "/status"), "held": []}
+    status: BusStatus = {**await page_request.get(BusStatus, "/status"), "held": []}
 
-    def select(failing: Sequence[NamedTime]) -> list[Problem]:
+    def select(failing: Sequence[NamedTime]) -> list[PageProblem]:
         return [item for item in list_problems(status, failing, {}) if item.page[1] == address]
 
-    return select((await visit.get(Traffic, "/traffic"))["failing"]) if select(()) else []
+    return select((await page_request.get(Traffic, "/traffic"))["failing"]) if select(()) else []
 
 
-async def redirect_to_overview(visit: Visit) -> web.Response:
-    return visit.redirect("/")
+async def redirect_to_overview(page_request: PageRequest) -> web.Response:
+    return page_request.redirect("/")
 
 
-async def show_overview(visit: Visit) -> web.Response:
+async def show_overview(page_request: PageRequest) -> web.Response:
     """Shows the first page. A user who may see no route is led to the first entry of the menu."""
-    if not visit.principal.sees_routes:
-        return visit.redirect(visit.list_menu()[""][0][0].address)
-    overview = await read_overview(visit)
-    query = visit.request.query
-    overview = replace(overview, problems=await with_answers(visit, overview.problems))
+    if not page_request.principal.sees_routes:
+        return page_request.redirect(page_request.list_menu()[""][0][0].address)
+    overview = await read_overview(page_request)
+    query = page_request.request.query
+    overview = replace(overview, problems=await with_answers(page_request, overview.problems))
     text = query.get("filter", "")
     routes = filter_rows(overview.routes, text)
     targets = filter_rows(overview.targets, text)
-    return visit.render(
+    return page_request.render(
         "overview.html",
         overview=overview,
         text=text,

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Literal, get_args
 from aiohttp import web
 from msgspec import Struct
 
-from esb.features.page.visit import MenuEntry, MenuGroup, Section, Visit
+from esb.features.page.page_request import MenuEntry, MenuGroup, PageRequest, RenderedSection
 from esb.hooks import call_hook, hook_spec
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from esb.admin.serializers import GroupJson
 
 
-View = Callable[[Visit], Awaitable[web.Response]]
+View = Callable[[PageRequest], Awaitable[web.Response]]
 
 
 class Page(Struct, frozen=True):
@@ -47,21 +47,21 @@ class PagePart(Struct, frozen=True, kw_only=True):
 
     pages: Sequence[Page] = ()
     menu: Sequence[MenuEntry] = ()
-    queue_notice: Callable[[Visit, str, Sequence[GroupJson]], Awaitable[Section]] | None = None
+    queue_notice: Callable[[PageRequest, str, Sequence[GroupJson]], Awaitable[RenderedSection]] | None = None
     """Shown above the held items of this kind, which have these causes."""
-    held_notice: Callable[[Visit, str], Awaitable[Section]] | None = None
+    held_notice: Callable[[PageRequest, str], Awaitable[RenderedSection]] | None = None
     """Shown on the pages of the held message with this id."""
-    held_correction: Callable[[Visit, str], Awaitable[Correction | None]] | None = None
+    held_correction: Callable[[PageRequest, str], Awaitable[Correction | None]] | None = None
     """The place that Correct opens for the held item with this id, if its body is not at fault."""
-    has_new_result: Callable[[Visit, str], Awaitable[bool]] | None = None
+    has_new_result: Callable[[PageRequest, str], Awaitable[bool]] | None = None
     """Whether another try of the held item with this id would send something new."""
-    message_actions: Callable[[Visit, MessageDetails], Section] | None = None
+    message_actions: Callable[[PageRequest, MessageDetails], RenderedSection] | None = None
     """Forms on the page of this message."""
-    message_causes: Callable[[Visit, str], Awaitable[Section]] | None = None
+    message_causes: Callable[[PageRequest, str], Awaitable[RenderedSection]] | None = None
     """Shown below the outcomes of a message of this route: where to look if they are wrong."""
-    route_facts: Callable[[Visit, str], Awaitable[Mapping[str, Section]]] | None = None
+    route_facts: Callable[[PageRequest, str], Awaitable[Mapping[str, RenderedSection]]] | None = None
     """Facts about the route with this name, by their titles."""
-    target_section: Callable[[Visit, str], Awaitable[Section]] | None = None
+    target_section: Callable[[PageRequest, str], Awaitable[RenderedSection]] | None = None
     """Shown on the page of the target with this name."""
 
 
@@ -87,6 +87,6 @@ def list_menu_entries() -> Sequence[MenuEntry]:
     return sorted(entries, key=lambda entry: (get_args(MenuGroup).index(entry.group), entry.rank))
 
 
-async def read_held_notices(visit: Visit, message_id: str) -> list[Section]:
+async def read_held_notices(page_request: PageRequest, message_id: str) -> list[RenderedSection]:
     """Returns the sections that features add to the pages of a held message."""
-    return [await part.held_notice(visit, message_id) for part in list_parts() if part.held_notice]
+    return [await part.held_notice(page_request, message_id) for part in list_parts() if part.held_notice]

@@ -24,50 +24,50 @@ from esb.features.page.answers import with_answers
 from esb.features.page.formats import format_moment
 from esb.features.page.overview import read_overview
 from esb.features.page.page_part import list_parts
+from esb.features.page.page_request import ActionNotice, PageRequest, Refused, RenderedSection
 from esb.features.page.rendering import command, url
-from esb.features.page.visit import Notice, Refused, Section, Visit
 
 RECENT_MESSAGES: Final = 10
 
 Scope = Literal["route", "target", "connection"]
 
 
-async def show_route(visit: Visit, **more: Any) -> web.Response:
-    name = visit.request.match_info["name"]
-    visit.routes = [name]
+async def show_route(page_request: PageRequest, **more: Any) -> web.Response:
+    name = page_request.request.match_info["name"]
+    page_request.routes = [name]
     values, recent, facts = await asyncio.gather(
-        read_part(visit, "route"),
-        visit.get(SearchResult, "/search", route=name, limit=RECENT_MESSAGES),
-        _read_facts(visit, name),
+        read_part(page_request, "route"),
+        page_request.get(SearchResult, "/search", route=name, limit=RECENT_MESSAGES),
+        _read_facts(page_request, name),
     )
-    return visit.render("route.html", messages=recent["found"], facts=facts, **values, **more)
+    return page_request.render("route.html", messages=recent["found"], facts=facts, **values, **more)
 
 
-async def _read_facts(visit: Visit, route: str) -> list[tuple[str, Section]]:
-    found = [await part.route_facts(visit, route) for part in list_parts() if part.route_facts]
+async def _read_facts(page_request: PageRequest, route: str) -> list[tuple[str, RenderedSection]]:
+    found = [await part.route_facts(page_request, route) for part in list_parts() if part.route_facts]
     return [fact for facts in found for fact in facts.items()]
 
 
-async def pause(visit: Visit) -> web.Response:
-    return await pause_part(visit, "route", show_route)
+async def pause(page_request: PageRequest) -> web.Response:
+    return await pause_part(page_request, "route", show_route)
 
 
-async def resume(visit: Visit) -> web.Response:
-    return await resume_part(visit, "route")
+async def resume(page_request: PageRequest) -> web.Response:
+    return await resume_part(page_request, "route")
 
 
-async def run_now(visit: Visit) -> web.Response:
+async def run_now(page_request: PageRequest) -> web.Response:
     """Starts an export or a poll of the route, and goes back to its page."""
-    name = visit.request.match_info["name"]
-    source = (await visit.form()).get("source") or name
+    name = page_request.request.match_info["name"]
+    source = (await page_request.form()).get("source") or name
     try:
-        response = await visit.post(SourceRun, "/sources/run", name=source, id=uuid4().hex)
+        response = await page_request.post(SourceRun, "/sources/run", name=source, id=uuid4().hex)
     except Refused as error:
         if error.status != 400:
             raise
-        return await show_route(visit, notice=Notice("failing", f"Not started: {error}."), http_status=400)
+        return await show_route(page_request, notice=ActionNotice("failing", f"Not started: {error}."), http_status=400)
     text = f"Source {response['started']} runs now. Its messages appear under Recent messages."
-    return visit.redirect(part_url("route", name), done(response, text, ""))
+    return page_request.redirect(part_url("route", name), done(response, text, ""))
 
 
 def part_url(scope: Scope, name: str) -> str:
@@ -75,16 +75,16 @@ def part_url(scope: Scope, name: str) -> str:
     return "/ui/connections" if scope == "connection" else url(f"/ui/{scope}s", name)
 
 
-async def read_part(visit: Visit, scope: Scope) -> dict[str, Any]:
+async def read_part(page_request: PageRequest, scope: Scope) -> dict[str, Any]:
     """Reads the values for the page of a route or a target. `spec` is None for a target that does not run. Raises
     UnknownName and Refused.
     """
-    name = visit.request.match_info["name"]
-    overview = await read_overview(visit)
+    name = page_request.request.match_info["name"]
+    overview = await read_overview(page_request)
     rows = {row.name: row for row in (overview.routes if scope == "route" else overview.targets)}
     row = rows[check_name(scope, name, rows)]
     activity, spec = await asyncio.gather(
-        visit.get(Activity, "/activity/{scope}", scope=scope, name=name), _read_spec(visit, scope, name)
+        page_request.get(Activity, "/activity/{scope}", scope=scope, name=name), _read_spec(page_request, scope, name)
     )
     problems = [
         item
@@ -93,7 +93,7 @@ async def read_part(visit: Visit, scope: Scope) -> dict[str, Any]:
         or f"{scope}.{name}" in (item.component, *item.parts)
         or (scope == "route" and any(route["name"] == name for route in item.routes))
     ]
-    problems = await with_answers(visit, problems)
+    problems = await with_answers(page_request, problems)
     return {
         "overview": overview,
         "row": row,
@@ -104,11 +104,11 @@ async def read_part(visit: Visit, scope: Scope) -> dict[str, Any]:
     }
 
 
-async def _read_spec(visit: Visit, scope: Scope, name: str) -> RouteConfig | TargetConfig | None:
+async def _read_spec(page_request: PageRequest, scope: Scope, name: str) -> RouteConfig | TargetConfig | None:
     try:
         if scope == "route":
-            return await visit.get(RouteConfig, "/config/route", name=name)
-        return await visit.get(TargetConfig, "/config/target", name=name)
+            return await page_request.get(RouteConfig, "/config/route", name=name)
+        return await page_request.get(TargetConfig, "/config/target", name=name)
     except Refused as error:
         if error.status == 404:
             return None
@@ -132,52 +132,56 @@ def parse_until(text: str, zone: tzinfo, now: float) -> datetime | None:
     return moment
 
 
-async def pause_part(visit: Visit, scope: Scope, show: Callable[..., Awaitable[web.Response]]) -> web.Response:
+async def pause_part(
+    page_request: PageRequest, scope: Scope, show: Callable[..., Awaitable[web.Response]]
+) -> web.Response:
     """Pauses a route, target or connection with the reason and the end in the form, and goes back to its page. `show`
     draws that page after a refusal.
     """
-    name = visit.request.match_info["name"]
-    form = await visit.form()
-    zone = visit.site.zone()
+    name = page_request.request.match_info["name"]
+    form = await page_request.form()
+    zone = page_request.site.zone()
     reason = form.get("reason", "").strip()
     try:
-        until = parse_until(form.get("until", ""), zone, visit.site.now())
+        until = parse_until(form.get("until", ""), zone, page_request.site.now())
         end = None if until is None else until.isoformat(timespec="seconds")
-        response = await visit.post(Paused, "/pause", scope=scope, name=name, reason=reason, until=end)
+        response = await page_request.post(Paused, "/pause", scope=scope, name=name, reason=reason, until=end)
     except (EsbError, Refused) as error:
         if isinstance(error, Refused) and error.status != 400:
             raise
-        return await show(visit, notice=Notice("failing", f"Not paused: {error}."), typed=form, http_status=400)
+        return await show(
+            page_request, notice=ActionNotice("failing", f"Not paused: {error}."), typed=form, http_status=400
+        )
     text = f"{scope.title()} {name} is paused until {'it is resumed' if end is None else format_moment(end, zone)}."
     notice = done(response, text, command("pause", scope, name, "--reason", reason, end and "--until", end))
-    return visit.redirect(part_url(scope, name), notice)
+    return page_request.redirect(part_url(scope, name), notice)
 
 
-async def resume_part(visit: Visit, scope: Scope) -> web.Response:
+async def resume_part(page_request: PageRequest, scope: Scope) -> web.Response:
     """Resumes a route, target or connection, and goes back to its page."""
-    name = visit.request.match_info["name"]
-    response = await visit.post(Resumed, "/resume", scope=scope, name=name)
+    name = page_request.request.match_info["name"]
+    response = await page_request.post(Resumed, "/resume", scope=scope, name=name)
     remark = response["resumed"].removeprefix(f"{scope} {name}")
     notice = done(response, f"{scope.title()} {name} is resumed{remark}.", command("resume", scope, name))
-    return visit.redirect(part_url(scope, name), notice)
+    return page_request.redirect(part_url(scope, name), notice)
 
 
-async def probe_part(visit: Visit, scope: Scope) -> web.Response:
+async def probe_part(page_request: PageRequest, scope: Scope) -> web.Response:
     """Tests a target or a connection, and goes back to its page."""
-    name = visit.request.match_info["name"]
+    name = page_request.request.match_info["name"]
     subject = f"connection.{name}" if scope == "connection" else name
-    response = await visit.post(Probed, "/probe", target=subject)
+    response = await page_request.post(Probed, "/probe", target=subject)
     line = command("probe", subject)
     if response["ok"] is None:
-        notice = Notice("info", f"{scope.title()} {name} cannot be probed.", line, response["said"])
+        notice = ActionNotice("info", f"{scope.title()} {name} cannot be probed.", line, response["said"])
     elif response["ok"]:
-        notice = Notice("ok", f"{scope.title()} {name} responds.", line, response["said"])
+        notice = ActionNotice("ok", f"{scope.title()} {name} responds.", line, response["said"])
     else:
-        notice = Notice("failing", f"The probe of {scope} {name} failed.", line, response["said"])
-    return visit.redirect(part_url(scope, name), notice)
+        notice = ActionNotice("failing", f"The probe of {scope} {name} failed.", line, response["said"])
+    return page_request.redirect(part_url(scope, name), notice)
 
 
-def done(response: Mapping[str, object], text: str, line: str) -> Notice:
+def done(response: Mapping[str, object], text: str, line: str) -> ActionNotice:
     """Builds the notice for a successful action, with the command `line` that does the same. It names the workers and
     nodes that have not confirmed the action.
     """
@@ -185,5 +189,5 @@ def done(response: Mapping[str, object], text: str, line: str) -> Notice:
     if response.get("alone"):
         missing.append("the other nodes (the broker is not available)")
     if missing:
-        return Notice("attention", f"{text} Not confirmed by {', '.join(missing)}.", line)
-    return Notice("ok", text, line)
+        return ActionNotice("attention", f"{text} Not confirmed by {', '.join(missing)}.", line)
+    return ActionNotice("ok", text, line)

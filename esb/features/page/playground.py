@@ -12,9 +12,9 @@ from aiohttp import web
 from esb.admin.messages.message_words import format_outcome
 from esb.admin.messages.playground import MAX_PASTED_BYTES, PastedExplanation
 from esb.admin.monitoring.bus_status import BusStatus
+from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.rendering import command
 from esb.features.page.states import name_outcome
-from esb.features.page.visit import Notice, Refused, Visit
 from esb.message.header_lines import parse_header_lines
 
 
@@ -24,23 +24,23 @@ class DraftRoutes(TypedDict):
     routes: list[str]
 
 
-async def show_playground(visit: Visit) -> web.Response:
+async def show_playground(page_request: PageRequest) -> web.Response:
     """Shows the empty form of the playground, with the route of the address chosen."""
-    return await _render(visit, {"route": visit.request.query.get("route", "")})
+    return await _render(page_request, {"route": page_request.request.query.get("route", "")})
 
 
-async def try_message(visit: Visit) -> web.Response:
+async def try_message(page_request: PageRequest) -> web.Response:
     """Runs the posted message through its route without sending it, and shows the result beside the form."""
-    form = await visit.form()
+    form = await page_request.form()
     try:
         headers = parse_header_lines(line for line in form.get("headers", "").splitlines() if line.strip())
     except ValueError as error:
-        return await _render(visit, form, http_status=400, notice=Notice("failing", str(error)))
-    body, name = await _read_message(visit, form)
+        return await _render(page_request, form, http_status=400, notice=ActionNotice("failing", str(error)))
+    body, name = await _read_message(page_request, form)
     try:
         encoded = base64.b64encode(body).decode()
-        draft = visit.request.query.get("draft")
-        result = await visit.post(
+        draft = page_request.request.query.get("draft")
+        result = await page_request.post(
             PastedExplanation,
             "/drafts/playground" if draft else "/playground",
             draft=draft or None,
@@ -50,27 +50,35 @@ async def try_message(visit: Visit) -> web.Response:
             name=name,
         )
     except Refused as error:
-        return await _render(visit, form, http_status=error.status, notice=Notice("failing", str(error)))
+        return await _render(page_request, form, http_status=error.status, notice=ActionNotice("failing", str(error)))
     words = [word for item in headers.items() for word in ("-H", "=".join(item))]
     same_command = command("explain", result["route"], name or "FILE", *words, "--steps")
     return await _render(
-        visit, form, result=result, outcome=name_outcome(format_outcome(result)), same_command=same_command
+        page_request, form, result=result, outcome=name_outcome(format_outcome(result)), same_command=same_command
     )
 
 
-async def _read_message(visit: Visit, form: Mapping[str, str]) -> tuple[bytes, str]:
+async def _read_message(page_request: PageRequest, form: Mapping[str, str]) -> tuple[bytes, str]:
     """The bytes and the name of a chosen file; else the pasted text, whose line ends a browser has made CRLF."""
-    upload = (await visit.request.post()).get("file")
+    upload = (await page_request.request.post()).get("file")
     name = form.get("name", "").strip()
     if isinstance(upload, web.FileField):
         return await asyncio.to_thread(upload.file.read, MAX_PASTED_BYTES + 1), name or upload.filename
     return form.get("body", "").replace("\r\n", "\n").encode("utf-8", "replace"), name
 
 
-async def _render(visit: Visit, form: Mapping[str, str], **values: Any) -> web.Response:
-    draft = await visit.get(DraftRoutes, "/drafts/show", draft=id) if (id := visit.request.query.get("draft")) else None
-    routes = draft["routes"] if draft else [item["name"] for item in (await visit.get(BusStatus, "/status"))["routes"]]
-    routes = [name for name in routes if draft or visit.principal.may("operator", "edit", name)] or routes
+async def _render(page_request: PageRequest, form: Mapping[str, str], **values: Any) -> web.Response:
+    draft = (
+        await page_request.get(DraftRoutes, "/drafts/show", draft=id)
+        if (id := page_request.request.query.get("draft"))
+        else None
+    )
+    routes = (
+        draft["routes"]
+        if draft
+        else [item["name"] for item in (await page_request.get(BusStatus, "/status"))["routes"]]
+    )
+    routes = [name for name in routes if draft or page_request.principal.may("operator", "edit", name)] or routes
     typed = {name: form.get(name, "") for name in ("route", "body", "name", "headers")}
     usual = {"result": None, "same_command": command("explain", typed["route"] or "ROUTE", "FILE", "--steps")}
-    return visit.render("playground.html", routes=routes, draft=draft, typed=typed, **usual | values)
+    return page_request.render("playground.html", routes=routes, draft=draft, typed=typed, **usual | values)

@@ -41,13 +41,13 @@ _PAGES: Final = {
 _SYSTEM_PAGE: Final = ("Open the system page", "/ui/system")
 
 
-class Answer(Struct, frozen=True):
+class ResponseExcerpt(Struct, frozen=True):
     """The beginning of a target's response; empty for a user who may not see it."""
 
     text: str
 
 
-class Problem(Struct, frozen=True, kw_only=True):
+class PageProblem(Struct, frozen=True, kw_only=True):
     """A problem of the bus, as the page shows it. `routes` are the affected entries of the status. `messages` is the
     number of messages that it holds up, `impact` says that in words. `page` is the text and the address of the link to
     its details. `cause` selects the failed attempts or the held items whose `answer` explains it. `parts` are the
@@ -68,7 +68,7 @@ class Problem(Struct, frozen=True, kw_only=True):
     messages: int = 0
     impact: str = ""
     cause: Mapping[str, str] = {}
-    answer: Answer | None = None
+    answer: ResponseExcerpt | None = None
     parts: tuple[str, ...] = ()
     held: Mapping[str, int] = {}
     code: str = ""
@@ -102,7 +102,7 @@ class Problem(Struct, frozen=True, kw_only=True):
 
 def list_problems(
     status: BusStatus, failing: Sequence[NamedTime], held: Mapping[str, Sequence[GroupJson]]
-) -> list[Problem]:
+) -> list[PageProblem]:
     """Turns the incidents of a status into problems for the page. The worst come first: by severity, then by the number
     of messages. `held` has the groups of each kind.
     """
@@ -110,7 +110,7 @@ def list_problems(
     targets = {f"target.{item['name']}": item for item in status["targets"]}
     routes = _routes_by_component(status)
     groups = _groups_by_component(held)
-    problems: list[Problem] = []
+    problems: list[PageProblem] = []
     with_held = set()
     for incident in list_incidents(status):
         problem = _from_incident(incident, routes, since)
@@ -128,10 +128,10 @@ def list_problems(
     return sorted(_with_unique_ids(problems), key=lambda item: (SEVERITIES.index(item.severity), -item.messages))
 
 
-def list_notes(status: BusStatus) -> list[Problem]:
+def list_notes(status: BusStatus) -> list[PageProblem]:
     """Returns the entries of a status that only inform, in the form of problems."""
     return [
-        Problem(
+        PageProblem(
             id=item["component"],
             severity="info",
             component=item["component"],
@@ -148,7 +148,7 @@ def list_notes(status: BusStatus) -> list[Problem]:
     ]
 
 
-def _with_unique_ids(problems: Sequence[Problem]) -> Iterator[Problem]:
+def _with_unique_ids(problems: Sequence[PageProblem]) -> Iterator[PageProblem]:
     """Numbers repeated ids, because one component can have several problems."""
     seen = Counter[str]()
     for problem in problems:
@@ -176,7 +176,7 @@ def _groups_by_component(held: Mapping[str, Sequence[GroupJson]]) -> dict[str, l
 
 def _from_incident(
     incident: Incident, routes: Mapping[str, Sequence[RouteStatus]], since: Mapping[str, str]
-) -> Problem:
+) -> PageProblem:
     kind, _, name = incident.component.partition(".")
     route = name.partition(".")[0]
     component = f"target.{route}" if kind == "ack" else incident.component
@@ -196,7 +196,7 @@ def _from_incident(
     elif kind == "drift":
         reason = incident.summary or reason
         next_command = _DRIFT_COMMAND
-    return Problem(
+    return PageProblem(
         id=f"{incident.component}-{incident.held or incident.severity}",
         severity=incident.severity,
         component=incident.component,
@@ -214,7 +214,7 @@ def _from_incident(
     )
 
 
-def _with_parts(problem: Problem, parts: Sequence[Problem], targets: Mapping[str, TargetStatus]) -> Problem:
+def _with_parts(problem: PageProblem, parts: Sequence[PageProblem], targets: Mapping[str, TargetStatus]) -> PageProblem:
     """Adds the routes and the waiting deliveries of the failing `parts` to the problem of their connection."""
     waiting = sum(targets[part.component]["waiting"] for part in parts if part.component in targets)
     return replace(
@@ -228,7 +228,7 @@ def _with_parts(problem: Problem, parts: Sequence[Problem], targets: Mapping[str
     )
 
 
-def _with_target(problem: Problem, target: TargetStatus) -> Problem:
+def _with_target(problem: PageProblem, target: TargetStatus) -> PageProblem:
     """Adds the waiting deliveries and the advice to the problem of a target."""
     halt = target.get("halt")
     waiting = target["waiting"]
@@ -252,7 +252,9 @@ def _with_target(problem: Problem, target: TargetStatus) -> Problem:
     )
 
 
-def _with_held(problem: Problem, groups: Sequence[GroupJson], routes: Mapping[str, Sequence[RouteStatus]]) -> Problem:
+def _with_held(
+    problem: PageProblem, groups: Sequence[GroupJson], routes: Mapping[str, Sequence[RouteStatus]]
+) -> PageProblem:
     """Rewrites a problem as the summary of these groups of held items. The largest group gives the reason."""
     scope, _, name = problem.component.partition(".")
     count = sum(group["count"] for group in groups)

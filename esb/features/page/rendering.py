@@ -109,5 +109,5 @@ def _environment() -> jinja2.Environment:
 
 def render(template: str, /, *, now: float, zone: tzinfo, **values: Any) -> str:
     """A template as HTML. File names that are not UTF-8 may be in reasons; they are shown with escapes."""
-    text = _environment().get_template(template).render({"visit": None, "now": now, "zone": zone, **values})
+    text = _environment().get_template(template).render({"page_request": None, "now": now, "zone": zone, **values})
     return text.encode("utf-8", "backslashreplace").decode()

@@ -37,8 +37,8 @@ from esb.features.page import (
 from esb.features.page.completion import show_complete
 from esb.features.page.live import LivePages
 from esb.features.page.page_part import Page, list_menu_entries, list_pages
+from esb.features.page.page_request import ActionNotice, MenuCount, MenuEntry, PageRequest, Refused
 from esb.features.page.rendering import STATIC_PATH, read_static_files, render
-from esb.features.page.visit import Count, MenuEntry, Notice, Refused, Visit
 
 PAGES: Final = (
     Page("GET", "/", overview.show_overview, is_live=True),
@@ -95,12 +95,12 @@ PAGES: Final = (
 )
 MENU: Final = (
     MenuEntry("Overview", "/", "overview", rank=10),
-    MenuEntry("Routes", "/ui/routes", "route", rank=20, count=Count("routes")),
-    MenuEntry("Targets", "/ui/targets", "target", rank=25, count=Count("targets")),
+    MenuEntry("Routes", "/ui/routes", "route", rank=20, count=MenuCount("routes")),
+    MenuEntry("Targets", "/ui/targets", "target", rank=25, count=MenuCount("targets")),
     MenuEntry("Connections", "/ui/connections", "connection", rank=27, under="/ui/targets"),
     MenuEntry("Flow", "/ui/map", "map", rank=30, endpoint=("GET", "/graph")),
     MenuEntry("Messages", "/ui/messages", "message", rank=40),
-    MenuEntry("Held", "/ui/held", "dead", rank=41, count=Count("held", "attention")),
+    MenuEntry("Held", "/ui/held", "dead", rank=41, count=MenuCount("held", "attention")),
     MenuEntry("Configuration", "/ui/config", "config", "Change", rank=20, endpoint=("GET", "/config")),
     MenuEntry(
         "Playground", "/ui/playground", "play", "Change", rank=90, endpoint=("POST", "/playground"), under="/ui/config"
@@ -116,7 +116,7 @@ _HEADINGS: Final = {403: "Not allowed", 404: "Not found", 503: "The bus is not r
 def add_pages(app: web.Application, site: Site) -> None:
     """Adds all pages, their static files and the sign-in form to an application."""
     live = LivePages(site)
-    notices = dict[str, Notice]()
+    notices = dict[str, ActionNotice]()
     app[RENDER_FORM] = lambda form: render(
         "sign_in.html", now=0, zone=UTC, environment=site.environment, **asdict(form)
     )
@@ -128,36 +128,38 @@ def add_pages(app: web.Application, site: Site) -> None:
     app.router.add_get("/style.css", serve_static)  # its address in earlier versions
 
 
-def _handler(site: Site, page: Page, live: LivePages, notices: dict[str, Notice]) -> Handler:
+def _handler(site: Site, page: Page, live: LivePages, notices: dict[str, ActionNotice]) -> Handler:
     async def handle(request: web.Request) -> web.StreamResponse:
         if page.method == "POST" and is_from_other_site(request):
             raise web.HTTPForbidden
         if page.is_live and request.headers.get("Accept") == "text/event-stream":
             return await live.stream(page, request)
-        visit = Visit(site, request, list_menu_entries(), notices, is_live=page.is_live)
-        return await show_complete(partial(_respond, page), visit)
+        page_request = PageRequest(site, request, list_menu_entries(), notices, is_live=page.is_live)
+        return await show_complete(partial(_respond, page), page_request)
 
     return handle
 
 
-async def _respond(page: Page, visit: Visit) -> web.Response:
+async def _respond(page: Page, page_request: PageRequest) -> web.Response:
     """The response of a page, or a page that says why it was refused."""
     try:
-        return await page.view(visit)
+        return await page.view(page_request)
     except EsbError as error:
         refused = Refused(*error_response(error))
     except Refused as error:
         refused = error
     retry_s = RETRY_S if refused.status == 503 and page.method == "GET" else 0
     heading = _HEADINGS.get(refused.status, "Not done" if page.method == "POST" else "Not possible")
-    visit.is_live = False
-    response = visit.render("refused.html", http_status=refused.status, heading=heading, error=refused, retry_s=retry_s)
+    page_request.is_live = False
+    response = page_request.render(
+        "refused.html", http_status=refused.status, heading=heading, error=refused, retry_s=retry_s
+    )
     if retry_s:
         response.headers["Retry-After"] = str(retry_s)
     return response
 
 
-async def _refuse_unknown(visit: Visit) -> web.Response:
+async def _refuse_unknown(page_request: PageRequest) -> web.Response:
     raise NotFound("there is no page at this address")
 
 

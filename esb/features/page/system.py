@@ -15,9 +15,9 @@ from esb.admin.monitoring.system_view import SystemJson
 from esb.admin.serializers import CounterList, NodeList, format_time
 from esb.features.page.formats import to_seconds
 from esb.features.page.overview import read_problems_of
+from esb.features.page.page_request import PageRequest
 from esb.features.page.rendering import command, url
 from esb.features.page.time_fields import with_offset
-from esb.features.page.visit import Visit
 from esb.message.ids import UID_PATTERN
 from esb.plugin.registry import is_shipped_file
 
@@ -58,21 +58,21 @@ def describe_object(text: str) -> tuple[str, str]:
     return text, url("/ui/messages", found[0]) if len(found) == 1 else ""
 
 
-async def show_audit(visit: Visit) -> web.Response:
+async def show_audit(page_request: PageRequest) -> web.Response:
     """Shows one page of the audit log, filtered by the fields in the address."""
-    query = visit.request.query
-    zone = visit.site.zone()
+    query = page_request.request.query
+    zone = page_request.site.zone()
     typed = {name: query.get(name, "").strip() for name in _FLAGS}
     filters = {**typed, **{name: with_offset(typed[name], zone) for name in ("since", "until")}}
     before = query.get("before", "")
-    found = await visit.get(
+    found = await page_request.get(
         Journal, "/actions", **{**filters, "until": before or filters["until"]}, limit=PAGE_ROWS + 1
     )
     actions = found["actions"][:PAGE_ROWS]
     rest = found["actions"][PAGE_ROWS:]
     # Times are given to the millisecond and `until` is exclusive: a row may be on two pages, but is never left out.
     older = url("/ui/audit", **typed, before=format_time(to_seconds(rest[0]["at"]) + 0.0015)) if rest else ""
-    return visit.render(
+    return page_request.render(
         "audit.html",
         found=found,
         rows=[{**row, "shown": describe_object(row["object"])} for row in fold_repeats(actions)],
@@ -83,19 +83,19 @@ async def show_audit(visit: Visit) -> web.Response:
     )
 
 
-async def show_system(visit: Visit) -> web.Response:
+async def show_system(page_request: PageRequest) -> web.Response:
     """Shows the nodes, stores, counters and plugins of the bus."""
     system, nodes, config, counters = await asyncio.gather(
-        visit.get(SystemJson, "/system"),
-        visit.get(NodeList, "/nodes"),
-        visit.get(History, "/history", limit=1),
-        visit.get(CounterList, "/counters"),
+        page_request.get(SystemJson, "/system"),
+        page_request.get(NodeList, "/nodes"),
+        page_request.get(History, "/history", limit=1),
+        page_request.get(CounterList, "/counters"),
     )
     plugins = system["plugins"]
-    return visit.render(
+    return page_request.render(
         "system.html",
         system=system,
-        problems=await read_problems_of(visit, "/ui/system"),
+        problems=await read_problems_of(page_request, "/ui/system"),
         nodes=nodes["nodes"],
         homes=nodes.get("homes", []),
         counters=counters["counters"],
@@ -105,10 +105,10 @@ async def show_system(visit: Visit) -> web.Response:
     )
 
 
-async def show_log(visit: Visit) -> web.Response:
+async def show_log(page_request: PageRequest) -> web.Response:
     """Shows the recent lines of the log, filtered by level and text."""
-    level = visit.request.query.get("level", "")
-    text = visit.request.query.get("q", "").strip()
-    found = await visit.get(LogLines, "/log", level=level, limit=MAX_LINES)
+    level = page_request.request.query.get("level", "")
+    text = page_request.request.query.get("q", "").strip()
+    found = await page_request.get(LogLines, "/log", level=level, limit=MAX_LINES)
     lines = [item for item in found["log"] if text.casefold() in f"{item['logger']} {item['text']}".casefold()]
-    return visit.render("log.html", found=found, lines=lines, level=level, text=text)
+    return page_request.render("log.html", found=found, lines=lines, level=level, text=text)

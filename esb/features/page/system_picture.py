@@ -17,7 +17,7 @@ from esb.config.tools.graph import System as End
 from esb.config.tools.systems import ASKING, Arrow, System, SystemMap
 from esb.features.page.figures import Overview, State
 from esb.features.page.formats import format_count, format_short_number, wrap_address
-from esb.features.page.problems import Problem
+from esb.features.page.problems import PageProblem
 from esb.features.page.ring_layout import LABEL_HEIGHT, LABEL_WIDTH, Curve, Layout, Pair, Rectangle, lay_out
 from esb.groups import group_by, group_pairs
 from esb.redaction import printable
@@ -296,7 +296,7 @@ def _find_delays(pair: Pair, components: Collection[str], overview: Overview, sh
     return State(worst.severity, f"{limit}{format_short_number(waiting)} {'waits' if waiting == 1 else 'wait'}")
 
 
-def _concerns(problem: Problem, pair: Pair, components: Collection[str]) -> bool:
+def _concerns(problem: PageProblem, pair: Pair, components: Collection[str]) -> bool:
     """Whether a problem concerns the arrow with these routes and targets.
 
     The problem of a target does not concern the arrows of its routes to other systems."""

@@ -17,9 +17,9 @@ from esb.admin.monitoring.part_status import TargetStatus
 from esb.admin.operation.targets import Retried
 from esb.features.page.formats import format_count, format_duration
 from esb.features.page.page_part import list_parts
+from esb.features.page.page_request import ActionNotice, PageRequest
 from esb.features.page.parts import done, part_url, pause_part, probe_part, read_part
 from esb.features.page.rendering import command
-from esb.features.page.visit import Notice, Visit
 from esb.features.page.waiting_update import read_outdated
 
 RANGES: Final = {"20m": ("20 minutes", 20), "1h": ("1 hour", 60), "6h": ("6 hours", 360), "24h": ("24 hours", 1440)}
@@ -73,45 +73,45 @@ def estimate_end(target: TargetStatus) -> tuple[str, str]:
     return f"in {format_duration(end.seconds)}", "at the earliest: " * end.is_earliest + end.basis
 
 
-async def show_target(visit: Visit, **more: Any) -> web.Response:
-    name = visit.request.match_info["name"]
+async def show_target(page_request: PageRequest, **more: Any) -> web.Response:
+    name = page_request.request.match_info["name"]
     values, waiting = await asyncio.gather(
-        read_part(visit, "target"), visit.get(WaitingList, "/waiting", target=name, limit=SHOWN_ROWS)
+        read_part(page_request, "target"), page_request.get(WaitingList, "/waiting", target=name, limit=SHOWN_ROWS)
     )
     part = values["part"]
     activity = values["activity"]
-    visit.routes = (values["spec"] and values["spec"]["senders"]) or [ALL_ROUTES]
+    page_request.routes = (values["spec"] and values["spec"]["senders"]) or [ALL_ROUTES]
     started = datetime.fromisoformat(activity["started"]).timestamp()
-    wanted = visit.request.query.get("range", "")
-    return visit.render(
+    wanted = page_request.request.query.get("range", "")
+    return page_request.render(
         "target.html",
-        chart=draw_backlog(activity["backlog"], started, part["waiting"], visit.site.now(), wanted),
+        chart=draw_backlog(activity["backlog"], started, part["waiting"], page_request.site.now(), wanted),
         ranges=RANGES,
-        sections=[await item.target_section(visit, name) for item in list_parts() if item.target_section],
+        sections=[await item.target_section(page_request, name) for item in list_parts() if item.target_section],
         deliveries=waiting["deliveries"],
         next_try=next((item["next"] for item in waiting["groups"]), None),
         estimate=estimate_end(part),
         attempts=values["activity"]["failed_attempts"][:SHOWN_ROWS],
-        outdated=await read_outdated(visit, name) if values["part"]["waiting"] else None,
+        outdated=await read_outdated(page_request, name) if values["part"]["waiting"] else None,
         **values,
         **more,
     )
 
 
-async def pause(visit: Visit) -> web.Response:
-    return await pause_part(visit, "target", show_target)
+async def pause(page_request: PageRequest) -> web.Response:
+    return await pause_part(page_request, "target", show_target)
 
 
-async def retry_now(visit: Visit) -> web.Response:
+async def retry_now(page_request: PageRequest) -> web.Response:
     """Makes all waiting deliveries of a target due at once, and goes back to its page."""
-    name = visit.request.match_info["name"]
-    response = await visit.post(Retried, "/now", target=name)
+    name = page_request.request.match_info["name"]
+    response = await page_request.post(Retried, "/now", target=name)
     text = f"{format_count(response['now'], 'delivery is', 'deliveries are')} due now."
     notice = done(response, text, command("now", name))
     if halt := response["halt"]:
-        notice = Notice("attention", f"{text} But nothing is sent: {halt['why']}.", halt["type"])
-    return visit.redirect(part_url("target", name), notice)
+        notice = ActionNotice("attention", f"{text} But nothing is sent: {halt['why']}.", halt["type"])
+    return page_request.redirect(part_url("target", name), notice)
 
 
-async def probe(visit: Visit) -> web.Response:
-    return await probe_part(visit, "target")
+async def probe(page_request: PageRequest) -> web.Response:
+    return await probe_part(page_request, "target")

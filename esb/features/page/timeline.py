@@ -25,9 +25,9 @@ from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.outbox.file_names import received_name
 from esb.engine.store.records import QUESTION_CLASS
 from esb.features.page.formats import to_seconds
+from esb.features.page.page_request import PageRequest, Refused
 from esb.features.page.rendering import url
 from esb.features.page.states import name_state, show_state
-from esb.features.page.visit import Refused, Visit
 
 MESSAGES_OF_PAGE: Final = 20
 """Messages with the key that one page traces."""
@@ -41,7 +41,7 @@ _VERBS: Final = {
 }
 
 
-class Event(Struct, frozen=True, kw_only=True):
+class TimelineEvent(Struct, frozen=True, kw_only=True):
     """One line of the timeline. `at` is None for what lasts until now. `message` is the id of its message."""
 
     at: float | None
@@ -55,7 +55,7 @@ class Event(Struct, frozen=True, kw_only=True):
     tag: str = ""
 
 
-def list_events(journeys: Sequence[TracedMessage]) -> list[Event]:
+def list_events(journeys: Sequence[TracedMessage]) -> list[TimelineEvent]:
     """Turns the path of a message over routes and nodes into one list of events. They are ordered by time; events of
     one moment stay in the order of their causes."""
     ordered = sorted(journeys, key=lambda item: item["made"] != "source")
@@ -63,12 +63,12 @@ def list_events(journeys: Sequence[TracedMessage]) -> list[Event]:
     return sorted(events, key=lambda event: (float("inf") if event.at is None else event.at, bool(event.target)))
 
 
-def _message_events(item: TracedMessage) -> Iterator[Event]:
+def _message_events(item: TracedMessage) -> Iterator[TimelineEvent]:
     place = {"message": item["id"], "route": item["route"], "node": item["node"]}
     taken = "; ".join(f"case {case['case']}: {format_case(case)}" for case in item["cases"] if case["true"])
-    yield Event(at=to_seconds(item["accepted"]), tone="info", title=_origin(item), detail=taken, **place)
+    yield TimelineEvent(at=to_seconds(item["accepted"]), tone="info", title=_origin(item), detail=taken, **place)
     for part in left_out_parts(item):
-        yield Event(at=to_seconds(item["accepted"]), tone="info", title="Left out", detail=part, **place)
+        yield TimelineEvent(at=to_seconds(item["accepted"]), tone="info", title="Left out", detail=part, **place)
     actions = item.get("actions", item.get("edits", ()))  # a node of an earlier version knows only edits, or none
     on_message = {(action["at"], action.get("what")) for action in actions if not action["target"]}
     for action in actions:
@@ -76,7 +76,7 @@ def _message_events(item: TracedMessage) -> Iterator[Event]:
             continue  # a withdrawn delivery would seem to be replayed to its wrong target
         verb = _VERBS.get(action.get("what"), "Edited")
         title = f"{verb} by {action['by']}" if action["by"] else verb
-        yield Event(
+        yield TimelineEvent(
             at=to_seconds(action["at"]),
             tone="info",
             title=title,
@@ -85,13 +85,13 @@ def _message_events(item: TracedMessage) -> Iterator[Event]:
             **place,
         )
     if item["waits"] is not None:
-        yield Event(at=None, tone="waiting", title="Waits", detail=item["waits"]["why"], **place)
+        yield TimelineEvent(at=None, tone="waiting", title="Waits", detail=item["waits"]["why"], **place)
     if item["closed"] and (item["reason"] or item["parts"] or not (item["deliveries"] or item["handed"])):
         rows = format_rows(item)
         detail = "; ".join(filter(None, (rows and f"rows: {rows}", item["reason"])))
         tone = show_state(item["state"]).tone
         title = name_state(item["state"]).capitalize()
-        yield Event(at=to_seconds(item["closed"]), tone=tone, title=title, detail=detail, **place)
+        yield TimelineEvent(at=to_seconds(item["closed"]), tone=tone, title=title, detail=detail, **place)
     for delivery in item["deliveries"]:
         tag = "write" if delivery.get("writes") else ""  # a node of an earlier version does not say
         yield from _delivery_events(delivery, {**place, "tag": tag})
@@ -108,7 +108,7 @@ def _origin(item: TracedMessage) -> str:
     return f"Received {received_name(item['source'])}".strip()
 
 
-def _delivery_events(delivery: DeliveryDetails, origin: Mapping[str, str]) -> Iterator[Event]:
+def _delivery_events(delivery: DeliveryDetails, origin: Mapping[str, str]) -> Iterator[TimelineEvent]:
     target = delivery["target"]
     state = delivery["state"]
     place = {**origin, "target": target}
@@ -119,31 +119,31 @@ def _delivery_events(delivery: DeliveryDetails, origin: Mapping[str, str]) -> It
         node = {"node": attempt["node"]}
         is_question = attempt["class"] == QUESTION_CLASS
         tone, title = ("waiting", "Has it arrived?") if is_question else ("failing", title)
-        yield Event(at=to_seconds(attempt["at"]), tone=tone, title=title, detail=detail, **place | node)
+        yield TimelineEvent(at=to_seconds(attempt["at"]), tone=tone, title=title, detail=detail, **place | node)
     if delivery["ended"]:
         detail = delivery["note"] if state == "delivered" else delivery["reason"]
         tone = show_state(state).tone
         title = name_state(state).capitalize()
         node = {"node": delivery["node"] or place["node"]}
-        yield Event(at=to_seconds(delivery["ended"]), tone=tone, title=title, detail=detail, **place | node)
+        yield TimelineEvent(at=to_seconds(delivery["ended"]), tone=tone, title=title, detail=detail, **place | node)
     else:
         why = delivery["reason"] if delivery["waits"] is None else delivery["waits"]["why"]
         tone, title = ("attention", name_state(state).capitalize()) if state == "parked" else ("waiting", "Waits")
-        yield Event(at=None, tone=tone, title=title, detail=why, **place)
+        yield TimelineEvent(at=None, tone=tone, title=title, detail=why, **place)
 
 
-async def show_timeline(visit: Visit) -> web.Response:
+async def show_timeline(page_request: PageRequest) -> web.Response:
     """The events of all messages with the business key `q`. A text that is no key leads to the search."""
-    key = visit.request.query.get("q", "").strip()
-    before = visit.request.query.get("before", "")
-    result = await visit.get(SearchResult, "/search", q=key, before=before, limit=MESSAGES_OF_PAGE)
+    key = page_request.request.query.get("q", "").strip()
+    before = page_request.request.query.get("before", "")
+    result = await page_request.get(SearchResult, "/search", q=key, before=before, limit=MESSAGES_OF_PAGE)
     if not result["by_key"]:
-        return visit.redirect(url("/ui/messages", q=key))
-    traces = await asyncio.gather(*(_read_trace(visit, hit["id"]) for hit in reversed(result["found"])))
+        return page_request.redirect(url("/ui/messages", q=key))
+    traces = await asyncio.gather(*(_read_trace(page_request, hit["id"]) for hit in reversed(result["found"])))
     journeys = {(item["id"], item["node"]): item for trace in traces for item in trace["journeys"]}
     events = list_events(list(journeys.values()))
     gaps = [gaps_of(response) for response in (result, *traces)]
-    return visit.render(
+    return page_request.render(
         "timeline.html",
         key=key,
         result=result,
@@ -155,13 +155,13 @@ async def show_timeline(visit: Visit) -> web.Response:
     )
 
 
-async def _read_trace(visit: Visit, uid: str) -> Trace:
+async def _read_trace(page_request: PageRequest, uid: str) -> Trace:
     """Reads the path of a message over routes and nodes.
 
     The trace is empty if the message was deleted after the search.
     """
     try:
-        return await visit.get(Trace, "/trace/{id}", id=uid)
+        return await page_request.get(Trace, "/trace/{id}", id=uid)
     except Refused as error:
         if error.status != 404:
             raise

@@ -11,7 +11,7 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from esb.features.page.figures import Overview, Rates, Row
+from esb.features.page.figures import FigureRow, Overview, Rates
 from esb.features.page.formats import format_age, format_duration, format_number, format_percent, to_seconds
 from esb.redaction import printable
 
@@ -23,12 +23,12 @@ _BARS: Final = " ▁▂▃▄▅▆▇█"
 _GAP: Final = 2
 
 
-class Column(Struct, frozen=True):
+class OverviewColumn(Struct, frozen=True):
     """A column of the overview. In a narrow terminal the columns with the highest `rank` are left out."""
 
     head: str
     rank: int
-    cell: Callable[[Row], str]
+    cell: Callable[[FigureRow], str]
     is_number: bool = True
 
 
@@ -42,7 +42,7 @@ def _errors(rates: Rates) -> str:
     return "-" if rates.error_rate is None else format_percent(rates.error_rate)
 
 
-def _oldest(row: Row) -> str:
+def _oldest(row: FigureRow) -> str:
     """The age of the oldest item; an upper bound where only its hour is known."""
     exact = row.traffic.get("oldest") or row.target.get("oldest")
     hour = row.traffic.get("oldest_hour")
@@ -51,7 +51,7 @@ def _oldest(row: Row) -> str:
     return format_duration(int(row.now - to_seconds(exact))) if exact else "-"
 
 
-def _last_message(row: Row) -> str:
+def _last_message(row: FigureRow) -> str:
     exact = row.route.get("last") or ""
     hour = row.route.get("last_hour") or ""
     return f"≤ {format_age(hour, row.now)}" if hour > exact else _age(exact, row.now)
@@ -61,33 +61,33 @@ def _age(moment: str | None, now: float) -> str:
     return format_age(moment, now) if moment else "-"
 
 
-_HELD: Final = Column("held", 2, lambda row: format_number(row.held["all"]))
-_STATE: Final = Column("state", 0, lambda row: row.state.word, False)
+_HELD: Final = OverviewColumn("held", 2, lambda row: format_number(row.held["all"]))
+_STATE: Final = OverviewColumn("state", 0, lambda row: row.state.word, False)
 _RATES: Final = (
-    Column("/min", 1, lambda row: format_number(row.rates.per_minute)),
-    Column("15 min", 7, lambda row: _sparkline(row.rates), False),
-    Column("errors", 3, lambda row: _errors(row.rates)),
+    OverviewColumn("/min", 1, lambda row: format_number(row.rates.per_minute)),
+    OverviewColumn("15 min", 7, lambda row: _sparkline(row.rates), False),
+    OverviewColumn("errors", 3, lambda row: _errors(row.rates)),
 )
-_OWNER: Final = Column("owner", 10, lambda row: row.status.get("owner", ""), False)
+_OWNER: Final = OverviewColumn("owner", 10, lambda row: row.status.get("owner", ""), False)
 _ROUTE_COLUMNS: Final = (
-    Column("route", 0, lambda row: row.name, False),
+    OverviewColumn("route", 0, lambda row: row.name, False),
     _STATE,
-    Column("today", 6, lambda row: format_number(row.traffic.get("today", 0))),
+    OverviewColumn("today", 6, lambda row: format_number(row.traffic.get("today", 0))),
     *_RATES,
-    Column("waiting", 1, lambda row: format_number(row.route["open"])),
-    Column("oldest", 5, _oldest),
+    OverviewColumn("waiting", 1, lambda row: format_number(row.route["open"])),
+    OverviewColumn("oldest", 5, _oldest),
     _HELD,
-    Column("last message", 8, _last_message),
-    Column("next run", 9, lambda row: _age(row.route.get("next_run"), row.now)),
+    OverviewColumn("last message", 8, _last_message),
+    OverviewColumn("next run", 9, lambda row: _age(row.route.get("next_run"), row.now)),
     _OWNER,
 )
 _TARGET_COLUMNS: Final = (
-    Column("target", 0, lambda row: row.name, False),
+    OverviewColumn("target", 0, lambda row: row.name, False),
     _STATE,
-    Column("delivered", 6, lambda row: format_number(row.target["delivered"])),
+    OverviewColumn("delivered", 6, lambda row: format_number(row.target["delivered"])),
     *_RATES,
-    Column("waiting", 1, lambda row: format_number(row.target["waiting"] + row.target.get("in_turn", 0))),
-    Column("oldest", 5, _oldest),
+    OverviewColumn("waiting", 1, lambda row: format_number(row.target["waiting"] + row.target.get("in_turn", 0))),
+    OverviewColumn("oldest", 5, _oldest),
     _HELD,
     _OWNER,
 )
@@ -140,7 +140,9 @@ def _draw_problems(overview: Overview, limit: int | None) -> list[Text]:
     return [*lines, _text(f"next: {problems[0].command}")] if problems[0].command else lines
 
 
-def _draw_table(columns: Sequence[Column], rows: Sequence[Row], room: int, width: int) -> list[RenderableType]:
+def _draw_table(
+    columns: Sequence[OverviewColumn], rows: Sequence[FigureRow], room: int, width: int
+) -> list[RenderableType]:
     """Draws a table within `room` rows and this width. Rows that do not fit are counted, and the least important
     columns are left out.
     """

@@ -16,7 +16,7 @@ from esb.config.specs.components import Place
 from esb.config.toml import structs, syntax
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, suggest_name
 from esb.errors import ConfigError, Problem
-from esb.expressions import Environment, ExpressionProblems, Program
+from esb.expressions import Environment, ExpressionProblems, ExpressionProgram
 
 POLICY_NAME: Final = "policy.toml"
 MAX_POLICY_BYTES: Final = 1_000_000
@@ -34,13 +34,13 @@ class RuleSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     severity: Literal["error", "warning"] = "error"
 
 
-class Rule(Struct, frozen=True):
+class HouseRule(Struct, frozen=True):
     """A rule of `policy.toml`, with its compiled conditions."""
 
     name: str
     spec: RuleSpec
-    when: Program
-    check: Program
+    when: ExpressionProgram
+    check: ExpressionProgram
 
 
 class RuleWaiver(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -55,7 +55,7 @@ class RuleWaiver(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 class Policy(Struct, frozen=True):
     """The rules and waivers of `policy.toml`. `source_map` has their places in the file."""
 
-    rules: Sequence[Rule]
+    rules: Sequence[HouseRule]
     waivers: Sequence[RuleWaiver]
     source_map: SourceMap
 
@@ -105,7 +105,7 @@ def _read_text(file: Path) -> str:
         raise ConfigError(Problem("E103", f"{file} cannot be read: {error.strerror}", file=str(file))) from None
 
 
-def _read_rule(name: str, value: Mapping[str, Any], config: Config, diagnostics: Diagnostics) -> Rule | None:
+def _read_rule(name: str, value: Mapping[str, Any], config: Config, diagnostics: Diagnostics) -> HouseRule | None:
     spec = structs.convert(value, RuleSpec, ("rule", name), diagnostics)
     if spec is None:
         return None
@@ -113,10 +113,10 @@ def _read_rule(name: str, value: Mapping[str, Any], config: Config, diagnostics:
     environment = Environment(zone=bus_time_zone(config), variables=frozenset({spec.subject, "bus"}))
     when = _compile(environment, spec.when, ("rule", name, "when"), diagnostics)
     check = _compile(environment, spec.check, ("rule", name, "check"), diagnostics)
-    return None if when is None or check is None else Rule(name, spec, when, check)
+    return None if when is None or check is None else HouseRule(name, spec, when, check)
 
 
-def _compile(environment: Environment, text: str, place: Place, diagnostics: Diagnostics) -> Program | None:
+def _compile(environment: Environment, text: str, place: Place, diagnostics: Diagnostics) -> ExpressionProgram | None:
     try:
         return environment.compile(text)
     except ExpressionProblems as error:

@@ -10,15 +10,15 @@ from msgspec.structs import replace
 
 from esb.config.head import bus_time_zone
 from esb.config.model import Config
-from esb.config.rules import Rules, Verdict
+from esb.config.rules import Rules, RuleVerdict
 from esb.config.sections.class_retention import contracts_of, find_classes
 from esb.config.specs.components import ComponentSpec, Place
 from esb.config.specs.routes import RouteSpec
 from esb.config.specs.targets import TargetSpec
 from esb.config.ways import BY_STEPS, steps_of, targets_of, with_inner_steps, with_linked_targets
 from esb.errors import ConfigError, ExpressionError, Problem
-from esb.expressions import Program
-from esb.features.policy.policy_file import POLICY_NAME, Policy, Rule, Subject, read_policy
+from esb.expressions import ExpressionProgram
+from esb.features.policy.policy_file import POLICY_NAME, HouseRule, Policy, Subject, read_policy
 
 NOTICE: Final = timedelta(days=14)
 """`esb check` warns this long before a waiver ends."""
@@ -101,14 +101,14 @@ def _describe_end(spec: ComponentSpec, auth: str | None) -> dict[str, Any]:
     return {"kind": spec.component.name, "address": str(spec.main_value), "auth": auth or ""}
 
 
-def check_policy(config: Config, now: float) -> Verdict:
+def check_policy(config: Config, now: float) -> RuleVerdict:
     """Checks a configuration against `policy.toml`, with the waivers that apply at `now`. Errors of the file itself are
     among the problems.
     """
     try:
         policy = read_policy(config)
     except ConfigError as error:
-        return Verdict(error.problems)
+        return RuleVerdict(error.problems)
     today = datetime.fromtimestamp(now, bus_time_zone(config)).date()
     return _apply_waivers(policy, _find_breaches(config.written, policy), today)
 
@@ -139,7 +139,7 @@ def list_worsened(config: Config, before: Config) -> list[Problem]:
 RULES: Final = Rules(POLICY_NAME, check_policy, list_worsened)
 
 
-def _find_causes(rule: Rule, item: Checked, config: Config) -> set[tuple[str, ...]]:
+def _find_causes(rule: HouseRule, item: Checked, config: Config) -> set[tuple[str, ...]]:
     """The sources, targets and senders that break a rule on their own, with the cases that lead to the target. Without
     them one breach at a place would cover all later ones."""
     name = str(item.place[-1])
@@ -176,7 +176,7 @@ def _find_breaches(config: Config, policy: Policy) -> dict[tuple[str, str], Prob
     return breaches
 
 
-def _check_rule(rule: Rule, item: Checked) -> Problem | None:
+def _check_rule(rule: HouseRule, item: Checked) -> Problem | None:
     subject = "the bus" if item.subject == "bus" else f'{item.subject} "{item.place[1]}"'
     try:
         if not _is_true(rule.when, item.scope) or _is_true(rule.check, item.scope):
@@ -189,18 +189,18 @@ def _check_rule(rule: Rule, item: Checked) -> Problem | None:
     return Problem(code, message, f"correct it, or ask for a [[waive]] in {POLICY_NAME}", severity=rule.spec.severity)
 
 
-def _is_true(program: Program, scope: Mapping[str, Any]) -> bool:
+def _is_true(program: ExpressionProgram, scope: Mapping[str, Any]) -> bool:
     value = program.evaluate(scope)
     if not isinstance(value, bool):
         raise ExpressionError(f"{program.text:.60} is neither true nor false")
     return value
 
 
-def _apply_waivers(policy: Policy, breaches: Mapping[tuple[str, str], Problem], today: date) -> Verdict:
+def _apply_waivers(policy: Policy, breaches: Mapping[tuple[str, str], Problem], today: date) -> RuleVerdict:
     covered = {(waiver.rule, waiver.at) for waiver in policy.waivers if waiver.until >= today}
     left = [problem for key, problem in breaches.items() if key not in covered]
     waived = [replace(problem, severity="warning") for key, problem in breaches.items() if key in covered]
-    return Verdict([*left, *_warn_of_waivers(policy, breaches, today)], waived)
+    return RuleVerdict([*left, *_warn_of_waivers(policy, breaches, today)], waived)
 
 
 def _warn_of_waivers(policy: Policy, breaches: Mapping[tuple[str, str], Problem], today: date) -> Iterator[Problem]:

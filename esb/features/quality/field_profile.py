@@ -76,7 +76,7 @@ def as_cell(value: Any) -> Any:
     return (value or None) if found is None else Cell(value, _CELL_KINDS[found.lastgroup])
 
 
-class Field(Struct, omit_defaults=True):
+class ProfiledField(Struct, omit_defaults=True):
     """The statistics of one field in a route's messages.
 
     `full` counts the messages in which it had a value, and `late` those of this block. `values` has the hashes of its
@@ -120,7 +120,7 @@ class Baseline(Struct, omit_defaults=True):
     count: int = 0
     row: int = 0
     hour: int = 0
-    fields: dict[str, Field] = {}
+    fields: dict[str, ProfiledField] = {}
     news: dict[str, float] = {}
     unused: set[str] = set()
 
@@ -173,14 +173,16 @@ class Baseline(Struct, omit_defaults=True):
             if field is None:
                 if len(self.fields) >= MAX_FIELDS:
                     continue
-                field = self.fields[place] = Field()
+                field = self.fields[place] = ProfiledField()
                 self._add_news(is_complete, f"{place} is new", now)
             self._learn_value(field, place, values, key, now, known=is_complete)
         self.count += 1
         if self.count % BLOCK_MESSAGES == 0:
             self._compare_missing(now, known=is_complete)
 
-    def _learn_value(self, field: Field, place: str, values: list[Any], key: bytes, now: float, *, known: bool) -> None:
+    def _learn_value(
+        self, field: ProfiledField, place: str, values: list[Any], key: bytes, now: float, *, known: bool
+    ) -> None:
         there = [value for value in values if value is not None]
         field.full += bool(there)
         field.late += bool(there)

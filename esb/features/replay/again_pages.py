@@ -21,9 +21,9 @@ from esb.admin.request_parsing import BadRequest, Forbidden
 from esb.errors import EncodeError
 from esb.features.page.formats import format_moment
 from esb.features.page.page_part import Page
+from esb.features.page.page_request import ActionNotice, PageRequest, Refused, RenderedSection
 from esb.features.page.rendering import command, url
 from esb.features.page.time_fields import as_local, with_offset
-from esb.features.page.visit import Notice, Refused, Section, Visit
 from esb.features.replay.again.report import (
     KIND_WORDS,
     AgainPreview,
@@ -62,38 +62,42 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
     words: Sequence[str] = ()
 
     async def _read(
-        self, visit: Visit, times: Mapping[str, str], limit: int, seconds: float, only: str = ""
+        self, page_request: PageRequest, times: Mapping[str, str], limit: int, seconds: float, only: str = ""
     ) -> AgainPreview:
         """Fetches and joins the pages of a preview. `after` stays set if `seconds` run out first."""
         deadline = monotonic() + seconds
-        given = {**self.fields, **_read_times(visit, times), "limit": limit, "only": only}
-        found = await visit.get(AgainPreview, self.endpoint, **given)
+        given = {**self.fields, **_read_times(page_request, times), "limit": limit, "only": only}
+        found = await page_request.get(AgainPreview, self.endpoint, **given)
         while found["after"] and monotonic() < deadline:
-            share = await visit.get(AgainPreview, self.endpoint, **given, after=found["after"])
+            share = await page_request.get(AgainPreview, self.endpoint, **given, after=found["after"])
             found = add_preview(found, share, limit)
         return found
 
-    async def render(self, visit: Visit, *, may_send: bool = True, wrong_since: str = "") -> Section:
+    async def render(
+        self, page_request: PageRequest, *, may_send: bool = True, wrong_since: str = ""
+    ) -> RenderedSection:
         """Renders the preview: its counts, the form that confirms it, and the list of findings.
 
         Without a typed time the selection begins at `wrong_since`, and earlier messages are only counted.
         """
-        typed = visit.request.query
+        typed = page_request.request.query
         times = {"since": typed.get("since", wrong_since), "until": typed.get("until", "")}
-        limit = MAX_LISTED if _sees_all(visit) else MAX_EXAMPLES
-        shown = _local_times(visit, times)
-        section = partial(visit.render_section, "replay/again_preview.html", selection=self, times=times, shown=shown)
+        limit = MAX_LISTED if _sees_all(page_request) else MAX_EXAMPLES
+        shown = _local_times(page_request, times)
+        section = partial(
+            page_request.render_section, "replay/again_preview.html", selection=self, times=times, shown=shown
+        )
         earlier = None
         try:
-            found = await self._read(visit, times, limit, LONG_PREVIEW_S if typed.get("all") else PREVIEW_S)
+            found = await self._read(page_request, times, limit, LONG_PREVIEW_S if typed.get("all") else PREVIEW_S)
             if wrong_since and times["since"] == wrong_since:
-                earlier = await self._read(visit, {"until": wrong_since}, limit=1, seconds=0)
+                earlier = await self._read(page_request, {"until": wrong_since}, limit=1, seconds=0)
         except Refused as error:
             if error.status in (401, 403, 404):
                 raise
             return section(failure=str(error))
         shown_findings = (*found["findings"], *found.get("examples", ()))
-        visit.routes = {item["route"] for item in shown_findings} if self.address == ADDRESS else ()
+        page_request.routes = {item["route"] for item in shown_findings} if self.address == ADDRESS else ()
         choices = [] if "ids" in self.fields else list_choices(found)
         return section(
             choices=[(cause, describe_effects(cause), list_examples(found, cause)) for cause in choices],
@@ -104,81 +108,83 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
             is_cut=_lacks_findings(found),
             words=KIND_WORDS,
             name=secrets.token_hex(6),
-            sees_all=_sees_all(visit),
+            sees_all=_sees_all(page_request),
             most_examples=MAX_EXAMPLES,
             may_send=may_send,
-            line=self._command(visit, times),
+            line=self._command(page_request, times),
         )
 
-    def _command(self, visit: Visit, times: Mapping[str, str], *flags: str) -> str:
-        options = [word for name, time in _read_times(visit, times).items() for word in (f"--{name}", time)]
+    def _command(self, page_request: PageRequest, times: Mapping[str, str], *flags: str) -> str:
+        options = [word for name, time in _read_times(page_request, times).items() for word in (f"--{name}", time)]
         return command(*self.words, *options, *flags) if self.words else ""
 
-    def _offer_parts(self, visit: Visit, only: str) -> web.Response:
+    def _offer_parts(self, page_request: PageRequest, only: str) -> web.Response:
         """The page for a list that is too long for one download."""
-        query = visit.request.query
-        return visit.render(
+        query = page_request.request.query
+        return page_request.render(
             "replay/again_too_long.html",
             http_status=400,
             selection=self,
             kept={**self.query, "only": only, "format": query.get("format", "csv")},
-            shown=_local_times(visit, query),
+            shown=_local_times(page_request, query),
             most=MAX_DOWNLOADED,
-            line=self._command(visit, query, "--diff", "--wrong-list", "wrong.csv") if only else "",
+            line=self._command(page_request, query, "--diff", "--wrong-list", "wrong.csv") if only else "",
         )
 
-    async def download(self, visit: Visit) -> web.Response:
+    async def download(self, page_request: PageRequest) -> web.Response:
         """Returns the findings as a workbook or CSV file in which every cell stays a text.
 
         It never leaves rows out. Instead it asks for a shorter time, or raises BadRequest or Forbidden.
         """
-        query = visit.request.query
+        query = page_request.request.query
         only = "wrong" if query.get("only") else ""
-        found = await self._read(visit, query, MAX_DOWNLOADED, LONG_PREVIEW_S, only)
+        found = await self._read(page_request, query, MAX_DOWNLOADED, LONG_PREVIEW_S, only)
         if gaps_of(found).get("absent") or gaps_of(found).get("alone"):
             raise BadRequest("a worker or node does not respond, so that the list would not be complete")
         is_cut = sum(found["wrong"].values()) > len(found["findings"]) if only else _lacks_findings(found)
-        if (is_cut or len(found["findings"]) > MAX_EXAMPLES) and not _sees_all(visit):
+        if (is_cut or len(found["findings"]) > MAX_EXAMPLES) and not _sees_all(page_request):
             raise Forbidden("the whole list needs the role viewer, or the right to see payloads")
         if found["after"] or is_cut:
-            return self._offer_parts(visit, only)
-        columns, rows = _as_table(found["findings"], visit.site.zone())
+            return self._offer_parts(page_request, only)
+        columns, rows = _as_table(found["findings"], page_request.site.zone())
         data, ending, media = await asyncio.to_thread(_write_sheet, columns, rows, query.get("format", "csv"))
         name = "sent-to-a-wrong-target" if only else "process-again"
         disposition = f'attachment; filename="{name}.{ending}"'
         return web.Response(body=data, headers={"Content-Type": media, "Content-Disposition": disposition})
 
-    async def start(self, visit: Visit, prefix: str = "") -> web.Response:
+    async def start(self, page_request: PageRequest, prefix: str = "") -> web.Response:
         """Confirms a preview, and leads back to its page. The replay gets the name in the form after `prefix`."""
-        form = await visit.form()
+        form = await page_request.form()
         query = {**self.query, "since": form.get("since"), "until": form.get("until")}
         seen: dict[str, object] = {name: form.get(name) for name in ("last", "configuration", "total", "reason")}
-        lists = await visit.form_lists()
+        lists = await page_request.form_lists()
         if "offered" in lists:
             if "cause" not in lists:
-                return visit.redirect(
-                    url(self.address, **query), Notice("attention", "Nothing was sent: tick a change.")
+                return page_request.redirect(
+                    url(self.address, **query), ActionNotice("attention", "Nothing was sent: tick a change.")
                 )
             seen.update(causes=lists["cause"], declined=sorted(set(lists["offered"]) - set(lists["cause"])))
         try:
-            started = await visit.post(
+            started = await page_request.post(
                 ReplayStarted,
                 self.endpoint,
                 **self.fields,
-                **_read_times(visit, form),
+                **_read_times(page_request, form),
                 **seen,
                 name=prefix + form.get("name", ""),
             )
         except Refused as error:
             if error.status in (401, 403):
                 raise
-            return visit.redirect(url(self.address, **query), Notice("failing", f"Nothing was sent: {error}."))
-        notice = None if started["selected"] else Notice("info", "Nothing was left.")
+            return page_request.redirect(
+                url(self.address, **query), ActionNotice("failing", f"Nothing was sent: {error}.")
+            )
+        notice = None if started["selected"] else ActionNotice("info", "Nothing was left.")
         missing = ", ".join(item["name"] for item in gaps_of(started).get("absent", ()))
         if missing:
-            notice = Notice("attention", f"Not confirmed by {missing}.")
+            notice = ActionNotice("attention", f"Not confirmed by {missing}.")
         run = started["name"] if started["selected"] else None
-        return visit.redirect(url(self.address, **query, run=run), notice)
+        return page_request.redirect(url(self.address, **query, run=run), notice)
 
 
 def _lacks_findings(found: AgainPreview) -> bool:
@@ -217,17 +223,17 @@ def with_refresh(page: web.Response, *, is_running: bool) -> web.Response:
     return page
 
 
-def _sees_all(visit: Visit) -> bool:
+def _sees_all(page_request: PageRequest) -> bool:
     """Whether the person may see a whole list of findings. An editor of a table gets only its first messages."""
-    return visit.principal.sees_routes or visit.principal.sees_payloads
+    return page_request.principal.sees_routes or page_request.principal.sees_payloads
 
 
-def _read_times(visit: Visit, given: Mapping[str, str]) -> dict[str, str]:
-    return {name: with_offset(given[name], visit.site.zone()) for name in ("since", "until") if given.get(name)}
+def _read_times(page_request: PageRequest, given: Mapping[str, str]) -> dict[str, str]:
+    return {name: with_offset(given[name], page_request.site.zone()) for name in ("since", "until") if given.get(name)}
 
 
-def _local_times(visit: Visit, given: Mapping[str, str]) -> dict[str, str]:
-    return {name: as_local(time, visit.site.zone()) for name, time in _read_times(visit, given).items()}
+def _local_times(page_request: PageRequest, given: Mapping[str, str]) -> dict[str, str]:
+    return {name: as_local(time, page_request.site.zone()) for name, time in _read_times(page_request, given).items()}
 
 
 def _write_sheet(columns: Sequence[str], rows: Sequence[Sequence[str]], wanted: str) -> tuple[bytes, str, str]:
@@ -238,9 +244,9 @@ def _write_sheet(columns: Sequence[str], rows: Sequence[Sequence[str]], wanted: 
     return write_list(columns, rows), "csv", "text/csv; charset=utf-8"
 
 
-def _read_selection(visit: Visit) -> AgainSelection:
+def _read_selection(page_request: PageRequest) -> AgainSelection:
     """Reads from the URL which messages to process again: by ID, route, target or notice."""
-    given = visit.request.query
+    given = page_request.request.query
     query = {name: given[name] for name in ("route", "target", "group") if given.get(name)}
     fields: dict[str, object] = dict(query)
     options = [word for name, value in query.items() for word in (f"--{name}", value)]
@@ -252,43 +258,47 @@ def _read_selection(visit: Visit) -> AgainSelection:
     return AgainSelection(endpoint="/process-again", fields=fields, address=ADDRESS, query=query, words=words)
 
 
-async def show_preview(visit: Visit) -> web.Response:
+async def show_preview(page_request: PageRequest) -> web.Response:
     """Shows the page "Process again". While the replay `run` is running, it shows its progress instead."""
-    selection = _read_selection(visit)
-    name = visit.request.query.get("run")
-    run = await visit.get(ReplayJson, "/replays/{name}", name=name) if name else None
+    selection = _read_selection(page_request)
+    name = page_request.request.query.get("run")
+    run = await page_request.get(ReplayJson, "/replays/{name}", name=name) if name else None
     is_running = run is not None and run["phase"] == "running"
-    preview = Section("") if is_running else await selection.render(visit)
+    preview = RenderedSection("") if is_running else await selection.render(page_request)
     repeatable = {}
     if "id" in selection.query and run is None:
         with suppress(Refused):  # the preview has said why
-            message = await visit.get(MessageWithBody, "/messages/{id}", id=selection.query["id"])
-            visit.routes = [message["route"]]
+            message = await page_request.get(MessageWithBody, "/messages/{id}", id=selection.query["id"])
+            page_request.routes = [message["route"]]
             repeatable = list_repeatable(message)
-    page = visit.render("replay/again.html", chosen=selection.query, run=run, preview=preview, repeatable=repeatable)
+    page = page_request.render(
+        "replay/again.html", chosen=selection.query, run=run, preview=preview, repeatable=repeatable
+    )
     return with_refresh(page, is_running=is_running)
 
 
-async def redirect_earlier_address(visit: Visit) -> web.Response:
+async def redirect_earlier_address(page_request: PageRequest) -> web.Response:
     """Leads a link or a form of 0.7.0 to the preview, which can select more than that form has confirmed."""
-    is_form = visit.request.method == "POST"
-    times = _read_times(visit, await visit.form() if is_form else visit.request.query)
-    notice = Notice("attention", "Nothing was sent, because this page has changed. Check it and confirm again.")
-    return visit.redirect(url(ADDRESS, target=visit.request.match_info["name"], **times), notice if is_form else None)
+    is_form = page_request.request.method == "POST"
+    times = _read_times(page_request, await page_request.form() if is_form else page_request.request.query)
+    notice = ActionNotice("attention", "Nothing was sent, because this page has changed. Check it and confirm again.")
+    return page_request.redirect(
+        url(ADDRESS, target=page_request.request.match_info["name"], **times), notice if is_form else None
+    )
 
 
-async def link_from_route(visit: Visit, route: str) -> dict[str, Section]:
-    return {"After a correction": visit.render_section("replay/again_at_route.html", route=route)}
+async def link_from_route(page_request: PageRequest, route: str) -> dict[str, RenderedSection]:
+    return {"After a correction": page_request.render_section("replay/again_at_route.html", route=route)}
 
 
-async def link_from_target(visit: Visit, target: str) -> Section:
-    return visit.render_section("replay/again_at_target.html", target=target)
+async def link_from_target(page_request: PageRequest, target: str) -> RenderedSection:
+    return page_request.render_section("replay/again_at_target.html", target=target)
 
 
 PAGES: Final = (
     Page("GET", ADDRESS, show_preview),
-    Page("GET", f"{ADDRESS}/download", lambda visit: _read_selection(visit).download(visit)),
-    Page("POST", ADDRESS, lambda visit: _read_selection(visit).start(visit)),
+    Page("GET", f"{ADDRESS}/download", lambda page_request: _read_selection(page_request).download(page_request)),
+    Page("POST", ADDRESS, lambda page_request: _read_selection(page_request).start(page_request)),
     Page("GET", "/ui/targets/{name}/changed", redirect_earlier_address),
     Page("POST", "/ui/targets/{name}/changed", redirect_earlier_address),
     Page("GET", "/ui/targets/{name}/changed/download", redirect_earlier_address),

@@ -33,14 +33,14 @@ from esb.admin.store.replay import Selected, resend_outputs
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow, list_deliveries, read_journey
 from esb.engine.store.outbox.newer_values import NewerValues
-from esb.engine.store.outbox.reentry import Output, PlanAgain, reenter
+from esb.engine.store.outbox.reentry import PlanAgain, ReplacementContent, reenter
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.uid_index import find_row
 from esb.errors import EsbError, describe
 from esb.features.replay import records
 from esb.features.replay.defaults import describe_unsure
-from esb.features.replay.records import Phase, Setback
+from esb.features.replay.records import FailedReplayItem, Phase
 from esb.features.replay.trials import RepeatFilter, count_marks, parse_through, targets_of
 from esb.features.replay.turns import Turns
 from esb.groups import batched, group_by
@@ -55,7 +55,7 @@ SAVE_RETRY_S: Final = 5.0
 
 Groups = deque[list[Selected]]
 """Items in groups that no commit may divide."""
-_Stored = Mapping[str, Sequence[Output]]
+_Stored = Mapping[str, Sequence[ReplacementContent]]
 
 
 @asynccontextmanager
@@ -103,7 +103,7 @@ class ReplayJob(ABC):
         """Released messages, each with a target at which the preview has skipped it. Being held there is no failure."""
         self._looking_up: set[str] = set()
         """Released messages whose lookup may miss again. That fails the replay, but only after the other items."""
-        self._misses: list[Setback] = []
+        self._misses: list[FailedReplayItem] = []
 
     @abstractmethod
     def _open(self) -> AbstractAsyncContextManager[Groups]:
@@ -224,8 +224,8 @@ class ReplayJob(ABC):
         clock = self._bus.clock
         pending = list(sent)
         deadline = clock.now() + self._wait_s
-        failed: dict[str, Setback] = {}
-        late: dict[str, Setback] = {}
+        failed: dict[str, FailedReplayItem] = {}
+        late: dict[str, FailedReplayItem] = {}
         while pending:
             is_over = clock.now() > deadline
             troubles = await self._control.query(_read_troubles, pending, self._outdated)
@@ -239,8 +239,8 @@ class ReplayJob(ABC):
             self._dropped += dropped
             missed = [name for name, item in failed.items() if name in self._looking_up and not item.target]
             self._misses += [failed.pop(name) for name in missed]
-            setbacks = [*failed.values(), *self._misses] if failed else []
-            count = partial(records.count_outcomes, name=self._name, failed=setbacks, late=late.values())
+            failed_items = [*failed.values(), *self._misses] if failed else []
+            count = partial(records.count_outcomes, name=self._name, failed=failed_items, late=late.values())
             await self._control.access.commit(partial(count, succeeded=len(ended) - len(dropped)))
         if failed or late:
             raise Ended("failed" if failed else "slow")
@@ -376,7 +376,9 @@ async def find_halts(control: ControlBus, targets: Iterable[str]) -> list[Target
     return [{"name": name, **halt} for name in sorted(shown) if (halt := halt_json(name, shown[name]))]
 
 
-def _read_troubles(db: sqlite3.Connection, sent: Sequence[str], outdated: set[tuple[str, str]]) -> dict[str, Setback]:
+def _read_troubles(
+    db: sqlite3.Connection, sent: Sequence[str], outdated: set[tuple[str, str]]
+) -> dict[str, FailedReplayItem]:
     """The sent items that have not arrived. An item is the id of a message, or the ids of deliveries with spaces."""
     found = {}
     for item in sent:
@@ -397,7 +399,7 @@ def _find_dropped(db: sqlite3.Connection, sent: Sequence[str]) -> list[str]:
     return dropped
 
 
-def _troubles_of(db: sqlite3.Connection, name: str) -> list[Setback]:
+def _troubles_of(db: sqlite3.Connection, name: str) -> list[FailedReplayItem]:
     number = message_queries.find_delivery(db, name)
     if number is not None:
         rows = list_deliveries(db, after=number - 1, limit=1, with_attempts=True)
@@ -406,17 +408,17 @@ def _troubles_of(db: sqlite3.Connection, name: str) -> list[Setback]:
     if journey is None:  # it has arrived, and was pruned
         return []
     if journey.message.state in HELD_STATES and journey.message.reason:
-        return [Setback(name, "", journey.message.reason)]
+        return [FailedReplayItem(name, "", journey.message.reason)]
     troubles = [_delivery_trouble(row) for row in journey.deliveries if row.state not in ("delivered", "superseded")]
-    return troubles or ([Setback(name, "")] if journey.message.state == "open" else [])
+    return troubles or ([FailedReplayItem(name, "")] if journey.message.state == "open" else [])
 
 
-def _delivery_trouble(row: DeliveryRow) -> Setback:
+def _delivery_trouble(row: DeliveryRow) -> FailedReplayItem:
     if row.state in ("due", "forwarded") and not row.attempts:
-        return Setback(row.id, row.target)
+        return FailedReplayItem(row.id, row.target)
     last_error = last_error_text(row.attempt_rows[-1]) if row.attempt_rows else ""
     reason = last_error if row.state == "due" else row.reason  # the row of a retry has only the code
-    return Setback(row.id, row.target, reason or last_error or row.state)
+    return FailedReplayItem(row.id, row.target, reason or last_error or row.state)
 
 
 async def has_failed_elsewhere(control: ControlBus, name: str) -> bool:

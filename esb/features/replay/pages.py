@@ -13,8 +13,8 @@ from esb.admin.repair.commands import KEEPING_EDITS
 from esb.features.page.held_offers import needs_consent
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
 from esb.features.page.page_part import Page, PagePart
+from esb.features.page.page_request import ActionNotice, MenuEntry, PageRequest, Refused, RenderedSection
 from esb.features.page.rendering import command, url
-from esb.features.page.visit import MenuEntry, Notice, Refused, Section, Visit
 from esb.features.page.waiting_update import read_outdated
 from esb.features.replay import again_pages
 from esb.features.replay.defaults import DEFAULT_WAIT, list_repeatable
@@ -26,18 +26,18 @@ PAGE_RATE: Final = "10/s"
 MAX_SHOWN: Final = 10
 
 
-async def send_again(visit: Visit) -> web.Response:
-    name = visit.request.match_info["id"]
-    form = await visit.form()
+async def send_again(page_request: PageRequest) -> web.Response:
+    name = page_request.request.match_info["id"]
+    form = await page_request.form()
     through = form.get("through") or "now"
     reason = form.get("reason", "").strip()
     address = url("/ui/messages", name[:36])
     try:
-        response = await visit.post(SentAgain, "/send-again", id=name, through=through, reason=reason)
+        response = await page_request.post(SentAgain, "/send-again", id=name, through=through, reason=reason)
     except Refused as error:
         if error.status != 400:
             raise
-        return visit.redirect(address, Notice("failing", f"Nothing was sent: {error}."))
+        return page_request.redirect(address, ActionNotice("failing", f"Nothing was sent: {error}."))
     trial = response["trial"]
     halts = response["halts"]
     text = "The running configuration processes the message again."
@@ -47,15 +47,17 @@ async def send_again(visit: Visit) -> web.Response:
     text += "".join(f" It waits, because {halt['name']} accepts nothing now, {halt['why']}." for halt in halts)
     text += "".join(f" Warning: {warning}." for warning in response["warnings"])
     line = command("messages", "replay", name, "--through", through, reason and "--why", reason)
-    return visit.redirect(address, Notice("attention" if halts else "ok", text, line, "\n".join(trial["details"])))
+    return page_request.redirect(
+        address, ActionNotice("attention" if halts else "ok", text, line, "\n".join(trial["details"]))
+    )
 
 
-async def show_dry_run(visit: Visit) -> web.Response:
-    return await _render_dry_run(visit, await read_selection(visit), visit.request.query)
+async def show_dry_run(page_request: PageRequest) -> web.Response:
+    return await _render_dry_run(page_request, await read_selection(page_request), page_request.request.query)
 
 
 async def _render_dry_run(
-    visit: Visit, selection: HeldSelection, given: Mapping[str, str], refusal: Refused | None = None
+    page_request: PageRequest, selection: HeldSelection, given: Mapping[str, str], refusal: Refused | None = None
 ) -> web.Response:
     """Renders the page "Try again", with the dry run of the selected held items.
 
@@ -63,41 +65,47 @@ async def _render_dry_run(
     """
     through = given.get("through") or KEEPING_EDITS
     pair_by = given.get("pair_by") or "nothing"
-    found = await visit.get(
+    found = await page_request.get(
         ReplayPreview, "/held/{kind}/preview", **selection.parameters, through=through, pair_by=pair_by, limit=MAX_SHOWN
     )
     has_only_stored = found["counts"].keys() == {"untried"} and not found.get("unpaired")
     if not given.get("through") and has_only_stored:  # such as a whole list, or a tap's copy
-        return await _render_dry_run(visit, selection, {**given, "through": "sent"}, refusal)
-    visit.routes = selection.list_routes(item["route"] for item in found["deliveries"] if "ids" in selection.fields)
-    return visit.render(
+        return await _render_dry_run(page_request, selection, {**given, "through": "sent"}, refusal)
+    page_request.routes = selection.list_routes(
+        item["route"] for item in found["deliveries"] if "ids" in selection.fields
+    )
+    return page_request.render(
         "replay/dry_run.html",
         http_status=refusal.status if refusal else 200,
         selection=selection,
         seen=selection.up_to(found["last"]),
         through=through,
         pair_by=pair_by,
-        needs_consent=await needs_consent(visit, selection, as_stored=through == "sent" or bool(found["halts"])),
+        needs_consent=await needs_consent(page_request, selection, as_stored=through == "sent" or bool(found["halts"])),
         found=found,
-        outdated={item["name"]: await read_outdated(visit, item["name"]) for item in found["halts"]},
+        outdated={item["name"]: await read_outdated(page_request, item["name"]) for item in found["halts"]},
         name=secrets.token_hex(6),
         typed={"rate": given.get("rate") or PAGE_RATE, "wait": given.get("wait") or DEFAULT_WAIT},
         reason=given.get("reason", ""),
-        **({"notice": Notice("failing", f"Nothing was sent: {refusal}.")} if refusal else {}),
+        **({"notice": ActionNotice("failing", f"Nothing was sent: {refusal}.")} if refusal else {}),
     )
 
 
-async def start(visit: Visit) -> web.Response:
-    selection = await read_selection(visit)
-    form = await visit.form()
+async def start(page_request: PageRequest) -> web.Response:
+    selection = await read_selection(page_request)
+    form = await page_request.form()
     fields = {name: form.get(name) for name in ("name", "through", "rate", "wait", "reason", "configuration", "total")}
-    is_anyway = form.get("overwrite") or await needs_consent(visit, selection, as_stored=form.get("through") == "sent")
+    is_anyway = form.get("overwrite") or await needs_consent(
+        page_request, selection, as_stored=form.get("through") == "sent"
+    )
     fields["pair_by"] = form.get("pair_by") or "nothing"
     if (is_anyway or fields["pair_by"] != "nothing") and not form.get("reason", "").strip():
-        return await _render_dry_run(visit, selection, form, Refused(400, {"title": "sending anyway needs a reason"}))
+        return await _render_dry_run(
+            page_request, selection, form, Refused(400, {"title": "sending anyway needs a reason"})
+        )
     is_filter = bool(selection.fields) and "ids" not in selection.fields
     try:
-        found = await visit.post(
+        found = await page_request.post(
             ReplayStarted,
             "/replays",
             **selection.parameters,
@@ -106,27 +114,29 @@ async def start(visit: Visit) -> web.Response:
             keep_newer=False if form.get("overwrite") else None,
         )
     except Refused as error:
-        return await _render_dry_run(visit, selection, form, error)
+        return await _render_dry_run(page_request, selection, form, error)
     missing = "; ".join(
         f"{item['name']}: {item['reason'] or item['state']}" for item in gaps_of(found).get("absent", ())
     )
-    notice = Notice("attention", f"The replay did not start everywhere. {missing}") if missing else None
+    notice = ActionNotice("attention", f"The replay did not start everywhere. {missing}") if missing else None
     if not found["selected"]:
-        return visit.redirect(url("/ui/held", selection.kind), notice or Notice("info", "Nothing is left to replay."))
-    return visit.redirect(url("/ui/replays", found["name"]), notice)
+        return page_request.redirect(
+            url("/ui/held", selection.kind), notice or ActionNotice("info", "Nothing is left to replay.")
+        )
+    return page_request.redirect(url("/ui/replays", found["name"]), notice)
 
 
-async def list_replays(visit: Visit) -> web.Response:
-    found = await visit.get(ReplayList, "/replays")
+async def list_replays(page_request: PageRequest) -> web.Response:
+    found = await page_request.get(ReplayList, "/replays")
     runs = sorted(found["replays"], key=lambda run: run["started"], reverse=True)
-    return visit.render("replay/list.html", found=found, runs=runs)
+    return page_request.render("replay/list.html", found=found, runs=runs)
 
 
-async def show_replay(visit: Visit) -> web.Response:
-    run = await visit.get(ReplayJson, "/replays/{name}", name=visit.request.match_info["name"])
+async def show_replay(page_request: PageRequest) -> web.Response:
+    run = await page_request.get(ReplayJson, "/replays/{name}", name=page_request.request.match_info["name"])
     is_of_list = run["kind"] in TITLES and "lookup" not in run["selection"]
     selection = HeldSelection(run["kind"], run["selection"]) if is_of_list else None
-    return visit.render("replay/progress.html", run=run, selection=selection, rest=_find_rest(run))
+    return page_request.render("replay/progress.html", run=run, selection=selection, rest=_find_rest(run))
 
 
 def _find_rest(run: ReplayJson) -> str:
@@ -142,27 +152,27 @@ def _find_rest(run: ReplayJson) -> str:
     return url(again_pages.ADDRESS, id=ids[0], route=selection.get("route"), target=selection.get("target"), **times)
 
 
-async def stop(visit: Visit) -> web.Response:
-    name = visit.request.match_info["name"]
-    if (await visit.post(ReplayStopped, "/replays/{name}/stop", name=name))["stopped"]:
-        notice = Notice("ok", "The replay is stopped.", command("replays", "stop", name))
+async def stop(page_request: PageRequest) -> web.Response:
+    name = page_request.request.match_info["name"]
+    if (await page_request.post(ReplayStopped, "/replays/{name}/stop", name=name))["stopped"]:
+        notice = ActionNotice("ok", "The replay is stopped.", command("replays", "stop", name))
     else:
-        notice = Notice("info", "The replay had ended before.")
-    return visit.redirect(url("/ui/replays", name), notice)
+        notice = ActionNotice("info", "The replay had ended before.")
+    return page_request.redirect(url("/ui/replays", name), notice)
 
 
-async def _show_running(visit: Visit, kind: str, groups: object) -> Section:
+async def _show_running(page_request: PageRequest, kind: str, groups: object) -> RenderedSection:
     running = [
         run
-        for run in (await visit.get(ReplayList, "/replays"))["replays"]
+        for run in (await page_request.get(ReplayList, "/replays"))["replays"]
         if run["phase"] == "running" and run["kind"] in (TITLES if kind == "held" else (kind, "held"))
     ]
-    return visit.render_section("replay/running.html", running=running)
+    return page_request.render_section("replay/running.html", running=running)
 
 
-async def _has_new_result(visit: Visit, name: str) -> bool:
+async def _has_new_result(page_request: PageRequest, name: str) -> bool:
     try:
-        found = await visit.get(
+        found = await page_request.get(
             ReplayPreview, "/held/{kind}/preview", kind="held", ids=[name], through=KEEPING_EDITS, pair_by="nothing"
         )
     except Refused:
@@ -185,7 +195,7 @@ PAGE_PART: Final = PagePart(
     route_facts=again_pages.link_from_route,
     has_new_result=_has_new_result,
     queue_notice=_show_running,
-    message_actions=lambda visit, message: visit.render_section(
+    message_actions=lambda page_request, message: page_request.render_section(
         "replay/again_at_message.html", message=message, repeatable=list_repeatable(message)
     ),
 )

@@ -37,7 +37,7 @@ _OWNER_OF_NEXT = "next items of replays"
 _STATE = f"SELECT d.state, NOT {IS_LAST_ROUND} FROM delivery d WHERE d.id = ?"
 
 
-class Setback(Struct, frozen=True):
+class FailedReplayItem(Struct, frozen=True):
     """An item that failed again, with the reason, or that has no outcome yet."""
 
     id: str
@@ -74,8 +74,8 @@ class ReplayRun(Struct, frozen=True, kw_only=True):
     overtaken: int = 0
     too_late: int = 0
     """Deliveries with a later message of their key: those that were sent, and those that `strict` has left out."""
-    failed: tuple[Setback, ...] = ()
-    open: tuple[Setback, ...] = ()
+    failed: tuple[FailedReplayItem, ...] = ()
+    open: tuple[FailedReplayItem, ...] = ()
     period: Mapping[str, str] = {}
     """`since` and `until` of the selection as times in UTC, because `3d` means another time tomorrow."""
     is_owed: bool = False
@@ -235,7 +235,11 @@ def add_counts(transaction: Transaction, name: str, **counts: int) -> None:
 
 
 def count_outcomes(
-    transaction: Transaction, name: str, succeeded: int, failed: Collection[Setback], late: Collection[Setback]
+    transaction: Transaction,
+    name: str,
+    succeeded: int,
+    failed: Collection[FailedReplayItem],
+    late: Collection[FailedReplayItem],
 ) -> None:
     """Counts the outcomes of a step. A failure or a missing outcome ends the replay."""
     if (run := read_run(transaction.db, name)) is not None:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
     from esb.admin.monitoring.bus_status import WaitingDraft
     from esb.admin.monitoring.status_part import StatusPart
-    from esb.admin.request_types import OnBehalf
+    from esb.admin.request_types import ActingUser
     from esb.admin.serializers import ProblemJson
     from esb.cli.cli_part import CliPart
     from esb.config.model import Config
@@ -124,7 +124,7 @@ def esb_cli() -> CliPart:
     return CliPart(before_load=_restore_stored)
 
 
-async def _list_closed(control: ControlBus, caller: OnBehalf, routes: Collection[str]) -> list[str]:
+async def _list_closed(control: ControlBus, caller: ActingUser, routes: Collection[str]) -> list[str]:
     from esb.features.tables.rights import list_closed
 
     return await list_closed(control, caller, routes)

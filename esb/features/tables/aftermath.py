@@ -122,13 +122,15 @@ async def finish_change(
             else:
                 warnings += lines
         count = 0
-        mended, reasons = await _without_resent(control, await _find_mended(control, table, before), is_mended=True)
-        unpaired = await find_unpaired(control, [letter for _, letter in mended])
+        corrected, reasons = await _without_resent(
+            control, await _find_corrected(control, table, before), is_corrected=True
+        )
+        unpaired = await find_unpaired(control, [letter for _, letter in corrected])
         kept = {trial.id: trial.cause for trial in unpaired if trial.cause}
-        mended = [(kind, letter) for kind, letter in mended if letter.id not in kept]
+        corrected = [(kind, letter) for kind, letter in corrected if letter.id not in kept]
         reasons += warn_of_unpaired([trial for trial in unpaired if trial.id not in kept])
         warnings += [*reasons, *(f"not released: {name}: {cause.value}" for name, cause in kept.items())]
-        for kind, ids in group_pairs([(kind, letter.id) for kind, letter in mended]).items():
+        for kind, ids in group_pairs([(kind, letter.id) for kind, letter in corrected]).items():
             done = await release_held(control, {"kind": kind, "ids": ids, "actor": actor, "reason": why})
             count += done["released"] - done.get("failed_again", 0)
             further = [text for text in done["warnings"] if text not in reasons]
@@ -142,7 +144,7 @@ async def finish_change(
     return [*notes, *([f"{released} released"] if count else [])], warnings
 
 
-async def _find_mended(
+async def _find_corrected(
     control: ControlBus, table: Table, before: Replanner | TableChange, with_rows: Collection[str] = ()
 ) -> HeldItems:
     """Finds the held messages that lacked a row of the table, and that have it now.
@@ -156,23 +158,23 @@ async def _find_mended(
             held = examine_held(control, of_routes(table.routes), attrgetter("message.config_hash"), only_messages=True)
             names = {name async for *_, name in held}
             with_rows = {name for name in names if await read_table_file(bus, table.name, name) == table.content}
-            return await _find_mended(control, table, earlier, with_rows)
+            return await _find_corrected(control, table, earlier, with_rows)
     examine = partial(has_its_row_now, table, before, running_replanner(bus), with_rows)
     found = examine_held(control, of_routes(table.routes), examine, only_messages=True)
     return [(kind, letter) async for kind, letter, _ in found]
 
 
 async def _without_resent(
-    control: ControlBus, items: HeldItems, *, is_mended: bool = False
+    control: ControlBus, items: HeldItems, *, is_corrected: bool = False
 ) -> tuple[HeldItems, list[str]]:
     """Removes the held files whose corrected version has arrived. Returns the other items, and warnings.
 
-    A file that was less likely sent again stays in the list, with a warning. With `is_mended` the items have no fault
-    of their own any more, so the files that remain held get a new reason.
+    A file that was less likely sent again stays in the list, with a warning. With `is_corrected` the items have no
+    fault of their own any more, so the files that remain held get a new reason.
     """
     resent = await find_resent(control, [letter for _, letter in items])
     kept = {name: item.warning for name, item in resent.items() if item.holds}
-    if kept and is_mended:
+    if kept and is_corrected:
         files = [(letter, resent[letter.id]) for _, letter in items if letter.id in kept]
         await control.access.commit(partial(save_reasons, kept=files))
     reasons = [

@@ -12,7 +12,7 @@ from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.past_configs import running_replanner
 from esb.admin.request_parsing import BadRequest, Forbidden, parse_time
-from esb.admin.request_types import OnBehalf
+from esb.admin.request_types import ActingUser
 from esb.config.model import Config
 from esb.config.stored_tables import version_of
 from esb.engine.store.journal_chain import OperatorAction
@@ -26,12 +26,12 @@ from esb.features.tables.changes import TableConflict, apply_change, report_trou
 from esb.features.tables.conflicts import describe_overtaken, find_blocking, read_version
 from esb.features.tables.deployments import notice_deployments
 from esb.features.tables.differences import compare_rows
-from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_rows, save_draft
+from esb.features.tables.draft import DraftRows, TableDraft, draft_json, open_draft, read_rows, save_draft
 from esb.features.tables.exchange import MAX_OFFER_BYTES, exchange, make_offers
 from esb.features.tables.history import MAX_RECORDED_ROWS, TableChange, pack_contents
 from esb.features.tables.open_edits import read_disk
 from esb.features.tables.requests import DraftAction, SubmitRequest
-from esb.features.tables.responses import Outcome
+from esb.features.tables.responses import TableOutcome
 from esb.features.tables.table import Table
 from esb.features.tables.trial import open_version
 
@@ -40,17 +40,19 @@ def _action(request: DraftAction, what: str) -> OperatorAction:
     return OperatorAction(what=f"{what} draft", actor=actor_of(request), why=request.get("reason", ""))
 
 
-def _outcome(caller: OnBehalf, table: Table, draft: Draft) -> Outcome:
+def _outcome(caller: ActingUser, table: Table, draft: TableDraft) -> TableOutcome:
     shown = draft_json(caller, table, draft)
     return {"state": draft.state, "table": table.name, "draft": shown, "change": "", "notes": [], "warnings": []}
 
 
-async def _save_state(control: ControlBus, request: DraftAction, table: Table, draft: Draft, what: str) -> Outcome:
+async def _save_state(
+    control: ControlBus, request: DraftAction, table: Table, draft: TableDraft, what: str
+) -> TableOutcome:
     async with control.require_bus().parts[ChangeState].files_lock:
         return _outcome(request, table, await save_draft(control, draft, action=_action(request, what)))
 
 
-def _write_checked(table: Table, draft: Draft, content: DraftRows) -> bytes:
+def _write_checked(table: Table, draft: TableDraft, content: DraftRows) -> bytes:
     """Checks that a draft can be applied, and returns the new content of the table's file.
 
     Raises TableConflict, BadRequest and DecodeError.
@@ -68,7 +70,7 @@ def _write_checked(table: Table, draft: Draft, content: DraftRows) -> bytes:
     return table.write(content.rows)
 
 
-async def submit_draft(control: ControlBus, request: SubmitRequest) -> Outcome:
+async def submit_draft(control: ControlBus, request: SubmitRequest) -> TableOutcome:
     """Applies a draft, unless it must wait for an approver or for its time."""
     table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
     rights.require_editor(request, table)
@@ -97,7 +99,7 @@ async def submit_draft(control: ControlBus, request: SubmitRequest) -> Outcome:
     return await _save_state(control, request, table, draft, "submit")
 
 
-async def approve_draft(control: ControlBus, request: DraftAction) -> Outcome:
+async def approve_draft(control: ControlBus, request: DraftAction) -> TableOutcome:
     """Approves the revision that the approver has seen, and applies it unless its time is still to come."""
     table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
     if not rights.may_approve(request, table, draft.authors):
@@ -110,7 +112,7 @@ async def approve_draft(control: ControlBus, request: DraftAction) -> Outcome:
     return await _save_state(control, request, table, draft, "approve")
 
 
-async def reject_draft(control: ControlBus, request: DraftAction) -> Outcome:
+async def reject_draft(control: ControlBus, request: DraftAction) -> TableOutcome:
     """Opens a submitted or scheduled draft again."""
     table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
     rights.require_responsible(request, table)
@@ -119,7 +121,7 @@ async def reject_draft(control: ControlBus, request: DraftAction) -> Outcome:
     return await _save_state(control, request, table, draft.reopened(note.removesuffix(": ")), "reject")
 
 
-async def discard_draft(control: ControlBus, request: DraftAction) -> Outcome:
+async def discard_draft(control: ControlBus, request: DraftAction) -> TableOutcome:
     """Deletes a draft."""
     async with control.require_bus().parts[ChangeState].files_lock:
         table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
@@ -130,7 +132,7 @@ async def discard_draft(control: ControlBus, request: DraftAction) -> Outcome:
     return {**_outcome(request, table, draft), "state": "discarded", "draft": None}
 
 
-def _submitter_role(config: Config, draft: Draft) -> str:
+def _submitter_role(config: Config, draft: TableDraft) -> str:
     """Returns the present role of the person who submitted a draft, or "" if that person has none any more.
 
     A login provider reports a person's groups only at a login. The role of that login stays valid while a group of the
@@ -143,14 +145,14 @@ def _submitter_role(config: Config, draft: Draft) -> str:
     return draft.submitter_role if draft.submitter_role in roles else ""
 
 
-def _check_rights(table: Table, draft: Draft) -> None:
+def _check_rights(table: Table, draft: TableDraft) -> None:
     """Raises Forbidden if the submitter or the approver of a draft has lost the right since its submission."""
     rights.require_editor({"user": draft.submitter, "user_role": _submitter_role(table.config, draft)}, table)
     if table.approvers and draft.approver not in table.approvers:
         raise Forbidden(f"a change of {table.name} needs the approval of {' or '.join(table.approvers)}")
 
 
-def _build_change(table: Table, draft: Draft, content: DraftRows, at: float) -> tuple[TableChange, bytes]:
+def _build_change(table: Table, draft: TableDraft, content: DraftRows, at: float) -> tuple[TableChange, bytes]:
     data = _write_checked(table, draft, content)
     rows = compare_rows(table, content.base, content.rows)[:MAX_RECORDED_ROWS]
     change = TableChange(
@@ -171,7 +173,7 @@ def _build_change(table: Table, draft: Draft, content: DraftRows, at: float) -> 
     return change, pack_contents(table.content, data)
 
 
-async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
+async def apply_draft(control: ControlBus, draft: TableDraft) -> TableOutcome:
     """Applies the draft of a table here, and then on the other workers and nodes.
 
     Raises Busy while they cannot be reached.

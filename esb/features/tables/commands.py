@@ -34,11 +34,11 @@ if TYPE_CHECKING:
         Edited,
         Finished,
         MissingRows,
-        Outcome,
         Review,
         Rows,
         TableHistory,
         TableList,
+        TableOutcome,
     )
 
 
@@ -267,11 +267,11 @@ def _decide(
     """Posts an action such as apply or reject for a draft, and prints the outcome. Asks first unless `yes`."""
     if not yes:
         revision = _confirm(file, draft, revision, f"{verb.capitalize()} this change?")
-    outcome: Outcome = _call(file, "POST", f"/tables/{verb}", **_name_draft(file, draft, revision), **fields)
+    outcome: TableOutcome = _call(file, "POST", f"/tables/{verb}", **_name_draft(file, draft, revision), **fields)
     _report_outcome(file, outcome, as_json)
 
 
-def _report_outcome(file: Path | None, outcome: Outcome, as_json: bool) -> None:
+def _report_outcome(file: Path | None, outcome: TableOutcome, as_json: bool) -> None:
     print_response(outcome, as_json, output.print_outcome)
     if outcome["state"] == "applied" and not as_json:
         print_line("done: new messages use the new rows", err=True)
@@ -359,7 +359,7 @@ def undo(file: Path | None, as_json: bool, **fields: Any) -> None:
 @_reason_option
 def restore(file: Path | None, as_json: bool, **fields: Any) -> None:
     """Restore the edits that a deployed file lacks. The other rows of the file stay."""
-    outcome: Outcome = _call(file, "POST", "/tables/restore", **fields)
+    outcome: TableOutcome = _call(file, "POST", "/tables/restore", **fields)
     _report_outcome(file, outcome, as_json)
 
 
@@ -368,7 +368,7 @@ def restore(file: Path | None, as_json: bool, **fields: Any) -> None:
 @_reason_option
 def accept(file: Path | None, as_json: bool, **fields: Any) -> None:
     """Accept a deployed file, and give up the edits that it lacks."""
-    outcome: Outcome = _call(file, "POST", "/tables/accept", **fields)
+    outcome: TableOutcome = _call(file, "POST", "/tables/accept", **fields)
     _report_outcome(file, outcome, as_json)
 
 

@@ -16,10 +16,10 @@ from msgspec.structs import replace
 from esb.admin.request_parsing import BadRequest
 from esb.config.sections.tables.decisions import MAX_COMPARED_ROWS, describe_unreachable
 from esb.config.sections.tables.table_uses import TableUse
-from esb.config.tables.decision import Decision, Rule, normalize
+from esb.config.tables.decision import Decision, DecisionRule, normalize
 from esb.config.tables.misread_cells import CellReader
 from esb.config.tables.rule_checks import find_unreachable
-from esb.config.tables.rule_finder import Column, RuleFinder
+from esb.config.tables.rule_finder import ConditionColumn, RuleFinder
 from esb.engine.routing.table_rules import find_needed_columns
 from esb.errors import ExpressionError, MessageError
 from esb.features.tables.number_marks import write_number
@@ -41,7 +41,7 @@ def open_reader(table: Table, use: TableUse) -> CellReader:
     return CellReader(table.parse_number, lists_ranges=use.kind == "routing")
 
 
-def _read_rules(table: Table, use: TableUse, rows: Sequence[Row]) -> Iterator[Rule]:
+def _read_rules(table: Table, use: TableUse, rows: Sequence[Row]) -> Iterator[DecisionRule]:
     """Parses the rows into decision rules. Leaves out blank rows, and rows with an invalid condition.
 
     A draft has no lines, so a rule gets the number of its row as its line.
@@ -52,7 +52,7 @@ def _read_rules(table: Table, use: TableUse, rows: Sequence[Row]) -> Iterator[Ru
         if not is_blank(cells):
             with suppress(ValueError):
                 conditions = tuple(parse(cells[at]) for at in places)
-                yield Rule(conditions, {}, line=number, number=number)
+                yield DecisionRule(conditions, {}, line=number, number=number)
 
 
 def _running_decision(table: Table, use: TableUse) -> Decision | None:
@@ -144,7 +144,7 @@ def _as_compared(table: Table, column: str, value: Any, zone: tzinfo) -> Any:
         with suppress(ExpressionError):
             if hasattr(value, "mark") or read_day(value) is not None:
                 at = list(decision.when).index(column)
-                return Column([rule.conditions[at] for rule in decision.rules], zone).read(value, "")[1]
+                return ConditionColumn([rule.conditions[at] for rule in decision.rules], zone).read(value, "")[1]
     return value
 
 

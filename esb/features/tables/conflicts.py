@@ -12,7 +12,7 @@ from esb.errors import DecodeError
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.changes import TableConflict
 from esb.features.tables.differences import align_rows, compare_rows, merge_rows
-from esb.features.tables.draft import Draft, DraftRows, read_drafts, read_rows
+from esb.features.tables.draft import DraftRows, TableDraft, read_drafts, read_rows
 from esb.features.tables.open_edits import read_disk
 from esb.features.tables.responses import ConflictJson
 from esb.features.tables.table import Cells, Row, Table
@@ -37,7 +37,7 @@ def _describe(table: Table, own: DraftRows, old: Sequence[Row], new: Sequence[Ce
     return {"source": "applied", "text": text, "draft": "", "blocks": True, "changes": changes, "clashes": clashes}
 
 
-def find_blocking(table: Table, draft: Draft, own: DraftRows) -> Iterator[ConflictJson]:
+def find_blocking(table: Table, draft: TableDraft, own: DraftRows) -> Iterator[ConflictJson]:
     """The conflicts that must be merged before the draft can be applied. Blocks."""
     if draft.base != table.version:
         text = f"{table.name} was changed after this draft began"
@@ -52,7 +52,7 @@ def find_blocking(table: Table, draft: Draft, own: DraftRows) -> Iterator[Confli
             yield {"source": "disk", "text": text, "draft": "", "blocks": True, "changes": [], "clashes": []}
 
 
-async def find_conflicts(control: ControlBus, table: Table, draft: Draft, own: DraftRows) -> list[ConflictJson]:
+async def find_conflicts(control: ControlBus, table: Table, draft: TableDraft, own: DraftRows) -> list[ConflictJson]:
     """Returns the conflicts of a draft with applied changes, the file on disk, and the table's other drafts."""
     conflicts: list[ConflictJson] = await asyncio.to_thread(list, find_blocking(table, draft, own))
     for other in await read_drafts(control):

@@ -23,17 +23,17 @@ from esb.features.tables.editing import based_on, new_draft, save_rows
 from esb.features.tables.history import Decision
 from esb.features.tables.open_edits import read_all_edits, read_disk
 from esb.features.tables.requests import DecisionRequest, SubmitRequest
-from esb.features.tables.responses import Outcome
+from esb.features.tables.responses import TableOutcome
 from esb.features.tables.rights import open_table, require_editor
 from esb.features.tables.table import Table
 
 
-async def restore_changes(control: ControlBus, request: DecisionRequest) -> Outcome:
+async def restore_changes(control: ControlBus, request: DecisionRequest) -> TableOutcome:
     """Restores the edits that a deployed file lacks, on top of that file."""
     return await _decide(control, request, "restore")
 
 
-async def accept_file(control: ControlBus, request: DecisionRequest) -> Outcome:
+async def accept_file(control: ControlBus, request: DecisionRequest) -> TableOutcome:
     """Gives up the edits that the deployed file lacks."""
     return await _decide(control, request, "accept")
 
@@ -52,7 +52,7 @@ def _build_rows(table: Table, decision: Decision) -> tuple[DraftRows, str]:
     return based_on(table, running, deployed), f"accepts the file without {known.undecided}"
 
 
-async def _decide(control: ControlBus, request: DecisionRequest, decision: Decision) -> Outcome:
+async def _decide(control: ControlBus, request: DecisionRequest, decision: Decision) -> TableOutcome:
     """Creates and submits the draft that restores the lost edits, or that accepts the deployed file."""
     await notice_deployments(control)
     async with control.require_bus().parts[ChangeState].files_lock:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import NotFound
-from esb.admin.request_types import OnBehalf
+from esb.admin.request_types import ActingUser
 from esb.admin.serializers import format_time
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
@@ -33,7 +33,7 @@ Upload = Literal["", "current", "merged", "outdated", "unknown"]
 merged into it, of an older one that is no longer stored, or it named no version."""
 
 
-class Draft(Struct, frozen=True, kw_only=True):
+class TableDraft(Struct, frozen=True, kw_only=True):
     """An edit of a table that is not applied yet, with its approval state.
 
     `base` is the version of the table that it changes, `disk` a version of the file that was merged into it.
@@ -67,11 +67,11 @@ class Draft(Struct, frozen=True, kw_only=True):
         """Whether applying the draft overwrites or settles the file on disk, even if no running row changes."""
         return bool(self.decision) or self.disk not in ("", self.base)
 
-    def reopened(self, note: str = "") -> Draft:
+    def reopened(self, note: str = "") -> TableDraft:
         """The draft without its submission and approval."""
         return replace(self, state="open", approver="", submitter="", at=None, note=note, has_failed=False)
 
-    def with_author(self, name: str) -> Draft:
+    def with_author(self, name: str) -> TableDraft:
         return replace(self, authors=list(dict.fromkeys([*self.authors, name])))
 
 
@@ -93,13 +93,15 @@ class DraftRows(Struct, frozen=True, dict=True):
 _LAST_READ: Final[WeakKeyDictionary[Table, tuple[str, int, DraftRows]]] = WeakKeyDictionary()
 
 
-async def read_drafts(control: ControlBus) -> list[Draft]:
-    return [msgspec.msgpack.decode(row.about, type=Draft) for row in await control.query(queries.read_drafts, "table")]
+async def read_drafts(control: ControlBus) -> list[TableDraft]:
+    return [
+        msgspec.msgpack.decode(row.about, type=TableDraft) for row in await control.query(queries.read_drafts, "table")
+    ]
 
 
 async def open_draft(
-    control: ControlBus, caller: OnBehalf, id: str, revision: int | None = None
-) -> tuple[Table, Draft]:
+    control: ControlBus, caller: ActingUser, id: str, revision: int | None = None
+) -> tuple[Table, TableDraft]:
     """Returns a draft and its table, if the caller may read them.
 
     Raises NotFound, Forbidden, and TableConflict if the draft has another revision.
@@ -113,7 +115,7 @@ async def open_draft(
     return table, draft
 
 
-async def read_rows(control: ControlBus, table: Table, draft: Draft) -> DraftRows:
+async def read_rows(control: ControlBus, table: Table, draft: TableDraft) -> DraftRows:
     """The rows of a draft in the table's present columns. Raises TableConflict."""
     known = _LAST_READ.get(table)
     if known is not None and known[:2] == (draft.id, draft.revision):
@@ -140,8 +142,8 @@ def _decode_rows(content: bytes, columns: list[str]) -> DraftRows:
 
 
 async def save_draft(
-    control: ControlBus, draft: Draft, rows: DraftRows | None = None, action: OperatorAction | None = None
-) -> Draft:
+    control: ControlBus, draft: TableDraft, rows: DraftRows | None = None, action: OperatorAction | None = None
+) -> TableDraft:
     """Saves the next revision, and writes the action to the journal. Raises TableConflict."""
     draft = replace(draft, revision=draft.revision + 1)
     row = queries.DraftRow(draft.id, "table", draft.revision, msgspec.msgpack.encode(draft))
@@ -158,7 +160,7 @@ async def save_draft(
     return draft
 
 
-def draft_json(caller: OnBehalf, table: Table, draft: Draft) -> DraftJson:
+def draft_json(caller: ActingUser, table: Table, draft: TableDraft) -> DraftJson:
     return {
         "id": draft.id,
         "table": draft.table,

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound
-from esb.admin.request_types import OnBehalf
+from esb.admin.request_types import ActingUser
 from esb.config.stored_tables import version_of
 from esb.features.drafts.draft import actor_of
 from esb.features.tables import history
@@ -25,7 +25,7 @@ from esb.features.tables.cell_checks import check_cells
 from esb.features.tables.changes import TableConflict
 from esb.features.tables.conflicts import read_version
 from esb.features.tables.differences import align_rows, compare_rows, count_changes, find_moved, merge_order, merge_rows
-from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows, save_draft
+from esb.features.tables.draft import DraftRows, TableDraft, draft_json, open_draft, read_drafts, read_rows, save_draft
 from esb.features.tables.number_marks import with_marks_of_table
 from esb.features.tables.open_edits import read_disk
 from esb.features.tables.readings import cells_of_edits, find_warnings, read_cells
@@ -200,7 +200,9 @@ async def edit_table(control: ControlBus, request: EditRequest) -> Edited:
     return {**edited, "inserted": inserted, "readings": readings}
 
 
-async def _take_upload(control: ControlBus, table: Table, draft: Draft, data: bytes) -> tuple[Draft, DraftRows]:
+async def _take_upload(
+    control: ControlBus, table: Table, draft: TableDraft, data: bytes
+) -> tuple[TableDraft, DraftRows]:
     """The rows of an upload, with the changes that were applied since its download. Raises DecodeError."""
     rows, version = await asyncio.to_thread(_read_upload, table, data)
     draft = replace(draft, base=table.version, disk="", undoes="")
@@ -239,13 +241,15 @@ def _edit_rows(table: Table, content: DraftRows, request: EditRequest) -> tuple[
     return DraftRows(table.columns, content.base, list(editor.rows()), editor.next_id), editor.inserted
 
 
-async def new_draft(control: ControlBus, table: Table) -> Draft:
+async def new_draft(control: ControlBus, table: Table) -> TableDraft:
     if sum(item.table == table.name for item in await read_drafts(control)) >= MAX_DRAFTS:
         raise BadRequest(f"{table.name} has {MAX_DRAFTS} drafts, which is the limit. Apply or discard one first")
-    return Draft(id=secrets.token_hex(6), table=table.name, base=table.version, counts=count_changes([]))
+    return TableDraft(id=secrets.token_hex(6), table=table.name, base=table.version, counts=count_changes([]))
 
 
-async def save_rows(control: ControlBus, caller: OnBehalf, table: Table, draft: Draft, content: DraftRows) -> Edited:
+async def save_rows(
+    control: ControlBus, caller: ActingUser, table: Table, draft: TableDraft, content: DraftRows
+) -> Edited:
     """Checks and saves the rows of a draft. This ends the draft's submission and approval."""
     if len(content.rows) > MAX_ROWS:
         raise BadRequest(f"a draft has at most {MAX_ROWS:,} rows. Change a larger table in its file")

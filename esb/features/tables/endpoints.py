@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from esb.admin.endpoints.endpoint import Endpoint
-from esb.admin.request_types import OnBehalf
+from esb.admin.request_types import ActingUser
 from esb.features.tables import (
     aftermath,
     applying,
@@ -26,7 +26,7 @@ TABLES_ENDPOINTS: Final = (
         role="editor",
         about="The tables of the running configuration, with their drafts",
         handler=views.list_tables,
-        request=OnBehalf,
+        request=ActingUser,
         ask="first",
     ),
     Endpoint(

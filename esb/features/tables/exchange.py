@@ -30,7 +30,7 @@ MAX_OFFER_BYTES: Final = 5_000_000
 """The compressed contents that fit into one request between nodes."""
 
 
-class Offer(Struct, frozen=True):
+class OfferedChanges(Struct, frozen=True):
     """Changes of one table that a worker or node sends to the others, the newest first.
 
     `contents` has the files of the first changes. `is_running` says whether the sender runs the newest change.
@@ -42,7 +42,7 @@ class Offer(Struct, frozen=True):
     is_running: bool
 
 
-_decode_offer: Final = msgspec.msgpack.Decoder(Offer).decode
+_decode_offer: Final = msgspec.msgpack.Decoder(OfferedChanges).decode
 
 
 class Exchanged(TypedDict):
@@ -76,7 +76,7 @@ async def make_offers(control: ControlBus, known: Mapping[str, float]) -> list[s
             contents.append(content)
             room -= len(content)
         if contents:
-            offer = Offer(changes, contents, table is not None and table.version == changes[0].after)
+            offer = OfferedChanges(changes, contents, table is not None and table.version == changes[0].after)
             offers.append(b64encode(msgspec.msgpack.encode(offer)).decode())
     return offers
 
@@ -130,7 +130,7 @@ async def _adopt_all(control: ControlBus, offers: Sequence[str]) -> Exchanged:
     return result
 
 
-async def _adopt(control: ControlBus, offer: Offer) -> bool:
+async def _adopt(control: ControlBus, offer: OfferedChanges) -> bool:
     """Saves the offered changes of a table, and applies the newest if its sender runs it. Returns whether it did.
 
     Of two concurrent changes the later one wins, and the status names the replaced one.

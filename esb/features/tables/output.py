@@ -24,12 +24,12 @@ if TYPE_CHECKING:
         Finished,
         MissingRows,
         NamedMessage,
-        Outcome,
         Review,
         RowChange,
         Rows,
         TableHistory,
         TableList,
+        TableOutcome,
     )
 
 
@@ -141,7 +141,7 @@ def print_review(review: Review) -> None:
         print_line(f"{counted(item['waiting'], 'delivery waits', 'deliveries wait')} for {item['target']}")
 
 
-def print_outcome(outcome: Outcome) -> None:
+def print_outcome(outcome: TableOutcome) -> None:
     if outcome["draft"]:
         print_line(_format_draft(outcome["draft"]))
     elif outcome["change"]:

@@ -14,8 +14,8 @@ from esb.admin.serializers import GroupJson
 from esb.config.sections.tables.csv_file import MAX_LINES
 from esb.features.page.overview import Paging, parse_paging
 from esb.features.page.page_part import Correction, Page
+from esb.features.page.page_request import ActionNotice, MenuCount, MenuEntry, PageRequest, Refused, RenderedSection
 from esb.features.page.rendering import url
-from esb.features.page.visit import Count, MenuEntry, Notice, Refused, Section, Visit
 from esb.features.replay.again_pages import AgainSelection, with_refresh
 from esb.features.tables.history import MAX_CONTENTS
 from esb.features.tables.replaced_rows import replaced_rows_since
@@ -39,143 +39,154 @@ _PREVIEW_KEYS: Final = ("mistake", "earlier", "since", "until", "all", "run")
 """An address with one of these asks for the messages that went out with the old rows."""
 
 
-def table_of(visit: Visit) -> str:
-    return visit.request.match_info["name"]
+def table_of(page_request: PageRequest) -> str:
+    return page_request.request.match_info["name"]
 
 
-def table_url(visit: Visit, *segments: str, **query: object) -> str:
+def table_url(page_request: PageRequest, *segments: str, **query: object) -> str:
     """The address of a page of the visited table."""
-    return url("/ui/tables", table_of(visit), *segments, **query)
+    return url("/ui/tables", table_of(page_request), *segments, **query)
 
 
 def as_sentences(texts: Sequence[str]) -> str:
     return " ".join(f"{text[:1].upper()}{text[1:].removesuffix('.')}." for text in texts)
 
 
-def refusal_notice(what: str, error: Refused) -> Notice:
+def refusal_notice(what: str, error: Refused) -> ActionNotice:
     """Turns a refusal into a notice for the page. Raises the error again if the person lacks the right."""
     if error.status == 403:
         raise error
-    return Notice("failing", f"{what}: {error}.", detail=error.detail)
+    return ActionNotice("failing", f"{what}: {error}.", detail=error.detail)
 
 
-async def read_rows(visit: Visit, draft: str = "", limit: int = ROWS_OF_PAGE) -> tuple[Rows, Paging]:
+async def read_rows(page_request: PageRequest, draft: str = "", limit: int = ROWS_OF_PAGE) -> tuple[Rows, Paging]:
     """The rows that the address selects, from the first one of its page. Raises Refused."""
-    query = visit.request.query
-    fields = {"table": table_of(visit), "draft": draft, "q": query.get("q"), "only": draft and query.get("only")}
+    query = page_request.request.query
+    fields = {"table": table_of(page_request), "draft": draft, "q": query.get("q"), "only": draft and query.get("only")}
     wanted = parse_paging(query.get("rows", ""), MAX_LINES, ROWS_OF_PAGE)
-    found = await visit.get(Rows, "/tables/rows", **fields, offset=wanted.start, limit=limit)
+    found = await page_request.get(Rows, "/tables/rows", **fields, offset=wanted.start, limit=limit)
     paging = parse_paging(str(wanted.number), found["found"], ROWS_OF_PAGE)
     if paging.number != wanted.number:
-        found = await visit.get(Rows, "/tables/rows", **fields, offset=paging.start, limit=limit)
+        found = await page_request.get(Rows, "/tables/rows", **fields, offset=paging.start, limit=limit)
     return found, paging
 
 
-async def read_missing_rows(visit: Visit, **selection: str) -> list[MissingRow]:
+async def read_missing_rows(page_request: PageRequest, **selection: str) -> list[MissingRow]:
     """Returns the rows that held messages lack, or [] on a refusal, so that the page is still shown."""
     try:
-        return list((await visit.get(MissingRows, "/tables/missing", **selection))["missing"])
+        return list((await page_request.get(MissingRows, "/tables/missing", **selection))["missing"])
     except Refused:
         return []
 
 
-async def _read_missing_of_tables(visit: Visit, names: Sequence[str]) -> list[MissingRow]:
-    return [row for name in names[:MAX_SEARCHES] for row in await read_missing_rows(visit, table=name)]
+async def _read_missing_of_tables(page_request: PageRequest, names: Sequence[str]) -> list[MissingRow]:
+    return [row for name in names[:MAX_SEARCHES] for row in await read_missing_rows(page_request, table=name)]
 
 
-async def show_missing_of_message(visit: Visit, message_id: str) -> Section:
-    return visit.render_section("tables/missing.html", missing=await read_missing_rows(visit, id=message_id))
+async def show_missing_of_message(page_request: PageRequest, message_id: str) -> RenderedSection:
+    return page_request.render_section(
+        "tables/missing.html", missing=await read_missing_rows(page_request, id=message_id)
+    )
 
 
-async def find_correction(visit: Visit, item_id: str) -> Correction | None:
+async def find_correction(page_request: PageRequest, item_id: str) -> Correction | None:
     """The form that adds the row which a held item lacks, if the person may add it."""
-    for row in await read_missing_rows(visit, id=item_id):
+    for row in await read_missing_rows(page_request, id=item_id):
         if row["may_edit"]:
             return Correction(url("/ui/tables", row["table"], "add"), {"cells": json.dumps(row["cells"])})
     return None
 
 
-async def show_missing_of_causes(visit: Visit, kind: str, groups: Sequence[GroupJson]) -> Section:
+async def show_missing_of_causes(page_request: PageRequest, kind: str, groups: Sequence[GroupJson]) -> RenderedSection:
     """Renders the missing rows for a list of held items that is grouped by cause.
 
     It shows all missing rows of each table in which the example of a group lacks a row.
     """
     examples = [group["example"] for group in groups if not group["target"]][:MAX_SEARCHES]
-    names = {row["table"] for example in examples for row in await read_missing_rows(visit, id=example)}
-    return visit.render_section("tables/missing.html", missing=await _read_missing_of_tables(visit, sorted(names)))
+    names = {row["table"] for example in examples for row in await read_missing_rows(page_request, id=example)}
+    return page_request.render_section(
+        "tables/missing.html", missing=await _read_missing_of_tables(page_request, sorted(names))
+    )
 
 
-async def _list_tables_of_route(visit: Visit, route: str) -> list[str]:
+async def _list_tables_of_route(page_request: PageRequest, route: str) -> list[str]:
     """The route's table files that the person may read; none when they cannot be listed."""
     try:
-        tables = (await visit.get(TableList, "/tables"))["tables"]
+        tables = (await page_request.get(TableList, "/tables"))["tables"]
     except Refused:
         return []
     return [item["name"] for item in tables if route in item["routes"] and item["file"] and item["may_read"]]
 
 
-async def link_tables_of_message(visit: Visit, route: str) -> Section:
-    return visit.render_section("tables/at_message.html", tables=await _list_tables_of_route(visit, route))
-
-
-async def link_tables_of_route(visit: Visit, route: str) -> dict[str, Section]:
-    names = await _list_tables_of_route(visit, route)
-    return {"Tables": visit.render_section("tables/links.html", tables=names)} if names else {}
-
-
-async def list_tables(visit: Visit) -> web.Response:
-    tables = sorted(
-        (await visit.get(TableList, "/tables"))["tables"], key=lambda item: (not item["drafts"], not item["may_edit"])
+async def link_tables_of_message(page_request: PageRequest, route: str) -> RenderedSection:
+    return page_request.render_section(
+        "tables/at_message.html", tables=await _list_tables_of_route(page_request, route)
     )
-    wanted = visit.request.query.get("q", "").strip().casefold()
+
+
+async def link_tables_of_route(page_request: PageRequest, route: str) -> dict[str, RenderedSection]:
+    names = await _list_tables_of_route(page_request, route)
+    return {"Tables": page_request.render_section("tables/links.html", tables=names)} if names else {}
+
+
+async def list_tables(page_request: PageRequest) -> web.Response:
+    tables = sorted(
+        (await page_request.get(TableList, "/tables"))["tables"],
+        key=lambda item: (not item["drafts"], not item["may_edit"]),
+    )
+    wanted = page_request.request.query.get("q", "").strip().casefold()
     found = [item for item in tables if wanted in " ".join([item["name"], *item["routes"]]).casefold()]
-    paging = parse_paging(visit.request.query.get("tables", ""), len(found), ROWS_OF_PAGE)
+    paging = parse_paging(page_request.request.query.get("tables", ""), len(found), ROWS_OF_PAGE)
     own = [item["name"] for item in found[paging.start : paging.end] if item["may_edit"] and item["kind"] != "holidays"]
-    missing = await _read_missing_of_tables(visit, own)
-    return visit.render("tables/list.html", tables=found, total=len(tables), paging=paging, missing=missing)
+    missing = await _read_missing_of_tables(page_request, own)
+    return page_request.render("tables/list.html", tables=found, total=len(tables), paging=paging, missing=missing)
 
 
-async def show_table(visit: Visit) -> web.Response:
-    found, paging = await read_rows(visit)
-    missing = await read_missing_rows(visit, table=table_of(visit))
-    return visit.render("tables/rows.html", found=found, table=found["table"], paging=paging, missing=missing)
+async def show_table(page_request: PageRequest) -> web.Response:
+    found, paging = await read_rows(page_request)
+    missing = await read_missing_rows(page_request, table=table_of(page_request))
+    return page_request.render("tables/rows.html", found=found, table=found["table"], paging=paging, missing=missing)
 
 
-async def download(visit: Visit) -> web.Response:
-    query = visit.request.query
+async def download(page_request: PageRequest) -> web.Response:
+    query = page_request.request.query
     wanted = "xlsx" if query.get("format") == "xlsx" else "csv"
-    file = await visit.get(Download, "/tables/download", table=table_of(visit), format=wanted, draft=query.get("draft"))
+    file = await page_request.get(
+        Download, "/tables/download", table=table_of(page_request), format=wanted, draft=query.get("draft")
+    )
     disposition = f"attachment; filename*=UTF-8''{quote(file['name'], safe='')}"
     headers = {"Content-Type": file["media"], "Content-Disposition": disposition}
     return web.Response(body=base64.b64decode(file["content"]), headers=headers)
 
 
-async def show_history(visit: Visit) -> web.Response:
-    paging = parse_paging(visit.request.query.get("changes", ""), MAX_LINES, CHANGES_OF_PAGE)
-    found = await visit.get(TableHistory, "/tables/history", table=table_of(visit), limit=paging.end + 1)
-    return visit.render("tables/history.html", **found, paging=paging)
+async def show_history(page_request: PageRequest) -> web.Response:
+    paging = parse_paging(page_request.request.query.get("changes", ""), MAX_LINES, CHANGES_OF_PAGE)
+    found = await page_request.get(TableHistory, "/tables/history", table=table_of(page_request), limit=paging.end + 1)
+    return page_request.render("tables/history.html", **found, paging=paging)
 
 
-async def show_affected(visit: Visit) -> web.Response:
+async def show_affected(page_request: PageRequest) -> web.Response:
     """Shows the waiting, held and delivered messages that a change of a table affects, by default the last change.
 
     Delivered messages are compared only on request, or after an undo.
     """
-    found = await visit.get(TableHistory, "/tables/history", table=table_of(visit), limit=MAX_CONTENTS)
+    found = await page_request.get(TableHistory, "/tables/history", table=table_of(page_request), limit=MAX_CONTENTS)
     if not found["history"]:
-        return visit.redirect(table_url(visit, "history"))
-    change = visit.request.query.get("change") or found["history"][0]["id"]
-    affected = await visit.get(Affected, "/tables/affected", table=table_of(visit), change=change)
+        return page_request.redirect(table_url(page_request, "history"))
+    change = page_request.request.query.get("change") or found["history"][0]["id"]
+    affected = await page_request.get(Affected, "/tables/affected", table=table_of(page_request), change=change)
     table = found["table"]
-    delivered = Section("")
-    may_act = table["may_edit"] or table["may_approve"] or visit.principal.has_role("operator")
+    delivered = RenderedSection("")
+    may_act = table["may_edit"] or table["may_approve"] or page_request.principal.has_role("operator")
     is_undo = any(entry["id"] == change and entry["undoes"] for entry in found["history"])
-    is_asked = any(key in visit.request.query for key in _PREVIEW_KEYS)
+    is_asked = any(key in page_request.request.query for key in _PREVIEW_KEYS)
     is_mistake = table["kind"] != "holidays" and (is_undo or is_asked)
     if is_mistake and not affected["resends_running"]:
-        since = "" if _includes_earlier(visit) else replaced_rows_since(found["history"], change)
-        delivered = await _select_messages(visit, change).render(visit, may_send=may_act, wrong_since=since)
-    page = visit.render(
+        since = "" if _includes_earlier(page_request) else replaced_rows_since(found["history"], change)
+        delivered = await _select_messages(page_request, change).render(
+            page_request, may_send=may_act, wrong_since=since
+        )
+    page = page_request.render(
         "tables/affected.html",
         table=table,
         change=change,
@@ -187,50 +198,54 @@ async def show_affected(visit: Visit) -> web.Response:
     return with_refresh(page, is_running=bool(affected["resends_running"]))
 
 
-def _includes_earlier(visit: Visit) -> bool:
+def _includes_earlier(page_request: PageRequest) -> bool:
     """Whether the person has followed the link to earlier messages, or has cleared the time."""
-    query = visit.request.query
+    query = page_request.request.query
     return "earlier" in query or query.get("since") == ""
 
 
-def _select_messages(visit: Visit, change: str) -> AgainSelection:
+def _select_messages(page_request: PageRequest, change: str) -> AgainSelection:
     return AgainSelection(
         endpoint="/tables/process-again",
-        fields={"table": table_of(visit), "change": change, "earlier": "1"},  # the page shows and gives the time
-        address=table_url(visit, "messages"),
-        query={"change": change, "earlier": "1"} if _includes_earlier(visit) else {"change": change, "mistake": "1"},
+        fields={"table": table_of(page_request), "change": change, "earlier": "1"},  # the page shows and gives the time
+        address=table_url(page_request, "messages"),
+        query={"change": change, "earlier": "1"}
+        if _includes_earlier(page_request)
+        else {"change": change, "mistake": "1"},
     )
 
 
-async def download_delivered(visit: Visit) -> web.Response:
-    return await _select_messages(visit, _change_in_address(visit)).download(visit)
+async def download_delivered(page_request: PageRequest) -> web.Response:
+    return await _select_messages(page_request, _change_in_address(page_request)).download(page_request)
 
 
-def _change_in_address(visit: Visit) -> str:
-    return visit.request.query.get("change", "")
+def _change_in_address(page_request: PageRequest) -> str:
+    return page_request.request.query.get("change", "")
 
 
-async def finish_change(visit: Visit) -> web.Response:
+async def finish_change(page_request: PageRequest) -> web.Response:
     """Updates the waiting deliveries, or replays the held or delivered messages, that a change alters."""
-    form = await visit.form()
+    form = await page_request.form()
     if "again" in form:
-        change = _change_in_address(visit)
-        return await _select_messages(visit, change).start(visit, replay_prefix(change))
+        change = _change_in_address(page_request)
+        return await _select_messages(page_request, change).start(page_request, replay_prefix(change))
     path = "/tables/replay" if "replay" in form else "/tables/update"
     change = form.get("change", "")
     try:
-        done = await visit.post(
+        done = await page_request.post(
             Finished,
             path,
-            table=table_of(visit),
+            table=table_of(page_request),
             change=change,
             reason=form.get("reason"),
             pair_by="nothing" if "replay" in form else None,
         )
-        notice = Notice("ok" if done["count"] else "attention", as_sentences(done["notes"]) or "Nothing was left.")
+        notice = ActionNotice(
+            "ok" if done["count"] else "attention", as_sentences(done["notes"]) or "Nothing was left."
+        )
     except Refused as error:
         notice = refusal_notice("Nothing was done", error)
-    return visit.redirect(table_url(visit, "messages", change=change), notice)
+    return page_request.redirect(table_url(page_request, "messages", change=change), notice)
 
 
 PAGES: Final = (
@@ -243,5 +258,5 @@ PAGES: Final = (
     Page("GET", "/ui/tables/{name}/messages/download", download_delivered),
 )
 MENU: Final = (
-    MenuEntry("Tables", "/ui/tables", "table", "Change", rank=10, count=Count("tables"), is_for_editors=True),
+    MenuEntry("Tables", "/ui/tables", "table", "Change", rank=10, count=MenuCount("tables"), is_for_editors=True),
 )

@@ -3,11 +3,11 @@
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from typing import Literal, NotRequired, Required, TypedDict
 
-from esb.admin.request_types import Base64, Count, Flag, Limited, OnBehalf, Withholding
+from esb.admin.request_types import ActingUser, Base64, Count, Flag, Limited, Withholding
 from esb.features.replay.requests import ListingAgain, ListingChanged, ResendChanged
 
 
-class TableRequest(OnBehalf):
+class TableRequest(ActingUser):
     """A request that names a table."""
 
     table: str
@@ -53,14 +53,14 @@ class EditRequest(TableRequest, total=False):
     edits: list[dict[str, object]]
 
 
-class ReviewRequest(OnBehalf, Withholding, Limited, total=False):
+class ReviewRequest(ActingUser, Withholding, Limited, total=False):
     """A request to review a draft. `last` is the number of recent messages to test."""
 
     draft: Required[str]
     last: Count
 
 
-class DraftAction(OnBehalf):
+class DraftAction(ActingUser):
     """A request to act on the revision of a draft that the caller has seen."""
 
     draft: str
@@ -153,7 +153,7 @@ class ProcessAfterChangeRequest(ResendRequest, IncludingEarlier):
     """A request to send the deliveries that a change makes different or adds."""
 
 
-class MissingRequest(OnBehalf, Withholding, total=False):
+class MissingRequest(ActingUser, Withholding, total=False):
     """A request for the rows that the held message `id` lacks, or that held messages lack in one `table`."""
 
     id: str

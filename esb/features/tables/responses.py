@@ -270,7 +270,7 @@ class Review(TypedDict):
     can_apply: bool
 
 
-class Outcome(TypedDict):
+class TableOutcome(TypedDict):
     """The result of applying, approving, rejecting or discarding a draft.
 
     `notes` are sentences for the user, `warnings` those that need attention. `change` is the id in the history.

@@ -29,7 +29,7 @@ from esb.features.tables.cell_checks import check_cells
 from esb.features.tables.conditions import warn_of_unreachable
 from esb.features.tables.conflicts import find_conflicts
 from esb.features.tables.differences import compare_rows
-from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_rows
+from esb.features.tables.draft import DraftRows, TableDraft, draft_json, open_draft, read_rows
 from esb.features.tables.readings import cells_of_changes, read_cells
 from esb.features.tables.requests import ReviewRequest
 from esb.features.tables.responses import CellProblem, Review, RowChange
@@ -91,7 +91,7 @@ async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
 
 
 async def _find_unmeant(
-    control: ControlBus, table: Table, draft: Draft, content: DraftRows, changes: Sequence[RowChange]
+    control: ControlBus, table: Table, draft: TableDraft, content: DraftRows, changes: Sequence[RowChange]
 ) -> list[CellProblem]:
     """Warns of changes that were probably not intended, but come from a spreadsheet or an outdated upload."""
     may_take_back = draft.upload in ("outdated", "unknown")

@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import Forbidden, check_name
-from esb.admin.request_types import OnBehalf
+from esb.admin.request_types import ActingUser
 from esb.config.person_names import is_among
 from esb.features.drafts.draft import actor_of, is_admin
 from esb.features.tables.catalog import read_catalog
@@ -14,17 +14,17 @@ from esb.features.tables.table import Table
 from esb.message.masking import Mask
 
 
-def is_responsible(caller: OnBehalf, table: Table) -> bool:
+def is_responsible(caller: ActingUser, table: Table) -> bool:
     """Whether the caller is an admin, or an editor or approver of the table."""
     return is_admin(caller) or caller.get("user") in (*table.editors, *table.approvers)
 
 
-def may_list(caller: OnBehalf, table: Table) -> bool:
+def may_list(caller: ActingUser, table: Table) -> bool:
     """Whether the caller may know of a table. The role editor knows only the tables that name the person."""
     return caller.get("user_role") != "editor" or is_responsible(caller, table)
 
 
-def may_read(caller: OnBehalf, table: Table) -> bool:
+def may_read(caller: ActingUser, table: Table) -> bool:
     """Whether the caller may read a table's rows. Only admins, editors and approvers read one with hidden values."""
     if is_responsible(caller, table):
         return True
@@ -37,11 +37,11 @@ def may_read(caller: OnBehalf, table: Table) -> bool:
     return may_list(caller, table) and not any([*map(mask.hides, table.columns), *map(mask.hidden_field_in, compared)])
 
 
-def may_edit(caller: OnBehalf, table: Table) -> bool:
+def may_edit(caller: ActingUser, table: Table) -> bool:
     return not table.read_only and (is_admin(caller) or caller.get("user") in table.editors)
 
 
-def may_approve(caller: OnBehalf, table: Table, authors: Collection[str] = ()) -> bool:
+def may_approve(caller: ActingUser, table: Table, authors: Collection[str] = ()) -> bool:
     """Whether the caller is an approver of the table, and not one of the draft's `authors`.
 
     The owner of the socket states a name without proof, which is not enough where changes need signatures.
@@ -50,18 +50,18 @@ def may_approve(caller: OnBehalf, table: Table, authors: Collection[str] = ()) -
     return is_proven and actor_of(caller) in table.approvers and not is_among(actor_of(caller), authors)
 
 
-def require_editor(caller: OnBehalf, table: Table) -> None:
+def require_editor(caller: ActingUser, table: Table) -> None:
     if not may_edit(caller, table):
         why = table.read_only or f"{actor_of(caller)} is not among its editors"
         raise Forbidden(f"{table.name} cannot be edited: {why}")
 
 
-def require_responsible(caller: OnBehalf, table: Table) -> None:
+def require_responsible(caller: ActingUser, table: Table) -> None:
     if not is_responsible(caller, table):
         raise Forbidden(f"{actor_of(caller)} is neither an editor nor an approver of {table.name}")
 
 
-async def list_closed(control: ControlBus, caller: OnBehalf, routes: Collection[str]) -> list[str]:
+async def list_closed(control: ControlBus, caller: ActingUser, routes: Collection[str]) -> list[str]:
     """Returns the table files of these routes that the caller may not read.
 
     Cases that are written in a route are its settings, and are not listed.
@@ -70,7 +70,7 @@ async def list_closed(control: ControlBus, caller: OnBehalf, routes: Collection[
     return [table.name for table in tables if set(table.routes).intersection(routes) and not may_read(caller, table)]
 
 
-async def open_table(control: ControlBus, caller: OnBehalf, name: str) -> Table:
+async def open_table(control: ControlBus, caller: ActingUser, name: str) -> Table:
     """Returns the table with this name if the caller may read it. The name may lack the file's extension.
 
     Raises UnknownName and Forbidden.

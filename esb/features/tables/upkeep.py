@@ -19,7 +19,7 @@ from esb.features.tables.applying import apply_draft
 from esb.features.tables.changes import check_stored, recover, report_trouble
 from esb.features.tables.conflicts import describe_overtaken
 from esb.features.tables.deployments import notice_deployments
-from esb.features.tables.draft import Draft, read_drafts, save_draft
+from esb.features.tables.draft import TableDraft, read_drafts, save_draft
 from esb.features.tables.exchange import exchange
 
 log = logging.getLogger("esb.config")
@@ -87,7 +87,7 @@ async def _check_drafts(control: ControlBus) -> None:
     report_trouble(bus, "drafts", "; ".join([*late, *(await describe_overtaken(control) if drafts else ())]))
 
 
-async def _apply_due(control: ControlBus, draft: Draft) -> None:
+async def _apply_due(control: ControlBus, draft: TableDraft) -> None:
     try:
         outcome = await apply_draft(control, draft)
     except Refusal:

@@ -15,7 +15,7 @@ from esb.admin.api.merge_rules import Latest
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest, parse_limit
-from esb.admin.request_types import OnBehalf
+from esb.admin.request_types import ActingUser
 from esb.admin.serializers import format_time
 from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER, CsvFile
 from esb.features.tables import history, rights
@@ -24,7 +24,7 @@ from esb.features.tables.cell_checks import describe_columns
 from esb.features.tables.conditions import find_matching_rows
 from esb.features.tables.deployments import read_undecided
 from esb.features.tables.differences import changed_cells
-from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows
+from esb.features.tables.draft import DraftRows, TableDraft, draft_json, open_draft, read_drafts, read_rows
 from esb.features.tables.files import WORKBOOK_SUFFIX, refusing_as_decode_error, sheet_name
 from esb.features.tables.readings import cells_of_rows, find_warnings, read_cells
 from esb.features.tables.requests import DownloadRequest, HistoryRequest, MatchRequest, RowsRequest, UseRequest
@@ -78,7 +78,7 @@ class RowUses(TypedDict):
     uses: dict[str, RowUse]
 
 
-async def describe_tables(control: ControlBus, caller: OnBehalf, tables: Sequence[Table]) -> list[TableJson]:
+async def describe_tables(control: ControlBus, caller: ActingUser, tables: Sequence[Table]) -> list[TableJson]:
     drafts = await read_drafts(control)
     newest = await control.query(history.read_newest)
     undecided = await read_undecided(control)
@@ -106,7 +106,7 @@ async def describe_tables(control: ControlBus, caller: OnBehalf, tables: Sequenc
     ]
 
 
-async def list_tables(control: ControlBus, request: OnBehalf) -> TableList:
+async def list_tables(control: ControlBus, request: ActingUser) -> TableList:
     """The tables that the caller may know of."""
     tables = [table for table in (await read_catalog(control)).values() if rights.may_list(request, table)]
     return {"tables": await describe_tables(control, request, tables)}
@@ -114,7 +114,7 @@ async def list_tables(control: ControlBus, request: OnBehalf) -> TableList:
 
 async def _open_rows(
     control: ControlBus, request: RowsRequest | MatchRequest | DownloadRequest
-) -> tuple[Table, Draft | None, DraftRows]:
+) -> tuple[Table, TableDraft | None, DraftRows]:
     if request.get("draft"):
         table, draft = await open_draft(control, request, request["draft"])
         return table, draft, await read_rows(control, table, draft)

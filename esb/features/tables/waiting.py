@@ -9,7 +9,7 @@ from esb.admin.monitoring.bus_status import WaitingDraft
 from esb.config.person_names import is_among
 from esb.features.drafts.waiting import describe_wait
 from esb.features.tables.catalog import read_catalog
-from esb.features.tables.draft import Draft, read_drafts
+from esb.features.tables.draft import TableDraft, read_drafts
 from esb.features.tables.table import Table
 
 
@@ -19,7 +19,7 @@ async def list_waiting(control: ControlBus) -> list[WaitingDraft]:
     return [_describe(draft, tables[draft.table]) for draft in drafts if draft.table in tables]
 
 
-def _describe(draft: Draft, table: Table) -> WaitingDraft:
+def _describe(draft: TableDraft, table: Table) -> WaitingDraft:
     approvers = [name for name in table.approvers if not is_among(name, draft.authors)]
     return {
         "name": draft.id,

@@ -22,7 +22,7 @@ from esb.config.toml.structs import NAME_PATTERN
 from esb.features.drafts.checking import with_line_ends
 from esb.features.drafts.editing import MAX_TEXT_CHARS
 from esb.features.workbench.excerpt import (
-    Section,
+    TomlSection,
     choose_route,
     choose_sections,
     cut_excerpt,
@@ -141,7 +141,7 @@ class Desk:
             "max_sample_bytes": MAX_SAMPLE_BYTES,
         }
 
-    def _list_folder_tables(self, sections: Iterable[Section]) -> dict[str, FolderTable]:
+    def _list_folder_tables(self, sections: Iterable[TomlSection]) -> dict[str, FolderTable]:
         paths = sorted(path for path in (self._file.parent / LOOKUPS_FOLDER).glob("*.csv") if _is_table_name(path.name))
         lookups = (item for item in sections if item.kind == "lookup")
         encoded = {name for item in lookups if "encoding" in item.text for name in item.names}

@@ -14,7 +14,7 @@ from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_parsing import BadRequest, NotFound
 from esb.engine.bus import Bus
 from esb.features.drafts.checking import check_draft, find_hidden, read_texts
-from esb.features.drafts.draft import Draft, actor_of, read_draft, save_draft
+from esb.features.drafts.draft import ConfigDraft, actor_of, read_draft, save_draft
 from esb.features.drafts.editing import begin_draft
 from esb.features.drafts.requests import RevisionRequest
 from esb.features.workbench.desk import Desk, FileText
@@ -102,7 +102,7 @@ async def save_work(control: ControlBus, request: SaveRequest) -> Saved:
     return {"route": change.route, "files": files, "tests": tests, "draft": draft.id, "revision": draft.revision}
 
 
-async def _find_earlier(control: ControlBus, request: SaveRequest) -> Draft | None:
+async def _find_earlier(control: ControlBus, request: SaveRequest) -> ConfigDraft | None:
     """The draft of the last save, unless it has been applied or discarded."""
     earlier: RevisionRequest = {"draft": request.get("draft", ""), "revision": request.get("revision", 0)}
     try:

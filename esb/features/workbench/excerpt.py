@@ -30,7 +30,7 @@ _HAS_INDIRECT_NAMES: Final = re.compile(r"\$\{|\btable\s*=|\ballow\s*=")
 """A template or a routing table names targets and maps that no text shows."""
 
 
-class Section(Struct, frozen=True):
+class TomlSection(Struct, frozen=True):
     """One section of a TOML text, from its header to the next header.
 
     `key` is `map.order` also for `[map.order.shipTo]`, and "" for the text before the first header. `names` are the
@@ -51,7 +51,7 @@ class Section(Struct, frozen=True):
 
 
 @sized_cache(64)
-def split_sections(text: str) -> Sequence[Section]:
+def split_sections(text: str) -> Sequence[TomlSection]:
     """The sections of a text, which together are that text."""
     starts = [(0, "")]
     depth = 0
@@ -68,14 +68,14 @@ def split_sections(text: str) -> Sequence[Section]:
     return [_make_section(key, text[start:end]) for (start, key), end in zip(starts, ends, strict=True)]
 
 
-def _make_section(key: str, text: str) -> Section:
-    return Section(key, text, frozenset(_QUOTED_NAME.findall(text)))
+def _make_section(key: str, text: str) -> TomlSection:
+    return TomlSection(key, text, frozenset(_QUOTED_NAME.findall(text)))
 
 
-def follow_names(sections: Iterable[Section], names: Iterable[str]) -> list[Section]:
+def follow_names(sections: Iterable[TomlSection], names: Iterable[str]) -> list[TomlSection]:
     """Returns the sections with these names, and all sections that they name directly or indirectly."""
     by_name = group_by(sections, lambda section: section.name)
-    found = list[Section]()
+    found = list[TomlSection]()
     waiting = list(names)
     while waiting:
         for section in by_name.pop(waiting.pop(), ()):

@@ -41,9 +41,9 @@ from esb.config.with_plugins import load_config_plugins
 from esb.errors import ConfigError, EsbError
 from esb.features.drafts.new_files import replace_text, select_lookups, write_with_files
 from esb.features.new_map.project import NEW_PROJECT
+from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.rendering import STATIC_PATH, render, url
 from esb.features.page.site import serve_static
-from esb.features.page.visit import Notice, Refused, Visit
 from esb.features.workbench.desk import Desk, FileEdit, FileText
 from esb.features.workbench.endpoints import WORKBENCH_ENDPOINTS
 from esb.features.workbench.excerpt import split_sections
@@ -150,12 +150,14 @@ def _build_application(file: Path, route: str, process: TrialProcess) -> web.App
         return web.Response(status=303, headers={"Location": url(HOME, route=route)})
 
     async def show(request: web.Request) -> web.Response:
-        visit = Visit(site, request, (), {})
+        page_request = PageRequest(site, request, (), {})
         try:
-            return await show_workbench(visit, FRAME)
+            return await show_workbench(page_request, FRAME)
         except Refused as error:
-            notice = Notice("failing", str(error), detail=error.detail)
-            return visit.render("workbench/start.html", http_status=error.status, frame=FRAME, work=None, notice=notice)
+            notice = ActionNotice("failing", str(error), detail=error.detail)
+            return page_request.render(
+                "workbench/start.html", http_status=error.status, frame=FRAME, work=None, notice=notice
+            )
 
     async def answer(endpoint: Endpoint, request: web.Request) -> web.Response:
         return json_response(*await work.call(None, endpoint, await parse_request(endpoint, request)))

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from esb.config.stored_tables import version_of
-from esb.features.workbench.excerpt import Section
+from esb.features.workbench.excerpt import TomlSection
 from esb.features.workbench.requests import FolderTable
 
 MAX_SPARE_BYTES: Final = 1_000_000
@@ -19,7 +19,7 @@ _HEAD: Final = re.compile(r"(?:[\s,;|]*[\r\n]|sep=.[\r\n])*[^\r\n]*")
 _CSV_OPTION: Final = re.compile(r"""^\s*csv\s*=\s*["']([^"'\n]+)""", re.MULTILINE)
 
 
-def list_lookup_files(sections: Iterable[Section]) -> dict[str, str]:
+def list_lookup_files(sections: Iterable[TomlSection]) -> dict[str, str]:
     """The CSV file of each lookup; "" for a lookup without one."""
     lookups = (item for item in sections if item.kind == "lookup" and item.name)
     files: dict[str, str] = {}

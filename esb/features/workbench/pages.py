@@ -13,7 +13,7 @@ from esb.admin.api.problem_responses import problem
 from esb.admin.messages.message_view import MessageWithBody
 from esb.admin.serializers import body_bytes
 from esb.features.page.page_part import Page, PagePart
-from esb.features.page.visit import MenuEntry, Refused, Visit
+from esb.features.page.page_request import MenuEntry, PageRequest, Refused
 from esb.features.workbench.function_help import list_functions
 from esb.features.workbench.requests import OpenedWork, SampleJson
 from esb.features.workbench.trial.job import MAX_SAMPLE_BYTES, describe_oversize
@@ -21,23 +21,25 @@ from esb.features.workbench.trial.job import MAX_SAMPLE_BYTES, describe_oversize
 HOME: Final = "/ui/workbench"
 
 
-async def show_workbench(visit: Visit, frame: str = "layout.html") -> web.Response:
+async def show_workbench(page_request: PageRequest, frame: str = "layout.html") -> web.Response:
     """The workbench of a route; without one, the choice of the route. `frame` is the template around it."""
-    route = visit.request.query.get("route", "").strip()
-    work = await visit.post(OpenedWork, "/workbench/open", route=route, file=visit.request.query.get("file"))
+    route = page_request.request.query.get("route", "").strip()
+    work = await page_request.post(
+        OpenedWork, "/workbench/open", route=route, file=page_request.request.query.get("file")
+    )
     template = "workbench/bench.html" if route else "workbench/start.html"
-    return visit.render(template, frame=frame, work=work, functions=list_functions())
+    return page_request.render(template, frame=frame, work=work, functions=list_functions())
 
 
-async def take_message(visit: Visit) -> web.Response:
+async def take_message(page_request: PageRequest) -> web.Response:
     """Returns a stored message as a sample for the workbench.
 
     It is masked before an expression sees it, so that no expression can show a hidden value.
     """
     try:
-        message = await _read_message(visit, visit.request.match_info["id"])
+        message = await _read_message(page_request, page_request.request.match_info["id"])
         if message["made"] == "part" and message["parent"]:
-            message = await _read_message(visit, message["parent"])
+            message = await _read_message(page_request, message["parent"])
     except Refused as error:
         return json_response(error.status, problem(error.status, error.code, str(error)))
     body = message["body"]
@@ -55,8 +57,8 @@ async def take_message(visit: Visit) -> web.Response:
     return json_response(200, {**sample, "is_masked": bool(body.get("masked"))})
 
 
-async def _read_message(visit: Visit, id: str) -> MessageWithBody:
-    return await visit.get(MessageWithBody, "/messages/{id}", id=id, body="1", cut=MAX_SAMPLE_BYTES)
+async def _read_message(page_request: PageRequest, id: str) -> MessageWithBody:
+    return await page_request.get(MessageWithBody, "/messages/{id}", id=id, body="1", cut=MAX_SAMPLE_BYTES)
 
 
 def _refuse(status: int, text: str) -> web.Response:

@@ -2,7 +2,7 @@
 
 from typing import Literal, NotRequired, Required, TypedDict
 
-from esb.admin.request_types import OnBehalf, Withholding
+from esb.admin.request_types import ActingUser, Withholding
 
 
 class OpenRequest(Withholding, total=False):
@@ -40,7 +40,7 @@ class SuggestRequest(WorkRequest, total=False):
     is_input: bool
 
 
-class SaveRequest(WorkRequest, OnBehalf, total=False):
+class SaveRequest(WorkRequest, ActingUser, total=False):
     """A request to save the editor's text.
 
     `versions` are those of the file and of the tables when they were opened. Each sample becomes a test. With `draft`

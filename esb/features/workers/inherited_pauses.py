@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from esb.engine.bus import Bus
-from esb.engine.peers import Notice
+from esb.engine.peers import GroupNotice
 from esb.engine.store.outbox import handed_over
 from esb.engine.store.reader import open_database, query_each
 from esb.engine.store.records import StoredPause
@@ -40,7 +40,7 @@ async def inherit_pauses(bus: Bus) -> AsyncIterator[None]:
     yield
 
 
-def _read_earlier_pauses(group: WorkerGroup) -> dict[StoredPause, Notice | None]:
+def _read_earlier_pauses(group: WorkerGroup) -> dict[StoredPause, GroupNotice | None]:
     """Reads the pauses of operators and of a restore from an earlier store, each with its notice. The pauses of a
     restore have no notice. A store stays in place while it has a pause.
     """

@@ -19,7 +19,7 @@ from esb.engine.register.owners import RoutePlaces
 from esb.engine.store.sqlite.body_file import StoredBody
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.engine.store.staged.released_keys import may_repeat
-from esb.engine.store.staged.stages import KeyClaim, KeyHolder, Progress
+from esb.engine.store.staged.stages import KeyClaim, KeyHolder, StageProgress
 from esb.engine.store.store import Store
 from esb.errors import Busy, StoreError
 from esb.features.cluster.forwarded_messages import AcceptResult, ForwardedMessage, to_error, to_forwarded
@@ -80,7 +80,7 @@ class MessageForwarding:
         worker does."""
         return self._unless_own(self._ownership.owner_after_planning(route, message, key))
 
-    async def claim_at_owner(self, progress: Progress) -> Progress:
+    async def claim_at_owner(self, progress: StageProgress) -> StageProgress:
         """Claims the key of a released message at the worker that has it, or else owns it. The message stays in this
         store. Raises StoreError while such a worker is away."""
         if (claim := progress.claim) is None:

@@ -38,12 +38,14 @@ encode = msgspec.msgpack.Encoder(enc_hook=str).encode
 _frame = msgspec.msgpack.Decoder(Frame).decode
 
 
-class Connection(asyncio.Protocol):
+class RpcConnection(asyncio.Protocol):
     """One end of a socket between two workers, which carries frames with a length prefix. `on_frame` receives each
     frame, and `on_lost` is called once when the connection has ended.
     """
 
-    def __init__(self, on_frame: Callable[[Connection, Frame], None], on_lost: Callable[[Connection], None]) -> None:
+    def __init__(
+        self, on_frame: Callable[[RpcConnection, Frame], None], on_lost: Callable[[RpcConnection], None]
+    ) -> None:
         self._on_frame = on_frame
         self._on_lost = on_lost
         self._buffer = bytearray()
@@ -86,7 +88,7 @@ class WorkerClient:
     def __init__(self, name: str, path: Path) -> None:
         self._name = name
         self._path = path
-        self._connection: Connection | None = None
+        self._connection: RpcConnection | None = None
         self._opening = asyncio.Lock()
         self._numbers = itertools.count(1)
         self._pending: dict[int, asyncio.Future[Raw]] = {}
@@ -104,24 +106,24 @@ class WorkerClient:
         finally:
             self._pending.pop(number, None)
 
-    async def _connect(self) -> Connection:
+    async def _connect(self) -> RpcConnection:
         async with self._opening:
             if self._connection is None:
                 loop = asyncio.get_running_loop()
                 try:
                     _, self._connection = await loop.create_unix_connection(
-                        lambda: Connection(self._on_reply, self._on_lost), str(self._path)
+                        lambda: RpcConnection(self._on_reply, self._on_lost), str(self._path)
                     )
                 except OSError as error:
                     raise Busy(f"{self._name} is not available", retry_after=RETRY_AFTER_S) from error
             return self._connection
 
-    def _on_reply(self, connection: Connection, frame: Frame) -> None:
+    def _on_reply(self, connection: RpcConnection, frame: Frame) -> None:
         future = self._pending.get(frame.number)
         if future is not None and not future.done():
             future.set_result(frame.content)
 
-    def _on_lost(self, connection: Connection) -> None:
+    def _on_lost(self, connection: RpcConnection) -> None:
         self._connection = None
         for future in self._pending.values():
             if not future.done():
@@ -137,16 +139,16 @@ async def serve(path: Path, handle: Callable[[Raw], Awaitable[Any]]) -> AsyncIte
     """Handles requests at this socket while the block runs. They are started in the order of arrival, and each reply is
     sent as soon as it is there."""
     tasks: set[asyncio.Task[None]] = set()
-    connections: set[Connection] = set()
+    connections: set[RpcConnection] = set()
 
-    async def reply(connection: Connection, frame: Frame) -> None:
+    async def reply(connection: RpcConnection, frame: Frame) -> None:
         try:
             connection.send(frame.number, await handle(frame.content))
         except Exception as error:
             log.error("a request of another worker failed", exc_info=error)
             connection.close()  # the client gets a StoreError
 
-    def on_frame(connection: Connection, frame: Frame) -> None:
+    def on_frame(connection: RpcConnection, frame: Frame) -> None:
         task = asyncio.ensure_future(reply(connection, frame))
         connections.add(connection)
         tasks.add(task)
@@ -155,7 +157,7 @@ async def serve(path: Path, handle: Callable[[Raw], Awaitable[Any]]) -> AsyncIte
     path.unlink(missing_ok=True)
     with only_for_owner():
         server = await asyncio.get_running_loop().create_unix_server(
-            lambda: Connection(on_frame, connections.discard), str(path)
+            lambda: RpcConnection(on_frame, connections.discard), str(path)
         )
     try:
         yield

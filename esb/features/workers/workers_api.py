@@ -15,7 +15,7 @@ from typing import Any, Final, cast
 import msgspec
 from aiohttp import web
 
-from esb.admin.access.providers import Accounts, Answer, Question, read_accounts
+from esb.admin.access.providers import Accounts, ProviderAnswer, ProviderQuestion, read_accounts
 from esb.admin.access.rights import principal_of, require_role
 from esb.admin.api.addresses import JOURNAL_PATH, admin_addresses
 from esb.admin.api.http_api import PROVIDER_PATH, USERS_PATH, AdminApi, Site, serve_application
@@ -151,16 +151,16 @@ class WorkersClient:
         if status == 200:
             self.accounts = msgspec.convert(response, Accounts)
 
-    async def ask_provider(self, question: Question) -> Answer:
+    async def ask_provider(self, question: ProviderQuestion) -> ProviderAnswer:
         """Lets one worker pass a login question to the identity provider, and returns the answer."""
         try:
             body = msgspec.json.encode(question)
         except UnicodeEncodeError:
-            return Answer("refused", "a header is not UTF-8")
+            return ProviderAnswer("refused", "a header is not UTF-8")
         status, response = await self._call_any("POST", PROVIDER_PATH, body)
         if status != 200:
-            return Answer("unavailable")
-        return msgspec.convert(response, Answer)
+            return ProviderAnswer("unavailable")
+        return msgspec.convert(response, ProviderAnswer)
 
     async def record(self, action: OperatorAction, object: str) -> None:
         """Writes a view, a refusal or a backup to the journal of one worker. Raises Busy."""
@@ -265,7 +265,7 @@ class WorkersApi(AdminApi):
     def _read_accounts(self) -> Accounts:
         return self._client.accounts
 
-    async def _ask_provider(self, question: Question) -> Answer:
+    async def _ask_provider(self, question: ProviderQuestion) -> ProviderAnswer:
         return await self._client.ask_provider(question)
 
     async def _serve_metrics(self, request: web.Request) -> web.Response:

@@ -33,7 +33,7 @@ _NAMED_UTC: Final = re.compile(r"(?<![A-Za-z])(?:UTC|GMT)(?![A-Za-z]|[+-]\d)")
 _OFFSET_AFTER_TIME: Final = re.compile(r"(?::00)*(?:[.,]0+)? ?(?:UTC|GMT)?(Z(?![A-Za-z])|\+0000|[+-][01]\d:[0-5]\d)")
 
 
-class Part(Struct, frozen=True):
+class FormatPart(Struct, frozen=True):
     """One part of a date format: a directive such as `%-d` with its `letter`, or a literal text without a letter."""
 
     text: str
@@ -50,7 +50,7 @@ class ParsedFormat(Struct, frozen=True, cache_hash=True):
     """
 
     text: str
-    parts: tuple[Part, ...]
+    parts: tuple[FormatPart, ...]
     letters: frozenset[str]
     zone: tzinfo | None
     has_time: bool
@@ -69,22 +69,24 @@ def parse_format(text: str) -> ParsedFormat:
     return ParsedFormat(text, parts, letters, zone, has_time=not letters.isdisjoint(_TIMES))
 
 
-def _split(text: str) -> tuple[Part, ...]:
-    parts: list[Part] = []
+def _split(text: str) -> tuple[FormatPart, ...]:
+    parts: list[FormatPart] = []
     for found in _PART.finditer(text):
         if found[0] in _SHORTHANDS:
             parts += _split(_SHORTHANDS[found[0]])
         elif found[0] == "%%":
-            parts.append(Part("%"))
+            parts.append(FormatPart("%"))
         elif found[3] is None:
-            parts.append(Part(found[0]))
+            parts.append(FormatPart(found[0]))
         else:
-            parts.append(Part(found[0], found[3] or "?", found[1], found[2]))
+            parts.append(FormatPart(found[0], found[3] or "?", found[1], found[2]))
     return tuple(parts)
 
 
-def _literal_zone(parts: tuple[Part, ...]) -> tzinfo | None:
-    literals = [(before, part.text) for before, part in zip((Part(""), *parts), parts, strict=False) if not part.letter]
+def _literal_zone(parts: tuple[FormatPart, ...]) -> tzinfo | None:
+    literals = [
+        (before, part.text) for before, part in zip((FormatPart(""), *parts), parts, strict=False) if not part.letter
+    ]
     for before, text in literals:
         found = _OFFSET_AFTER_TIME.match(text) if before.letter in _TIMES else None
         if found:
@@ -92,7 +94,7 @@ def _literal_zone(parts: tuple[Part, ...]) -> tzinfo | None:
     return UTC if any(_NAMED_UTC.search(text) for _, text in literals) else None
 
 
-def fraction_digits(part: Part) -> int:
+def fraction_digits(part: FormatPart) -> int:
     """The digits of a directive for the fraction of a second."""
     return int(part.width[:2] or _FRACTION_DIGITS[part.letter])
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from esb.message.caches import sized_cache
-from esb.message.dates.date_format import DAYS, FRACTIONS, HOURS, YEARS, ParsedFormat, Part, parse_format
+from esb.message.dates.date_format import DAYS, FRACTIONS, HOURS, YEARS, FormatPart, ParsedFormat, parse_format
 from esb.message.dates.reading import READABLE, meaning_of
 
 MAX_FORMAT_CHARACTERS: Final = 500
@@ -28,7 +28,7 @@ _NEAREST: Final = {"%i": "%M", "%Q": "%s%3f", "%.": ".%", "%": "%%"}
 _GENERAL_HINT: Final = 'a format looks like "%d.%m.%Y". For all directives, see esb docs days-and-times'
 
 
-class Fault(NamedTuple):
+class DateFormatFault(NamedTuple):
     """The fault of a format, and a hint to the right one."""
 
     message: str
@@ -36,13 +36,13 @@ class Fault(NamedTuple):
 
 
 @sized_cache(1000)
-def find_fault(text: str, *, is_read: bool) -> Fault | None:
+def find_fault(text: str, *, is_read: bool) -> DateFormatFault | None:
     """The first fault of a format for reading or for writing; None for a sound one."""
     if len(text) > MAX_FORMAT_CHARACTERS:
-        return Fault(f"a date format has at most {MAX_FORMAT_CHARACTERS} characters", "")
+        return DateFormatFault(f"a date format has at most {MAX_FORMAT_CHARACTERS} characters", "")
     form = parse_format(text)
     if not form.letters and "%%" not in text:
-        return Fault(f'the date format "{text:.60}" has no directive with %', _hint_for_pattern(text))
+        return DateFormatFault(f'the date format "{text:.60}" has no directive with %', _hint_for_pattern(text))
     reasons = list[str]()
     meant = text
     while len(reasons) < 5:
@@ -54,7 +54,7 @@ def find_fault(text: str, *, is_read: bool) -> Fault | None:
     if reasons:
         is_known = all(not part.letter or _exists(part, is_read) or part.text in _NEAREST for part in form.parts)
         hint = f'write "{meant}"' if is_known else _GENERAL_HINT
-        return Fault(f'in the date format "{text:.60}", {reasons[0]}', hint)
+        return DateFormatFault(f'in the date format "{text:.60}", {reasons[0]}', hint)
     return _reading_fault(form) if is_read else None
 
 
@@ -91,9 +91,9 @@ def _translate(text: str) -> str:
     return meant + text[end:]
 
 
-def _with(form: ParsedFormat, wrong: Part, right: str) -> str:
+def _with(form: ParsedFormat, wrong: FormatPart, right: str) -> str:
     """Returns the text of a format with the part `wrong` replaced by `right`."""
-    return "".join(right if part is wrong else "%%" if part == Part("%") else part.text for part in form.parts)
+    return "".join(right if part is wrong else "%%" if part == FormatPart("%") else part.text for part in form.parts)
 
 
 def _mistakes(form: ParsedFormat, is_read: bool) -> Iterator[tuple[str, str]]:
@@ -124,7 +124,7 @@ def _mistakes(form: ParsedFormat, is_read: bool) -> Iterator[tuple[str, str]]:
         yield "%D is a whole date", form.text.replace("%D", "%d")
 
 
-def _exists(part: Part, is_read: bool) -> bool:
+def _exists(part: FormatPart, is_read: bool) -> bool:
     widths = "123456789" if part.letter in FRACTIONS else part.width if len(part.width) <= 2 and not is_read else ""
     is_first_year = part.letter == "y" and len(part.width) == 4
     return part.letter in (READABLE if is_read else _WRITABLE) and (part.width in widths or is_first_year)
@@ -134,7 +134,7 @@ def _misplaced(form: ParsedFormat) -> Iterator[tuple[str, str]]:
     """Yields the directives that have the wrong letter case, such as `%M` for the month, each with the corrected
     format.
     """
-    directives = [Part(""), *(part for part in form.parts if part.letter), Part("")]
+    directives = [FormatPart(""), *(part for part in form.parts if part.letter), FormatPart("")]
     months = sum(part.letter in _MONTHS for part in directives)
     for before, part, after in zip(directives, directives[1:], directives[2:], strict=False):
         is_in_date = not {before.letter, after.letter}.isdisjoint(YEARS | DAYS)
@@ -149,16 +149,16 @@ def _misplaced(form: ParsedFormat) -> Iterator[tuple[str, str]]:
             yield "%s are the seconds since 1970, and %S the second", _with(form, part, "%S")
 
 
-def _reading_fault(form: ParsedFormat) -> Fault | None:
+def _reading_fault(form: ParsedFormat) -> DateFormatFault | None:
     """Returns the fault of a format that reads a field twice, or a day without a year; None if it does neither."""
     shown = f'the date format "{form.text:.60}"'
     seen = set[str]()
     for part in (part for part in form.parts if part.letter):
         meaning = "Y" if part.letter == "y" else meaning_of(part)
         if meaning in seen:
-            return Fault(f"{shown} reads {part.text} twice", f'write "{_with(form, part, "").strip()}"')
+            return DateFormatFault(f"{shown} reads {part.text} twice", f'write "{_with(form, part, "").strip()}"')
         seen.add(meaning)
     if not form.letters.isdisjoint(DAYS) and form.letters.isdisjoint(YEARS):
         hint = f'put a year before the string: date(formatDate(now, "%Y ") + x, "%Y {form.text}")'
-        return Fault(f"{shown} has a day without a year, which would be 1900", hint)
+        return DateFormatFault(f"{shown} has a day without a year, which would be 1900", hint)
     return None

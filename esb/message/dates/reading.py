@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfo
 from msgspec import Struct
 
 from esb.message.caches import sized_cache
-from esb.message.dates.date_format import FRACTIONS, ParsedFormat, Part, fraction_digits, read_offset
+from esb.message.dates.date_format import FRACTIONS, FormatPart, ParsedFormat, fraction_digits, read_offset
 from esb.message.dates.names import ENGLISH, Language, month_numbers, weekday_numbers
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -145,7 +145,7 @@ def read_date(
     return date_reader(form, language, first_year).read(text, zone)
 
 
-def meaning_of(part: Part) -> str:
+def meaning_of(part: FormatPart) -> str:
     """The letter of the usual directive that reads the same: `d` for `%e`."""
     return _SAME_AS.get(part.letter, part.letter)
 
@@ -154,12 +154,12 @@ def _pattern(form: ParsedFormat, language: Language) -> str:
     meanings = [meaning_of(part) for part in form.parts if part.letter]
     if not form.letters <= READABLE or len(set(meanings)) < len(meanings):
         return _NEVER
-    parts = (Part(""), *form.parts, Part(""))
+    parts = (FormatPart(""), *form.parts, FormatPart(""))
     around = zip(parts, form.parts, parts[2:], strict=False)
     return "".join(_part_pattern(*three, language) for three in around)
 
 
-def _part_pattern(before: Part, part: Part, after: Part, language: Language) -> str:
+def _part_pattern(before: FormatPart, part: FormatPart, after: FormatPart, language: Language) -> str:
     letter = meaning_of(part)
     if not letter:
         return r"\s+".join(map(re.escape, re.split(r"\s+", part.text)))
@@ -176,7 +176,7 @@ def _part_pattern(before: Part, part: Part, after: Part, language: Language) -> 
     return rf"(?P<{letter}>\d{{{_WIDTHS[letter] if is_full else 1},{_WIDTHS[letter]}}}{padded})"
 
 
-def _is_number(part: Part, nearest_character: str) -> bool:
+def _is_number(part: FormatPart, nearest_character: str) -> bool:
     return (meaning_of(part) in _WIDTHS or part.letter in FRACTIONS) if part.letter else nearest_character.isdigit()
 
 

@@ -8,7 +8,7 @@ from operator import attrgetter
 from typing import Any, Final
 
 from esb.message.caches import sized_cache
-from esb.message.dates.date_format import FRACTIONS, ParsedFormat, Part, fraction_digits
+from esb.message.dates.date_format import FRACTIONS, FormatPart, ParsedFormat, fraction_digits
 from esb.message.dates.names import ENGLISH, Language
 from esb.message.values.days import moment_in, shown_in
 
@@ -69,13 +69,13 @@ def write_date(value: date, form: ParsedFormat, zone: tzinfo, language: Language
     return date_writer(form, language).write(value, zone)
 
 
-def _placeholder(part: Part) -> str:
+def _placeholder(part: FormatPart) -> str:
     if not part.letter:
         return part.text.replace("%", "%%")
     return _NUMBERS[part.text][0] if part.text in _NUMBERS else "%s"
 
 
-def _field(part: Part, form: ParsedFormat, language: Language) -> _Field:
+def _field(part: FormatPart, form: ParsedFormat, language: Language) -> _Field:
     if part.text in _NUMBERS:
         attribute = _NUMBERS[part.text][1]
         return lambda moment, _: getattr(moment, attribute)
@@ -96,7 +96,7 @@ def _field(part: Part, form: ParsedFormat, language: Language) -> _Field:
     return lambda moment, _: moment.strftime(part.text)
 
 
-def _name_field(part: Part, language: Language, *, has_day: bool) -> _Field:
+def _name_field(part: FormatPart, language: Language, *, has_day: bool) -> _Field:
     months = (has_day and language.months_after_day) or language.months
     by_letter = {"A": language.weekdays, "a": language.short_weekdays, "B": months}
     text = by_letter.get(part.letter, language.short_months)

@@ -10,7 +10,7 @@ from urllib.parse import urljoin
 
 from msgspec.structs import replace
 
-from esb.message.shapes.shape import UNKNOWN_SHAPE, Field, Shape, ValueType, both, either
+from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape, ShapeField, ValueType, both, either
 from esb.message.trees.json_pointer import resolve_pointer
 
 FOLDER_URI: Final = "file:///"
@@ -119,17 +119,19 @@ class _JsonShapes:
             fields=cache(lambda: self._fields(schema, base)) if schema.keys() & {"properties", "required"} else dict,
         )
 
-    def _fields(self, schema: Mapping[str, Any], base: str) -> Mapping[str, Field]:
+    def _fields(self, schema: Mapping[str, Any], base: str) -> Mapping[str, ShapeField]:
         properties = schema.get("properties", {})
         required = schema.get("required")
         required = required if isinstance(required, list) else []
         names = dict.fromkeys([*properties, *required])
         return {name: self._field(name, properties.get(name), base, name in required) for name in names}
 
-    def _field(self, name: str, schema: Any, base: str, is_required: bool) -> Field:
+    def _field(self, name: str, schema: Any, base: str, is_required: bool) -> ShapeField:
         shape = self.shape_of(schema, base)
         most = shape.limits.get("maxItems", inf) if shape.is_list else 1
-        return Field(name, lambda: shape, int(is_required), most, description=_description(schema) or shape.description)
+        return ShapeField(
+            name, lambda: shape, int(is_required), most, description=_description(schema) or shape.description
+        )
 
     def _has_only_names(self, schema: Any, base: str, depth: int) -> bool:
         """Whether the schema and its parts evaluate no field besides those of their `properties`."""

@@ -17,7 +17,7 @@ Branches = Sequence[Sequence[str]]
 """The required names of each branch of a choice."""
 
 
-class Field(Struct, frozen=True, eq=False):
+class ShapeField(Struct, frozen=True, eq=False):
     """One field of a type in a schema, with how often it may occur.
 
     `name` is its name in a tree: the local name of an element, `@name` for an attribute, or a key of JSON.
@@ -59,7 +59,7 @@ class Shape(Struct, frozen=True, eq=False, kw_only=True):
     """Whether its fields are the root elements of an XML Schema."""
     is_lenient: bool = False
     """Whether `esb check` only warns of names in it and below it. Earlier releases did not read such a part."""
-    fields: Callable[[], Mapping[str, Field]] = dict
+    fields: Callable[[], Mapping[str, ShapeField]] = dict
     """Gives the fields by name, in their order. All uses of one type have the same function."""
     subtypes: Callable[[], Mapping[str, Shape]] = dict
     """Gives the derived types that `xsi:type` can name, by `{namespace}name`."""
@@ -77,7 +77,7 @@ class Shape(Struct, frozen=True, eq=False, kw_only=True):
         """Whether the schema says anything about this type."""
         return bool(self.closed or self.type or self.codes or self.is_list or self.fields())
 
-    def field(self, name: str) -> Field | None:
+    def field(self, name: str) -> ShapeField | None:
         """A field of this type, or else of its subtypes."""
         if (own := self.fields().get(name)) is not None:
             return own
@@ -133,7 +133,7 @@ def _combined(combine: Callable[[Sequence[Shape]], Shape], shapes: Iterable[Shap
 
 
 def _either(parts: Sequence[Shape]) -> Shape:
-    def fields() -> Mapping[str, Field]:
+    def fields() -> Mapping[str, ShapeField]:
         return {
             name: either_field(same) if len(same) == len(parts) else replace(either_field(same), least=0)
             for name, same in _by_name(parts).items()
@@ -158,7 +158,7 @@ def _either(parts: Sequence[Shape]) -> Shape:
 
 
 def _both(parts: Sequence[Shape]) -> Shape:
-    def fields() -> Mapping[str, Field]:
+    def fields() -> Mapping[str, ShapeField]:
         return {name: _both_field(same) for name, same in _by_name(parts).items()}
 
     owners = [part for part in parts if part.fields is not dict]
@@ -179,18 +179,18 @@ def _both(parts: Sequence[Shape]) -> Shape:
     )
 
 
-def _by_name(parts: Sequence[Shape]) -> Mapping[str, Sequence[Field]]:
+def _by_name(parts: Sequence[Shape]) -> Mapping[str, Sequence[ShapeField]]:
     return group_pairs((name, field) for part in parts for name, field in part.fields().items())
 
 
-def either_field(same: Sequence[Field]) -> Field:
+def either_field(same: Sequence[ShapeField]) -> ShapeField:
     """Merges several alternative declarations of a name into one field that allows each of them."""
     least = min(field.least for field in same)
     most = max(field.most for field in same)
     return replace(same[0], find_shape=partial(_shape_of_fields, either, same), least=least, most=most)
 
 
-def _both_field(same: Sequence[Field]) -> Field:
+def _both_field(same: Sequence[ShapeField]) -> ShapeField:
     return replace(
         same[0],
         find_shape=partial(_shape_of_fields, both, same),
@@ -200,5 +200,5 @@ def _both_field(same: Sequence[Field]) -> Field:
     )
 
 
-def _shape_of_fields(combine: Callable[[Iterable[Shape]], Shape], same: Sequence[Field]) -> Shape:
+def _shape_of_fields(combine: Callable[[Iterable[Shape]], Shape], same: Sequence[ShapeField]) -> Shape:
     return combine(field.shape for field in same)

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from esb.groups import group_pairs
-from esb.message.shapes.shape import UNKNOWN_SHAPE, Branches, Field, Shape, ValueType, either, either_field
+from esb.message.shapes.shape import UNKNOWN_SHAPE, Branches, Shape, ShapeField, ValueType, either, either_field
 from esb.message.xml.xsd_content import (
     MAX_NESTED_GROUPS,
     Content,
@@ -71,15 +71,15 @@ class _XsdShapes:
         self._shapes: dict[Node, Shape] = {}
         self._built_in = cache(_built_in)  # not for all schemas: the `combinations` would keep each in memory
 
-    def roots(self, declarations: Sequence[Node]) -> Mapping[str, Field]:
+    def roots(self, declarations: Sequence[Node]) -> Mapping[str, ShapeField]:
         nodes = [node for node in declarations if kind_of(node) == "element" and not _is(node, "abstract")]
         return _by_local_name(self._field(node, node, int(len(nodes) == 1), 1) for node in nodes)
 
-    def _field(self, node: Node, use: Node, least: int, most: float) -> Field:
+    def _field(self, node: Node, use: Node, least: int, most: float) -> ShapeField:
         namespace, _, name = declared_tag(node).lstrip("{").rpartition("}")
         name = f"@{name}" if kind_of(node) == "attribute" else name
         shape = partial(self._shape_of, use if use.get("fixed") is not None else node)
-        return Field(name, shape, least, most, namespace, _description(use) or _description(node))
+        return ShapeField(name, shape, least, most, namespace, _description(use) or _description(node))
 
     def _shape_of(self, node: Node | None, depth: int = 0) -> Shape:
         """The shape of an element, an attribute or a type."""
@@ -151,7 +151,7 @@ class _XsdShapes:
             subtypes=cache(partial(self._subtypes, node)),
         )
 
-    def _fields(self, content: Content, attributes: Mapping[str, tuple[Node, Node]]) -> Iterator[Field]:
+    def _fields(self, content: Content, attributes: Mapping[str, tuple[Node, Node]]) -> Iterator[ShapeField]:
         for node, use in attributes.values():
             if kind_of(node) == "attribute" and use.get("use") != "prohibited":
                 yield self._field(node, use, int(use.get("use") == "required"), 1)
@@ -223,9 +223,9 @@ def _branches(particle: Particle) -> Iterator[list[str]]:
         yield [local_name(tag) for tag in particle.names if tag != ANY and particle.need(tag)]
 
 
-def _by_local_name(fields: Iterator[Field]) -> Mapping[str, Field]:
+def _by_local_name(fields: Iterator[ShapeField]) -> Mapping[str, ShapeField]:
     """Returns the fields by their local names. Elements of one name in several namespaces are merged, as in a tree."""
-    found: dict[str, Field] = {}
+    found: dict[str, ShapeField] = {}
     for field in fields:
         if (other := found.get(field.name)) is not None:
             field = replace(either_field([other, field]), least=other.least + field.least, most=other.most + field.most)

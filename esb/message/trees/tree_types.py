@@ -40,7 +40,7 @@ _OF_SHAPE: Final[Mapping[str, FieldType]] = {
 }
 
 
-class Reading(Struct, frozen=True, eq=False):
+class TypeReading(Struct, frozen=True, eq=False):
     """The settings by which one read step gives types to its trees.
 
     - `has_numbers`: the format writes a number otherwise than a text.
@@ -81,7 +81,7 @@ class TreeTypes:
 
     def __init__(
         self,
-        reading: Reading,
+        reading: TypeReading,
         shape: Shape,
         paths: Paths,
         repeats: bool | None,
@@ -123,7 +123,7 @@ class TreeTypes:
         shape, has_counts = (UNKNOWN_SHAPE, False) if contract is None else (contract.shape, contract.kind != "toml")
         keeps_spelling = not (has_numbers and (types or arrays))
         prefixes = {uri: key for key, uri in namespaces.items()}
-        reading = Reading(format, convert, has_numbers, keeps_spelling, has_counts, arrays == "shape", prefixes)
+        reading = TypeReading(format, convert, has_numbers, keeps_spelling, has_counts, arrays == "shape", prefixes)
         return reading.place(shape, tuple(types.items()), arrays=Arrays.of(() if arrays == "shape" else arrays))
 
     def give(self, read: _Read) -> _Read:

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 
 from esb.message.xml.xml_document import XmlDocument, list_strings
-from esb.message.xml.xml_losses import Loss, Losses, Markup, confirm_losses
+from esb.message.xml.xml_losses import Losses, Markup, XmlLoss, confirm_losses
 
 
 class StoredTree(XmlDocument, kw_only=True, eq=False):
@@ -32,10 +32,10 @@ class StoredTree(XmlDocument, kw_only=True, eq=False):
     def can_lose(self, copied: Collection[str]) -> bool:
         return True
 
-    def find_losses(self, result: Markup, copied: Collection[str], inherited: Collection[str]) -> Iterator[Loss]:
+    def find_losses(self, result: Markup, copied: Collection[str], inherited: Collection[str]) -> Iterator[XmlLoss]:
         return confirm_losses(self.losses, result, copied, inherited)
 
-    def find_losses_in_texts(self, trees: list[Any], lossy: Collection[str]) -> Iterator[Loss]:
+    def find_losses_in_texts(self, trees: list[Any], lossy: Collection[str]) -> Iterator[XmlLoss]:
         """The losses of `toXml` whose names are still in a tag, within a string of these trees."""
         for loss in self.losses:
             if not loss.is_in_text or loss.kind in lossy:
@@ -89,9 +89,9 @@ def _to_text(value: Any) -> str:
     return "" if value is None else str(value)
 
 
-def join_losses(losses: Iterable[Loss]) -> Losses:
+def join_losses(losses: Iterable[XmlLoss]) -> Losses:
     """The losses as they are stored: each namespace once, with all its names."""
-    joined: defaultdict[Loss, set[str]] = defaultdict(set)
+    joined: defaultdict[XmlLoss, set[str]] = defaultdict(set)
     for loss in losses:
         key = loss if loss.kind == "order" else loss._replace(names=())
         joined[key].update(loss.names)

@@ -11,8 +11,8 @@ from msgspec import Struct
 
 from esb.message.guesses import WORK
 from esb.message.xml.xml_losses import (
-    Loss,
     Markup,
+    XmlLoss,
     find_lost_attribute_namespaces,
     find_lost_element_namespaces,
     find_lost_orders,
@@ -87,7 +87,7 @@ class XmlDocument(Struct, kw_only=True, eq=False):
             self._has_ascii_names = b"xmlns" in self.raw and b"<!DOCTYPE" not in self.raw
         return self._has_ascii_names and not self.alike
 
-    def find_losses(self, result: Markup, copied: Collection[str], inherited: Collection[str]) -> Iterator[Loss]:
+    def find_losses(self, result: Markup, copied: Collection[str], inherited: Collection[str]) -> Iterator[XmlLoss]:
         """The losses of the names that a `result` has copied from this document, apart from those in `lossy`."""
         if "attribute namespaces" not in self.lossy and self._may_have_prefix(copied):
             yield from find_lost_attribute_namespaces(self.markup, result, copied)

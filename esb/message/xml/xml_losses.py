@@ -11,7 +11,7 @@ from typing import Any, Literal, NamedTuple
 Names = tuple[str, ...]
 
 
-class Loss(NamedTuple):
+class XmlLoss(NamedTuple):
     """A namespace or an order of elements that a copy of XML has lost.
 
     It has local names and their namespace, and no value of the message.
@@ -24,7 +24,7 @@ class Loss(NamedTuple):
     """It has happened in a string of `toXml`, which is stored with its tree."""
 
 
-Losses = tuple[Loss, ...]
+Losses = tuple[XmlLoss, ...]
 
 
 class Interleaving(NamedTuple):
@@ -95,17 +95,17 @@ class Markup:
         return set().union(*self.elements.values())
 
 
-def find_lost_attribute_namespaces(source: Markup, result: Markup, copied: Collection[str]) -> Iterator[Loss]:
+def find_lost_attribute_namespaces(source: Markup, result: Markup, copied: Collection[str]) -> Iterator[XmlLoss]:
     """Finds the `copied` attributes that had a namespace, and now have none."""
     for (name, value), uris in result.attributes.items():
         is_copied = f"@{name}" in copied or name in copied  # JsonML has no @
         if is_copied and "" in uris and "" not in source.attributes.get((name, value), uris):
-            yield Loss("attribute namespaces", (name,), min(source.attributes[name, value]))
+            yield XmlLoss("attribute namespaces", (name,), min(source.attributes[name, value]))
 
 
 def find_lost_element_namespaces(
     source: Markup, result: Markup, copied: Collection[str], inherited: Collection[str]
-) -> Iterator[Loss]:
+) -> Iterator[XmlLoss]:
     """Finds the `copied` elements that have lost their namespace, and are now in an `inherited` one.
 
     An element comes into an inherited namespace by its new place alone. Any other namespace was chosen for it.
@@ -113,12 +113,12 @@ def find_lost_element_namespaces(
     for name, uris in source.elements.items():
         others = result.elements.get(name, uris) - uris
         if name in copied and "" not in uris and not others.isdisjoint(inherited):
-            yield from (Loss("element namespaces", (name,), uri) for uri in sorted(uris))
+            yield from (XmlLoss("element namespaces", (name,), uri) for uri in sorted(uris))
 
 
 def confirm_losses(
     possible: Losses, result: Markup, copied: Collection[str], inherited: Collection[str]
-) -> Iterator[Loss]:
+) -> Iterator[XmlLoss]:
     """The losses of the `copied` names, for a source of which only the `possible` losses are known."""
     plain = {name for (name, _), uris in result.attributes.items() if "" in uris}
     for loss in possible:
@@ -144,11 +144,11 @@ def _is_grouped(children: Names, names: Collection[str]) -> bool:
     return 1 < len(set(kept)) < len(kept) and not _is_interleaved(kept)
 
 
-def find_lost_orders(source: Markup, result: Markup, copied: Collection[str]) -> Iterator[Loss]:
+def find_lost_orders(source: Markup, result: Markup, copied: Collection[str]) -> Iterator[XmlLoss]:
     """Finds children that were interleaved, and now stand name by name."""
     for names, counts, grouped in source.find_interleaved(copied):
         if _grouped_texts(result, names, counts) - grouped:
-            yield Loss("order", tuple(sorted(names)))
+            yield XmlLoss("order", tuple(sorted(names)))
 
 
 def _list_interleaved(source: Markup, copied: Collection[str]) -> list[Interleaving]:

@@ -15,7 +15,7 @@ from esb.errors import Unavailable
 from esb.groups import batched, group_by
 from esb.message.config_format import ConfigFormat
 from esb.network.callers.ldap_names import comparable_dn
-from esb.network.callers.ldap_session import DN_ATTRIBUTES, Entry, Session, any_of
+from esb.network.callers.ldap_session import DN_ATTRIBUTES, DirectoryEntry, DirectorySession, any_of
 
 MAX_GROUPS: Final = 1000
 NAMES_IN_SEARCH: Final = 200
@@ -39,7 +39,7 @@ class GroupRules(Struct, frozen=True):
 class GroupSearch:
     """Finds the direct and the nested LDAP groups of one person. Each method raises Unavailable if a search fails."""
 
-    def __init__(self, session: Session, person: Entry, rules: GroupRules) -> None:
+    def __init__(self, session: DirectorySession, person: DirectoryEntry, rules: GroupRules) -> None:
         self._session = session
         self._person = person
         self._rules = rules
@@ -78,7 +78,7 @@ class GroupSearch:
             level += self._search_by_members(names) if by_members else ()
         return sorted(groups)
 
-    def _counts(self, group: Entry) -> bool:
+    def _counts(self, group: DirectoryEntry) -> bool:
         """Whether a group counts for rights. A security group always does, and a distribution group only by the rules.
 
         The members of a distribution group are often chosen by its owner, or by themselves.
@@ -92,7 +92,7 @@ class GroupSearch:
         rules.format.note("distribution groups", rules.place)
         return not rules.format.applies("distribution groups")
 
-    def _read(self, names: Sequence[str]) -> Iterator[Entry]:
+    def _read(self, names: Sequence[str]) -> Iterator[DirectoryEntry]:
         """The entry of each group. It has no values when the group is on another server."""
         by_root = group_by(names, _root_of)
         for root, part in (
@@ -100,7 +100,7 @@ class GroupSearch:
         ):
             found = self._session.read_all(root, part, self._dn_attribute, _GROUP_ATTRIBUTES)
             values = {comparable_dn(entry.dn): entry.values for entry in found}
-            yield from (Entry(name, values.get(comparable_dn(name), {})) for name in part)
+            yield from (DirectoryEntry(name, values.get(comparable_dn(name), {})) for name in part)
 
     def _search_by_members(self, members: Sequence[str]) -> list[str]:
         queries = [any_of(["member", "uniqueMember"], part) for part in batched(members, NAMES_IN_SEARCH)]

@@ -42,7 +42,7 @@ _ACCOUNT_STATES: Final = {
 """Active Directory gives all these the result of a wrong password, and the code of Windows in its text."""
 
 
-class Entry(Struct, frozen=True):
+class DirectoryEntry(Struct, frozen=True):
     """An entry of an LDAP directory: its distinguished name, and its attributes by their names in lower case."""
 
     dn: str
@@ -60,7 +60,7 @@ class Entry(Struct, frozen=True):
         return min(names).lower()
 
 
-class Session:
+class DirectorySession:
     """Runs the binds and searches of one login on an LDAP connection. It searches below `base`.
 
     Each method raises Unavailable for a result that says nothing about the person.
@@ -97,7 +97,7 @@ class Session:
         except WrongLogin as error:
             raise Unavailable(f"{refused}: {error.reason}") from None
 
-    def find_person(self, template: str, name: str, attributes: Sequence[str]) -> Entry | None:
+    def find_person(self, template: str, name: str, attributes: Sequence[str]) -> DirectoryEntry | None:
         """The entry of a name; None when there is none, or several."""
         query = template.replace("{user}", escape_filter_chars(name))
         asked = [*attributes, "memberOf", "objectSid", *DN_ATTRIBUTES]
@@ -109,7 +109,7 @@ class Session:
 
     def read_all(
         self, root: str, names: Sequence[str], dn_attribute: str | None, attributes: Sequence[str]
-    ) -> list[Entry]:
+    ) -> list[DirectoryEntry]:
         """The entries of these names below `root`, without those of other servers. One search finds them by their
         `dn_attribute`. Entries that the server's limits or access rules hide from it are read one by one."""
         found = []
@@ -132,7 +132,7 @@ class Session:
         scope: str = ldap3.SUBTREE,
         most: int = 0,
         tolerated: Sequence[int] = (),
-    ) -> list[Entry]:
+    ) -> list[DirectoryEntry]:
         """Runs an LDAP search, and returns its entries. Raises Unavailable for a failure that is not `tolerated`.
 
         Active Directory adds references to other partitions to its results; they are no entries.
@@ -149,15 +149,15 @@ def any_of(attributes: Sequence[str], values: Sequence[str]) -> str:
     return f"(|{''.join(f'({name}={escape_filter_chars(value)})' for value in values for name in attributes)})"
 
 
-def _to_entry(item: Mapping[str, Any]) -> Entry:
+def _to_entry(item: Mapping[str, Any]) -> DirectoryEntry:
     values = item["raw_attributes"].items()
-    return Entry(
+    return DirectoryEntry(
         item["dn"], {name.lower(): [one.decode(errors="replace") for one in raw or ()] for name, raw in values}
     )
 
 
 @contextmanager
-def open_session(url: str, context: ssl.SSLContext, base: str) -> Iterator[Session]:
+def open_session(url: str, context: ssl.SSLContext, base: str) -> Iterator[DirectorySession]:
     """Connects to a directory with TLS, and yields a session that searches below `base`. Raises Unavailable."""
     with open_ldap(url, context, TIMEOUT_S) as connection:
-        yield Session(connection, base)
+        yield DirectorySession(connection, base)

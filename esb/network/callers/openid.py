@@ -51,7 +51,7 @@ class OpenIdSettings(Struct, frozen=True, kw_only=True):
     format: ConfigFormat
 
 
-class Attempt(Struct, frozen=True):
+class SignInAttempt(Struct, frozen=True):
     """The random values of one sign-in, and the address to which the browser returns."""
 
     state: str
@@ -114,7 +114,7 @@ class OpenIdClient:
         check_binding(caller, credentials)
         return caller
 
-    async def begin(self, attempt: Attempt) -> str:
+    async def begin(self, attempt: SignInAttempt) -> str:
         """Returns the provider's authorization URL, to which the browser is sent to sign in."""
         address = (await self._discover(SIGN_IN_DISCOVERY_S)).discovery.authorization_endpoint
         challenge = urlsafe_b64encode(hashlib.sha256(attempt.verifier.encode()).digest()).rstrip(b"=").decode()
@@ -130,7 +130,7 @@ class OpenIdClient:
         }
         return f"{address}{'&' if '?' in address else '?'}{urlencode(fields, quote_via=quote)}"
 
-    async def finish(self, attempt: Attempt, code: str, issuer: str) -> Caller:
+    async def finish(self, attempt: SignInAttempt, code: str, issuer: str) -> Caller:
         """Completes a sign-in: redeems the authorization code, verifies the ID token, and returns the person.
 
         `issuer` came with the code, and keeps the code of one provider from being sent to another (RFC 9207). Raises
@@ -188,7 +188,7 @@ class OpenIdClient:
             raise endpoint.fail(f"its signed response is refused: {error}") from None
         return claims
 
-    async def _redeem(self, provider: _Provider, attempt: Attempt, code: str) -> Mapping[str, Any]:
+    async def _redeem(self, provider: _Provider, attempt: SignInAttempt, code: str) -> Mapping[str, Any]:
         """Exchanges an authorization code for tokens at the provider's token endpoint.
 
         Raises Unauthorized for a refusal that concerns this sign-in only.

@@ -34,7 +34,7 @@ TARGET_FAULTS: Final = {"is down for an hour": "down for 1h", "is slow": "timeou
 _Sample = tuple[TestSpec, bytes]
 
 
-class Fault(Struct, frozen=True):
+class GeneratedFault(Struct, frozen=True):
     """One test to write: the name of the fault, the message, and the scripted answers of the targets. `given` is
     that of the test which a variant was made of."""
 
@@ -58,17 +58,17 @@ async def generate_fault_tests(
     if not targets:
         raise _sample_error(f'no target of route "{route}" gets this message')
     faults = [
-        Fault(f"{name} {fault_name}", sample, {name: [answer]})
+        GeneratedFault(f"{name} {fault_name}", sample, {name: [answer]})
         for name in targets
         for fault_name, answer in TARGET_FAULTS.items()
     ]
-    faults.append(Fault("the message ends in the middle", sample[: len(sample) // 2]))
+    faults.append(GeneratedFault("the message ends in the middle", sample[: len(sample) // 2]))
     async with BusServices(config, registry, VirtualClock()) as services:
         faults += _field_faults(services, config.routes[route], sample)
     tested = [(start, sample), *_list_samples(config, route)]
     samples = [(spec, body) for spec, body in tested if _is_text(body)]
     variants = await _find_variants(config, registry, samples, tested)
-    faults += [Fault(item.name, item.body, given=samples[item.sample][0].given) for item in variants.refused]
+    faults += [GeneratedFault(item.name, item.body, given=samples[item.sample][0].given) for item in variants.refused]
     messages = [
         (
             replace(start, name=f"{route}: {one.name}", answers=one.answers, given=_about(one.given or start.given)),
@@ -141,7 +141,7 @@ def _sample_error(reason: str) -> ConfigError:
     return ConfigError(Problem("E192", f"a valid message to start with is missing: {reason}", "use --input FILE"))
 
 
-def _field_faults(services: BusServices, route: RouteSpec, sample: bytes) -> Iterator[Fault]:
+def _field_faults(services: BusServices, route: RouteSpec, sample: bytes) -> Iterator[GeneratedFault]:
     """Faults for each field of the contract: the message without the field, and with a value of another type."""
     read = next((step for step in route.do if step.effect.body == "read"), None)
     check = next((step for step in route.do if step.effect.is_check), None)
@@ -157,7 +157,7 @@ def _field_faults(services: BusServices, route: RouteSpec, sample: bytes) -> Ite
             tree = copy.deepcopy(decoded.tree)
             change(tree, place)
             with suppress(MessageError):  # the format cannot encode this fault, so that no sender can cause it
-                yield Fault(f"{name} {fault_name}", codec.encode(tree, decoded.memory))
+                yield GeneratedFault(f"{name} {fault_name}", codec.encode(tree, decoded.memory))
 
 
 BodyPath = tuple[str | int, ...]

@@ -15,7 +15,7 @@ from lxml import etree
 from esb.config.contracts.xsd_checker import parse_xml
 from esb.config.sections.option_values import leaves
 from esb.groups import group_by
-from esb.message.shapes.shape import Field, Shape
+from esb.message.shapes.shape import Shape, ShapeField
 from esb.message.shapes.walks import Keys
 from esb.message.xml.xsd_content import local_name
 from esb.message.xml.xsd_particles import Particle
@@ -87,12 +87,12 @@ class XmlSample:
                 words = f"gives way to {' and '.join(field.name for field in new)}"
                 yield DocumentEdit((*above, old[0]), words, partial(self._replace, gone, new))
 
-    def _replace(self, old: Sequence[Any], new: Sequence[Field]) -> None:
+    def _replace(self, old: Sequence[Any], new: Sequence[ShapeField]) -> None:
         for field in new:
             old[0].addprevious(self._example(field, 0))
         _remove(old)
 
-    def _example(self, field: Field, depth: int) -> Any:
+    def _example(self, field: ShapeField, depth: int) -> Any:
         """Builds an example element for a field, with its required attributes and children.
 
         It uses the sample's namespace, because a sample of another version has another namespace than the schema.

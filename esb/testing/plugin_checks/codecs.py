@@ -20,7 +20,7 @@ from esb.testing.plugin_checks.contents import try_bytes_behind_the_end
 from esb.testing.plugin_checks.examples import Example
 from esb.testing.plugin_checks.findings import NotTried, Stuck, Violation
 from esb.testing.plugin_checks.odd_trees import find_loss, with_each_field
-from esb.testing.plugin_checks.trial import OPENS, Trial
+from esb.testing.plugin_checks.trial import OPENS, ComponentTrial
 
 MAX_DAMAGED_PLACES: Final = 60
 ODD_TREES: Final[tuple[Any, ...]] = (None, 7, "text", [], {}, [None], [[1]], {"a": None}, {"a": [{"b": 1}]})
@@ -29,7 +29,7 @@ ODD_OBJECTS: Final = (*({"a": value} for value in (*ODD_VALUES, "p&q=r", 17, 0, 
 MAX_ODD_PLACES: Final = 30
 
 
-async def check_codec(trial: Trial) -> None:
+async def check_codec(trial: ComponentTrial) -> None:
     """Tries the rules for codecs."""
     report = trial.report
     sample = trial.sample
@@ -56,7 +56,7 @@ async def check_codec(trial: Trial) -> None:
         await _try_odd_trees(trial, codec)
 
 
-async def _try_odd_trees(trial: Trial, codec: Codec) -> None:
+async def _try_odd_trees(trial: ComponentTrial, codec: Codec) -> None:
     """Writes unusual trees with the codec, and reads them back. Raises Violation if a value is lost."""
     usual = None
     with suppress(Exception):  # other rules report that
@@ -72,7 +72,7 @@ async def _try_odd_trees(trial: Trial, codec: Codec) -> None:
         await asyncio.sleep(0)
 
 
-def _read_back(trial: Trial, codec: Codec, tree: Any, usual: Any) -> str:
+def _read_back(trial: ComponentTrial, codec: Codec, tree: Any, usual: Any) -> str:
     """Describes the loss of writing and reading a tree; "" when there is none, or the tree is refused."""
     try:
         return find_loss(tree, codec.decode(codec.encode(copy.deepcopy(tree))).tree, usual)
@@ -84,7 +84,7 @@ def _read_back(trial: Trial, codec: Codec, tree: Any, usual: Any) -> str:
         raise Violation(f"{trial.fault(error)} for {tree!r:.60}") from error
 
 
-def _open(trial: Trial) -> Codec:
+def _open(trial: ComponentTrial) -> Codec:
     given = Example(trial.component).change(trial.sample.options).options
     options = {key: value for key, value in given.items() if key not in {*FORMAT_STEPS, *RESERVED_KEYS["codec"]}}
     services = trial.configure(trial.new_folder())
@@ -97,7 +97,7 @@ def _open(trial: Trial) -> Codec:
 
 
 @contextmanager
-def _no_error(trial: Trial) -> Iterator[None]:
+def _no_error(trial: ComponentTrial) -> Iterator[None]:
     """Turns an error into a violation: the codec must accept its own sample."""
     try:
         yield
@@ -107,7 +107,7 @@ def _no_error(trial: Trial) -> Iterator[None]:
         raise Violation(trial.fault(error)) from error
 
 
-def _expect(trial: Trial, expected: type[MessageError], call: Callable[[], object], given: object) -> None:
+def _expect(trial: ComponentTrial, expected: type[MessageError], call: Callable[[], object], given: object) -> None:
     try:
         call()
     except expected:
@@ -116,13 +116,13 @@ def _expect(trial: Trial, expected: type[MessageError], call: Callable[[], objec
         raise Violation(f"{trial.fault(error)} for {given!r:.60}") from error
 
 
-def _sample_bodies(trial: Trial) -> list[bytes]:
+def _sample_bodies(trial: ComponentTrial) -> list[bytes]:
     if trial.component.sample is None:
         raise NotTried("it has no sample")
     return [trial.body(0), trial.body(1)]
 
 
-def _try_round_trip(trial: Trial, codec: Codec) -> None:
+def _try_round_trip(trial: ComponentTrial, codec: Codec) -> None:
     for body in _sample_bodies(trial):
         decoded = codec.decode(body)
         if not trial.sample.writes:
@@ -136,7 +136,7 @@ def _try_round_trip(trial: Trial, codec: Codec) -> None:
             raise Violation("encode has changed its tree")
 
 
-def _try_tree_alone(trial: Trial, codec: Codec) -> None:
+def _try_tree_alone(trial: ComponentTrial, codec: Codec) -> None:
     """Encodes a tree without the `memory` of its document, as happens after it was stored or mapped."""
     for body in _sample_bodies(trial):
         tree = codec.decode(body).tree
@@ -152,7 +152,7 @@ def _read_parts(codec: Codec, chunks: list[bytes], path: str) -> list[Any]:
     return list(codec.parts(iter(chunks), path))
 
 
-def _try_parts(trial: Trial, codec: Codec) -> None:
+def _try_parts(trial: ComponentTrial, codec: Codec) -> None:
     body = trial.sample.body
     path = trial.sample.parts
     if path is None:

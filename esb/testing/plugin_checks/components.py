@@ -34,10 +34,10 @@ from esb.testing.plugin_checks.read_back import check_read_back
 from esb.testing.plugin_checks.source_session import RUNS
 from esb.testing.plugin_checks.sources import check_source
 from esb.testing.plugin_checks.targets import check_target
-from esb.testing.plugin_checks.trial import ENDS, LEAKS, OPENS, Trial
+from esb.testing.plugin_checks.trial import ENDS, LEAKS, OPENS, ComponentTrial
 
 
-async def check_step(trial: Trial) -> None:
+async def check_step(trial: ComponentTrial) -> None:
     """The rules for steps: a message gives messages or is refused, and its body is left as it is. Applies the step to a
     tree and to bytes, taken from its sample if it has one."""
     sample = trial.component.sample
@@ -64,7 +64,7 @@ async def check_step(trial: Trial) -> None:
                     raise Violation(f"{violation} for {body!r:.80}") from violation
 
 
-async def _apply(trial: Trial, step: Any, body: Any) -> str:
+async def _apply(trial: ComponentTrial, step: Any, body: Any) -> str:
     now = 1_750_000_000.0
     raw = body if isinstance(body, bytes) else b""
     message = Message(
@@ -173,7 +173,7 @@ async def check_component(component: Component[Any], registry: Registry, request
         sample = component.sample and replace(component.sample, target_peer=None, options={})
         component = replace(component, example=request.server, sample=sample)
     report.tries_all = any(map(report.is_chosen, OBSERVED_RULES))
-    trial = Trial(component, registry, request, report)
+    trial = ComponentTrial(component, registry, request, report)
     report.mask = lambda text: SentSecrets(*trial.secrets).hide(text)
     trial.observer.install()
     try:
@@ -195,7 +195,7 @@ async def check_component(component: Component[Any], registry: Registry, request
         _check_secrets(trial)
 
 
-def _check_example(trial: Trial) -> None:
+def _check_example(trial: ComponentTrial) -> None:
     with trial.report.rule("its example is accepted"):
         try:
             Example(trial.component).load(trial.new_folder(), trial.registry)
@@ -212,7 +212,7 @@ def _check_example(trial: Trial) -> None:
             raise Violation("it was accepted. Give the options forbid_unknown_fields=True")
 
 
-async def _check_leaks(trial: Trial) -> None:
+async def _check_leaks(trial: ComponentTrial) -> None:
     if trial.component.kind == "codec":
         return
     with trial.report.rule(LEAKS):
@@ -225,7 +225,7 @@ async def _check_leaks(trial: Trial) -> None:
             raise Violation(f"open files and threads grew from {before} to {count_resources()}")
 
 
-def _check_loop(trial: Trial) -> None:
+def _check_loop(trial: ComponentTrial) -> None:
     with trial.report.rule(LOOP):
         holds = [seconds for seconds in trial.observer.holds if seconds > MAX_HOLD_S]
         if len(holds) >= MIN_HOLDS:
@@ -237,7 +237,7 @@ def _check_loop(trial: Trial) -> None:
             raise NotTried("it was not opened")
 
 
-def _check_secrets(trial: Trial) -> None:
+def _check_secrets(trial: ComponentTrial) -> None:
     with trial.report.rule(SECRETS) as seen:
         for place, text in trial.observer.texts:
             if any(secret in text for secret in trial.secrets):

@@ -14,9 +14,9 @@ from esb.errors import DecodeError, MessageError
 from esb.message.passed_headers import LEFT_OUT
 from esb.plugin.codecs import Codec
 from esb.testing.plugin_checks.findings import NotTried, Violation
-from esb.testing.plugin_checks.source_session import Session, open_session
+from esb.testing.plugin_checks.source_session import SourceSession, open_session
 from esb.testing.plugin_checks.targets import open_target_session
-from esb.testing.plugin_checks.trial import Trial
+from esb.testing.plugin_checks.trial import ComponentTrial
 from esb.testing.plugin_checks.waiting import END_S, QUIET_S, wait_until
 
 UNDERSTOOD: Final = "nothing is acknowledged that was not understood"
@@ -42,7 +42,7 @@ def _require_letter(body: bytes, arrived: bytes) -> None:
         )
 
 
-async def check_source_contents(trial: Trial) -> None:
+async def check_source_contents(trial: ComponentTrial) -> None:
     """Lets the peer send bodies that are not of the sample's format."""
     if trial.sample.source_peer is None:
         return
@@ -56,7 +56,7 @@ async def check_source_contents(trial: Trial) -> None:
                 _require_letter(trial.sample.body, offer.body)
 
 
-async def _try_strange_bodies(trial: Trial) -> None:
+async def _try_strange_bodies(trial: ComponentTrial) -> None:
     async with open_session(trial) as session:
         for body in (item for item in (b"", b"?") if item != trial.sample.keep_alive):
             if await _is_acknowledged(session, body) and not session.accept.stored:
@@ -64,7 +64,7 @@ async def _try_strange_bodies(trial: Trial) -> None:
             session.accept.stored.clear()
 
 
-async def _is_acknowledged(session: Session, body: bytes) -> bool:
+async def _is_acknowledged(session: SourceSession, body: bytes) -> bool:
     """Lets the peer send a body, and returns whether the source has acknowledged it. Returns False if the peer cannot
     send such a body.
     """
@@ -74,7 +74,7 @@ async def _is_acknowledged(session: Session, body: bytes) -> bool:
     return sending.done() and sending.exception() is None and sending.result() == "yes"
 
 
-async def check_target_contents(trial: Trial) -> None:
+async def check_target_contents(trial: ComponentTrial) -> None:
     """Delivers a body that is not UTF-8, and a message with a header."""
     if trial.component.targets is not None or trial.sample.target_peer is None:
         return
@@ -89,7 +89,7 @@ async def check_target_contents(trial: Trial) -> None:
             await _try_passed_header(trial)
 
 
-async def _try_passed_header(trial: Trial) -> None:
+async def _try_passed_header(trial: ComponentTrial) -> None:
     async with open_target_session(trial, options={"pass_headers": ["*"]}) as session:
         delivery = replace(session.new_delivery(), headers={HEADER: MARK})
         if error := await session.deliver(delivery):
@@ -100,7 +100,7 @@ async def _try_passed_header(trial: Trial) -> None:
             raise Violation("the header is neither sent nor named. Use HeaderFilter, and record the request")
 
 
-def try_bytes_behind_the_end(trial: Trial, codec: Codec) -> None:
+def try_bytes_behind_the_end(trial: ComponentTrial, codec: Codec) -> None:
     """Checks that a codec does not ignore bytes after the end of a document.
 
     They must change the tree, or be refused.

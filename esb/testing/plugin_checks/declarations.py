@@ -18,14 +18,14 @@ from esb.network.tls import Tls
 from esb.plugin.declarations.location import Location
 from esb.testing.plugin_checks.examples import Example
 from esb.testing.plugin_checks.findings import Violation
-from esb.testing.plugin_checks.trial import Trial
+from esb.testing.plugin_checks.trial import ComponentTrial
 
 MISSING_FILE: Final = "missing-file.pem"
 _FILE_OPTION: Final = re.compile(r"(.+_)?(ca|cert|certificate|keystore|truststore|known_hosts)|.+_file")
 _SECRET_OPTION: Final = re.compile(r"(.+_)?(password|passphrase|secret|token|api_key)")
 
 
-def check_declarations(trial: Trial) -> None:
+def check_declarations(trial: ComponentTrial) -> None:
     """Tries the rules for a source or a target, without opening it."""
     with trial.report.rule("esb check names a file that is missing") as seen:
         seen += _try_missing_files(trial)
@@ -35,14 +35,14 @@ def check_declarations(trial: Trial) -> None:
         _try_secret_names(trial)
 
 
-def _options_of_type(trial: Trial, kind: type) -> Iterator[str]:
+def _options_of_type(trial: ComponentTrial, kind: type) -> Iterator[str]:
     """The keys of the options that can have exactly this type."""
     for item in fields(trial.component.options):
         if kind is item.type or kind in get_args(item.type):
             yield trial.component.name if item.name == trial.component.main else item.encode_name
 
 
-def _count_problems(trial: Trial, options: dict[str, Any]) -> float:
+def _count_problems(trial: ComponentTrial, options: dict[str, Any]) -> float:
     """The problems that `esb check` finds with the files of these options; infinite when it refuses them."""
     try:
         config = Example(trial.component).change(options).load(trial.new_folder(), trial.registry)
@@ -52,7 +52,7 @@ def _count_problems(trial: Trial, options: dict[str, Any]) -> float:
     return len(find_missing_files(config)) + len(check_component_files(config, services.context))
 
 
-def _try_missing_files(trial: Trial) -> list[str]:
+def _try_missing_files(trial: ComponentTrial) -> list[str]:
     tried: dict[str, Any] = {key: MISSING_FILE for key in _options_of_type(trial, str) if _FILE_OPTION.fullmatch(key)}
     tried |= {key: {"ca": MISSING_FILE} for key in _options_of_type(trial, Tls)}
     if not tried:
@@ -71,7 +71,7 @@ def _try_missing_files(trial: Trial) -> list[str]:
     return list(tried)
 
 
-def _try_locations(trial: Trial) -> str:
+def _try_locations(trial: ComponentTrial) -> str:
     component = trial.component
     other = trial.registry.components.get(("source" if component.kind == "target" else "target", component.name))
     if other is None:
@@ -86,7 +86,7 @@ def _try_locations(trial: Trial) -> str:
     return "by its locations"
 
 
-def _try_secret_names(trial: Trial) -> None:
+def _try_secret_names(trial: ComponentTrial) -> None:
     for key in _options_of_type(trial, str):
         if _SECRET_OPTION.fullmatch(key):
             raise Violation(f"the option {key} is a plain string. Give it the type Secret, and call context.secret")

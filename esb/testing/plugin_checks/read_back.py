@@ -18,7 +18,7 @@ from esb.testing.plugin_checks import source_session, targets
 from esb.testing.plugin_checks.contents import HEADER, MARK, with_letter
 from esb.testing.plugin_checks.examples import READ_BACK, Example
 from esb.testing.plugin_checks.findings import NotTried, Violation
-from esb.testing.plugin_checks.trial import Trial
+from esb.testing.plugin_checks.trial import ComponentTrial
 from esb.testing.plugin_checks.waiting import END_S, wait_until
 
 RULE: Final = "its source reads back the body, media type, headers and key"
@@ -33,7 +33,7 @@ _TAG: Final = re.compile(rb"esbcheck[0-9a-f]{12}")
 class Inbox(source_session.ScriptedAccept):
     """An `accept` that takes only the messages of checks, so that all others stay at the server."""
 
-    def __init__(self, trial: Trial) -> None:
+    def __init__(self, trial: ComponentTrial) -> None:
         super().__init__()
         self.by_tag: dict[bytes, Incoming] = {}
         self.screen = self._take
@@ -45,7 +45,7 @@ class Inbox(source_session.ScriptedAccept):
         return None if tag or body in self._samples else Busy("check", retry_after=1)
 
 
-async def check_read_back(trial: Trial) -> None:
+async def check_read_back(trial: ComponentTrial) -> None:
     """Sends through the target of the trial, and compares what the source receives."""
     if (source := trial.registry.components.get(("source", trial.component.name))) is None:
         return
@@ -74,7 +74,7 @@ def _option_names(component: Component[Any]) -> set[str]:
     return {component.name, *(field.encode_name for field in fields(component.options))}
 
 
-def _reader(trial: Trial, source: Component[Any]) -> Trial:
+def _reader(trial: ComponentTrial, source: Component[Any]) -> ComponentTrial:
     """Prepares the trial of the source that reads back what the target sends. It gets the target's options that it has
     too. Raises NotTried.
     """
@@ -94,12 +94,12 @@ def _reader(trial: Trial, source: Component[Any]) -> Trial:
         Example(source).load(trial.new_folder(), trial.registry)
     except ConfigError as error:
         raise (Violation if own else NotTried)(f"give the source's options in [{READ_BACK}]: {error}") from error
-    reader = Trial(source, trial.registry, trial.request, trial.report)
+    reader = ComponentTrial(source, trial.registry, trial.request, trial.report)
     reader.secrets = trial.secrets
     return reader
 
 
-async def _relay(sender: targets.Session, reader: Trial, *, is_queue: bool) -> tuple[bytes, Incoming]:
+async def _relay(sender: targets.TargetSession, reader: ComponentTrial, *, is_queue: bool) -> tuple[bytes, Incoming]:
     """Sends a body through the target, and waits until the source receives it. Returns the body and the received
     message.
 
@@ -122,7 +122,7 @@ async def _relay(sender: targets.Session, reader: Trial, *, is_queue: bool) -> t
     raise Violation("lost: the server has confirmed the message, and the source does not get it")
 
 
-async def _send(sender: targets.Session, sample: bytes) -> dict[bytes, bytes]:
+async def _send(sender: targets.TargetSession, sample: bytes) -> dict[bytes, bytes]:
     """Delivers the sample with a new tag in it. Returns the body by its tag."""
     tag = f"esbcheck{secrets.token_hex(6)}".encode()
     body = with_letter(sample, tag)
@@ -132,7 +132,7 @@ async def _send(sender: targets.Session, sample: bytes) -> dict[bytes, bytes]:
     return {tag: body}
 
 
-def _parts_of(message: Incoming, reader: Trial) -> dict[str, Any]:
+def _parts_of(message: Incoming, reader: ComponentTrial) -> dict[str, Any]:
     """The parts of a message, as a route would read them."""
     services = reader.configure(reader.new_folder())
     source = reader.component

@@ -20,7 +20,7 @@ from esb.plugin.samples import SourcePeer, Verdict
 from esb.plugin.sources import Accepted, Incoming, PlanResult
 from esb.testing.no_connections import refuse_connections
 from esb.testing.plugin_checks.findings import Violation
-from esb.testing.plugin_checks.trial import Trial
+from esb.testing.plugin_checks.trial import ComponentTrial
 from esb.testing.plugin_checks.waiting import WORK_S, wait_until
 
 RUNS: Final = "it runs until it is cancelled"
@@ -29,7 +29,7 @@ REOPEN_S: Final = 0.05
 Sending = asyncio.Future[Verdict]
 
 
-class Offer(Struct, frozen=True):
+class OfferedMessage(Struct, frozen=True):
     """A message as a source has passed it to `accept`. `claim` is its `source_id`, or its position."""
 
     body: bytes
@@ -51,12 +51,12 @@ class ScriptedAccept:
         self.gate = asyncio.Event()
         self.gate.set()
         self.error: EsbError | None = None
-        self.invalid: dict[Offer, EsbError] = {}
+        self.invalid: dict[OfferedMessage, EsbError] = {}
         self.room: int | None = None
         self.crash: Callable[[], object] | None = None
-        self.offers: list[Offer] = []
-        self.refused: list[Offer] = []
-        self.stored: list[Offer] = []
+        self.offers: list[OfferedMessage] = []
+        self.refused: list[OfferedMessage] = []
+        self.stored: list[OfferedMessage] = []
         self.texts: list[object] = []
         self.may_differ = False
         self.source_fields: set[str] = set()
@@ -94,7 +94,7 @@ class ScriptedAccept:
     async def _accept(self, message: Incoming, can_reject: bool, earlier: EsbError | None = None) -> Accepted:
         position = message.position
         claim = message.source_id if position is None else f"{position.partition}@{position.offset}"
-        offer = Offer(await _read_body(message), claim, message.once)
+        offer = OfferedMessage(await _read_body(message), claim, message.once)
         self.offers.append(offer)
         self.may_differ |= message.may_differ
         self.texts += [message.about, message.source_id, message.once, message.caller]
@@ -130,11 +130,11 @@ async def _read_body(message: Incoming) -> bytes:
     return message.body if isinstance(message.body, bytes) else b"".join([chunk async for chunk in message.body])
 
 
-class Session:
+class SourceSession:
     """A running source and its peer. After an error that the bus expects, the source is opened again; `failure` is the
     last such error. `is_stopping` is set before the source is cancelled."""
 
-    def __init__(self, trial: Trial, peer: SourcePeer | None, accept: ScriptedAccept) -> None:
+    def __init__(self, trial: ComponentTrial, peer: SourcePeer | None, accept: ScriptedAccept) -> None:
         self.accept = accept
         self.failure: Exception | None = None
         self.violation: Violation | None = None
@@ -258,8 +258,8 @@ def _refuse_subscription(name: str) -> NoReturn:
 
 @asynccontextmanager
 async def open_session(
-    trial: Trial, *, wrong_login: bool = False, accept: ScriptedAccept | None = None
-) -> AsyncIterator[Session]:
+    trial: ComponentTrial, *, wrong_login: bool = False, accept: ScriptedAccept | None = None
+) -> AsyncIterator[SourceSession]:
     """Runs the source under check for the duration of the block: against a new peer, or with its example if it has no
     peer.
     """
@@ -267,7 +267,7 @@ async def open_session(
     folder = trial.new_folder()
     start = trial.sample.source_peer
     async with trial.peer(partial(start, folder)) if start else nullcontext() as peer:
-        session = Session(trial, peer, accept or ScriptedAccept())
+        session = SourceSession(trial, peer, accept or ScriptedAccept())
         if wrong_login:
             trial.spoil_login(folder)
         given: tuple[Any, ...] = (None, {}) if peer is None else (peer.options, peer.sections)

@@ -8,8 +8,8 @@ from typing import Any, Final
 from esb.errors import Busy, Closing, EsbError, Invalid, StoreError, Unauthorized, describe
 from esb.plugin.samples import SourcePeer
 from esb.testing.plugin_checks.findings import NotTried, Violation
-from esb.testing.plugin_checks.source_session import RUNS, Offer, Session, open_session
-from esb.testing.plugin_checks.trial import ENDS, LOGIN, NO_SERVER, Trial
+from esb.testing.plugin_checks.source_session import RUNS, OfferedMessage, SourceSession, open_session
+from esb.testing.plugin_checks.trial import ENDS, LOGIN, NO_SERVER, ComponentTrial
 from esb.testing.plugin_checks.waiting import QUIET_S, skip_until, wait_until
 
 NOT_READ_AGAIN: Final = "the message stays at the broker, and is not read again"
@@ -20,7 +20,7 @@ BATCH: Final = 3
 MAX_SILENCE_S: Final = 300
 
 
-async def check_fetching_source(trial: Trial, peer: SourcePeer) -> None:
+async def check_fetching_source(trial: ComponentTrial, peer: SourcePeer) -> None:
     """The rules for sources that fetch from a broker or another server: batches, repeats, an outage and the login.
     Tries the rules that this peer has the means for."""
     for rule, attempt in (
@@ -53,12 +53,12 @@ async def check_fetching_source(trial: Trial, peer: SourcePeer) -> None:
             raise Violation(f"with a wrong secret it ends as {trial.fault(session.failure)}")
 
 
-def _count_stored(session: Session) -> int:
+def _count_stored(session: SourceSession) -> int:
     """The stored messages without their repeats."""
     return len({offer.claim or offer.once or number for number, offer in enumerate(session.accept.stored)})
 
 
-async def _try_partly_refused(session: Session) -> None:
+async def _try_partly_refused(session: SourceSession) -> None:
     """Checks that a source acknowledges only the stored messages of a batch.
 
     A batch gathers at the broker while the first message is held. There is room for only one message of it.
@@ -87,7 +87,7 @@ async def _try_partly_refused(session: Session) -> None:
         raise Violation(f"lost: {len(sendings)} messages are acknowledged, and {_count_stored(session)} stored")
 
 
-async def _try_reopening(session: Session) -> None:
+async def _try_reopening(session: SourceSession) -> None:
     accept = session.accept
     accept.error = Busy("check", retry_after=0.05)
     sending = session.send()
@@ -100,7 +100,7 @@ async def _try_reopening(session: Session) -> None:
     await session.acknowledged(sending, 0)
 
 
-async def _try_crash(session: Session) -> None:
+async def _try_crash(session: SourceSession) -> None:
     """Checks that a message which is repeated after a crash has the same ID.
 
     The second message is stored, and the source is cancelled before it learns that. A source may need the first message
@@ -120,7 +120,7 @@ async def _try_crash(session: Session) -> None:
             raise Violation("accepted twice: give the message and its repeat the same source_id, position or once")
 
 
-async def _try_outage(session: Session, *, is_silent: bool = False) -> None:
+async def _try_outage(session: SourceSession, *, is_silent: bool = False) -> None:
     assert session.peer is not None
     server: Any = session.peer.server
     await session.acknowledged(session.send(), 0)
@@ -146,7 +146,7 @@ async def _try_outage(session: Session, *, is_silent: bool = False) -> None:
         await session.expect(lambda: not session.reports_trouble, 'it works again, and does not report "up"')
 
 
-async def check_source(trial: Trial) -> None:
+async def check_source(trial: ComponentTrial) -> None:
     """Tries the rules for sources."""
     report = trial.report
     if trial.sample.source_peer is None:
@@ -180,7 +180,7 @@ async def check_source(trial: Trial) -> None:
     report.record(ENDS, True)
 
 
-async def _try_running(trial: Trial) -> None:
+async def _try_running(trial: ComponentTrial) -> None:
     async with open_session(trial) as session:
         await wait_until(lambda: session.failure or session.violation, QUIET_S)
     if session.failure is not None:
@@ -189,7 +189,7 @@ async def _try_running(trial: Trial) -> None:
         await trial.mark_resources()
 
 
-async def _try_held(trial: Trial) -> None:
+async def _try_held(trial: ComponentTrial) -> None:
     async with open_session(trial) as session:
         session.accept.gate.clear()
         sending = session.send()
@@ -203,7 +203,7 @@ async def _try_held(trial: Trial) -> None:
         await session.acknowledged(sending, 0)
 
 
-async def _try_several(trial: Trial, fetches_from: list[SourcePeer]) -> bool:
+async def _try_several(trial: ComponentTrial, fetches_from: list[SourcePeer]) -> bool:
     """Checks that each of several messages is accepted once. Returns whether the source has saved a checkpoint.
 
     The peer sends two messages in turn. A source that listens also gets two at once. The peer of any other source is
@@ -238,7 +238,7 @@ async def _try_several(trial: Trial, fetches_from: list[SourcePeer]) -> bool:
     return session.accept.last_checkpoint is not None
 
 
-async def _try_older_checkpoint(trial: Trial) -> str:
+async def _try_older_checkpoint(trial: ComponentTrial) -> str:
     """Opens the source with the checkpoint of the first of two messages, as the next node does after a crash, and sends
     a third. A source that fails there may be right on one machine, and its failure is not silent."""
     if trial.body(0) == trial.body(1):
@@ -265,7 +265,7 @@ async def _try_older_checkpoint(trial: Trial) -> str:
     return _compare_ids(session, before, stored[len(before) :])
 
 
-def _compare_ids(session: Session, before: list[Offer], after: list[Offer]) -> str:
+def _compare_ids(session: SourceSession, before: list[OfferedMessage], after: list[OfferedMessage]) -> str:
     """Describes the ids after a start from an older checkpoint. Raises Violation if they contradict `rereads`."""
     bodies = {offer.claim: offer.body for offer in before if offer.claim}
     is_reused = any(bodies.get(offer.claim or "", offer.body) != offer.body for offer in after)
@@ -283,7 +283,7 @@ def _compare_ids(session: Session, before: list[Offer], after: list[Offer]) -> s
     return "a repeat gets a new id. For a cluster, give it the same source_id"
 
 
-async def _try_refusal(trial: Trial, error: EsbError) -> str:
+async def _try_refusal(trial: ComponentTrial, error: EsbError) -> str:
     """Makes `accept` raise the error for a while. The peer, or the source itself, must then repeat the message."""
     async with open_session(trial) as session:
         accept = session.accept
@@ -312,7 +312,7 @@ async def _try_refusal(trial: Trial, error: EsbError) -> str:
         return "it passes the message to accept again"
 
 
-async def _try_invalid(trial: Trial) -> None:
+async def _try_invalid(trial: ComponentTrial) -> None:
     async with open_session(trial) as session:
         accept = session.accept
         accept.error = error = Invalid("check")

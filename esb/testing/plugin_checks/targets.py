@@ -27,7 +27,7 @@ from esb.plugin.targets import BatchTarget, Receipt
 from esb.testing.no_connections import refuse_connections
 from esb.testing.plugin_checks.delivery_ids import WatchedDelivery, compare_attempts
 from esb.testing.plugin_checks.findings import NotTried, Violation
-from esb.testing.plugin_checks.trial import ENDS, LOGIN, NO_SERVER, NotOpened, Trial
+from esb.testing.plugin_checks.trial import ENDS, LOGIN, NO_SERVER, ComponentTrial, NotOpened
 from esb.testing.plugin_checks.waiting import END_S, QUIET_S, WORK_S, wait_until
 
 RETURNS: Final = "a delivery returns, or raises a DeliveryError"
@@ -49,10 +49,10 @@ MOVE_RULES: Final[Mapping[Move, tuple[str, tuple[type[DeliveryError], ...]]]] = 
 """The rule for each move of the peer, and the errors that satisfy it."""
 
 
-class Session:
+class TargetSession:
     """An open target and the script of its peer. A result is the error of a delivery; None when it was delivered."""
 
-    def __init__(self, trial: Trial, services: BusServices, target: Any, script: Script) -> None:
+    def __init__(self, trial: ComponentTrial, services: BusServices, target: Any, script: Script) -> None:
         self.target = target
         self.script = script
         self.count = 0
@@ -169,12 +169,12 @@ def _spell(error: DeliveryError | None) -> str:
 
 @asynccontextmanager
 async def open_target_session(
-    trial: Trial,
+    trial: ComponentTrial,
     *moves: Move,
     refused: list[Any] | None = None,
     wrong_login: bool = False,
     options: Mapping[str, Any] = {},
-) -> AsyncIterator[Session]:
+) -> AsyncIterator[TargetSession]:
     """Opens the target under check for the duration of the block: against a new peer, or with its example if it has no
     peer.
 
@@ -191,10 +191,10 @@ async def open_target_session(
         is_free = trial.request.connect and peer is None and refused is None
         with nullcontext() if is_free else refuse_connections(refused, loopback=bool(peer) and refused is None):
             async with trial.opened(services) as target:
-                yield Session(trial, services, target, script)
+                yield TargetSession(trial, services, target, script)
 
 
-async def check_target(trial: Trial) -> None:
+async def check_target(trial: ComponentTrial) -> None:
     """Tries the rules for targets."""
     report = trial.report
     if trial.component.targets is not None:
@@ -223,7 +223,7 @@ async def check_target(trial: Trial) -> None:
             session.judge(None if task.cancelled() else task.exception())
 
 
-async def _check_real_server(trial: Trial) -> None:
+async def _check_real_server(trial: ComponentTrial) -> None:
     with trial.report.rule("the server accepts its messages, also several at once"):
         try:
             async with open_target_session(trial) as session:
@@ -244,8 +244,8 @@ async def _check_real_server(trial: Trial) -> None:
     )
 
 
-async def _check_moves(trial: Trial) -> None:
-    first: Session | None = None
+async def _check_moves(trial: ComponentTrial) -> None:
+    first: TargetSession | None = None
     with trial.report.rule(ONCE, is_basic=True):
         first = await _try_accepted(trial)
     for move, (rule, expected) in MOVE_RULES.items():
@@ -264,7 +264,7 @@ async def _check_moves(trial: Trial) -> None:
         await _try_login(trial)
 
 
-async def _try_repeat(trial: Trial) -> str:
+async def _try_repeat(trial: ComponentTrial) -> str:
     """Delivers one message twice. For a target that declares "by id", describes the id that its peer got."""
     async with open_target_session(trial, options=_options_for_id(trial)) as session:
         seconds = WORK_S if trial.sample.target_peer else 1.0
@@ -282,7 +282,7 @@ async def _try_repeat(trial: Trial) -> str:
         return compare_attempts(plain.id, first, session.arrived[len(first) :], is_read=bool(delivery.id_reads))
 
 
-def _options_for_id(trial: Trial) -> dict[str, str]:
+def _options_for_id(trial: ComponentTrial) -> dict[str, str]:
     """Names a header for the id, because a target with the option `headers` only has to send its id then."""
     component = trial.component
     needs_name = component.idempotent == "by id" and "headers" in struct_keys(component.options)
@@ -291,7 +291,7 @@ def _options_for_id(trial: Trial) -> dict[str, str]:
     return {}
 
 
-async def _deliver_one(opening: AbstractAsyncContextManager[Session], seconds: float) -> BaseException | None:
+async def _deliver_one(opening: AbstractAsyncContextManager[TargetSession], seconds: float) -> BaseException | None:
     """The error of one delivery, or the error with which the target was not opened."""
     try:
         async with opening as session:
@@ -300,7 +300,7 @@ async def _deliver_one(opening: AbstractAsyncContextManager[Session], seconds: f
         return failure.__cause__
 
 
-async def _try_unreachable(trial: Trial) -> None:
+async def _try_unreachable(trial: ComponentTrial) -> None:
     refused: list[Any] = []
     error = await _deliver_one(open_target_session(trial, refused=refused), END_S)
     if not refused:
@@ -309,7 +309,7 @@ async def _try_unreachable(trial: Trial) -> None:
         raise Violation("it counts as delivered" if error is None else f"nothing was sent, but {trial.fault(error)}")
 
 
-async def _try_accepted(trial: Trial) -> Session:
+async def _try_accepted(trial: ComponentTrial) -> TargetSession:
     try:
         async with open_target_session(trial) as session:
             for _ in range(3):
@@ -324,12 +324,12 @@ async def _try_accepted(trial: Trial) -> Session:
     return session
 
 
-def _require_move(trial: Trial, move: Move) -> None:
+def _require_move(trial: ComponentTrial, move: Move) -> None:
     if move not in trial.sample.moves:
         raise NotTried(f'its peer has no move "{move}"')
 
 
-async def _try_move(trial: Trial, move: Move, expected: tuple[type[DeliveryError], ...]) -> None:
+async def _try_move(trial: ComponentTrial, move: Move, expected: tuple[type[DeliveryError], ...]) -> None:
     """Lets the peer make the move, then accept the next message."""
     _require_move(trial, move)
     async with open_target_session(trial, move) as session:
@@ -347,7 +347,7 @@ async def _try_move(trial: Trial, move: Move, expected: tuple[type[DeliveryError
         await session.deliver_accepted()
 
 
-async def _try_late(trial: Trial) -> None:
+async def _try_late(trial: ComponentTrial) -> None:
     """Lets the acceptance of the first message arrive while the target waits for the response to the second."""
     _require_move(trial, "late")
     second: Move = "no" if "no" in trial.sample.moves else "silence"
@@ -363,7 +363,7 @@ async def _try_late(trial: Trial) -> None:
             session.script.overdue.set()
 
 
-async def _try_batch(trial: Trial) -> None:
+async def _try_batch(trial: ComponentTrial) -> None:
     _require_move(trial, "no")
     refusals: list[Move] = ["no"] * 9
     async with open_target_session(trial, *refusals) as session:
@@ -376,7 +376,7 @@ async def _try_batch(trial: Trial) -> None:
             raise Violation("lost: the peer refuses everything, and a message counts as delivered")
 
 
-async def _try_restart(trial: Trial) -> None:
+async def _try_restart(trial: ComponentTrial) -> None:
     """Checks that a target delivers again after its peer has restarted, and all its idle connections have died."""
     async with open_target_session(trial) as session:
         if (server := session.script.server) is None:
@@ -401,7 +401,7 @@ async def _try_restart(trial: Trial) -> None:
             raise Violation("lost: the message counts as delivered, and the peer got nothing")
 
 
-async def _try_login(trial: Trial) -> None:
+async def _try_login(trial: ComponentTrial) -> None:
     trial.require_login()
     error = await _deliver_one(open_target_session(trial, wrong_login=True), WORK_S)
     if not isinstance(error, Unauthorized):

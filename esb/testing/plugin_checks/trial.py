@@ -38,7 +38,7 @@ class NotOpened(NotTried):
     """`open` has raised an error that the bus expects."""
 
 
-class Trial:
+class ComponentTrial:
     """The check of one component. `secrets` are the values that it has read. `closings` counts how often it was
     closed, and `resources` is the count of files and threads after the first time."""
 

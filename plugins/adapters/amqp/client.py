@@ -66,7 +66,7 @@ class ConnectionEnded(Exception):
         self.unconfirmed = unconfirmed
 
 
-class Unroutable(Exception):
+class MessageReturned(Exception):
     """The broker returned the message: no queue is bound for its routing key."""
 
 
@@ -509,7 +509,7 @@ class Client(asyncio.Protocol):
             outcomes = confirms.outcomes
             if number in returned:
                 returned.remove(number)
-                outcomes[number - confirms.first] = Unroutable()
+                outcomes[number - confirms.first] = MessageReturned()
             else:
                 outcomes[number - confirms.first] = None if is_accepted else PublishRefused()
             is_decided = len(outcomes) == len(confirms.message_ids)

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import aclosing, suppress
 from typing import Final
 
-from esb_plugins.adapters.amqp.client import ConnectionEnded, ReceivedMessage, Unroutable, publish_frame
+from esb_plugins.adapters.amqp.client import ConnectionEnded, MessageReturned, ReceivedMessage, publish_frame
 from esb_plugins.adapters.amqp.connection import (
     MESSAGE_ERROR_CODES,
     ConnectionOptions,
@@ -76,7 +76,7 @@ class ReplyingSource:
             raise ReplyRefused(str(failure))
         if failure is not None:
             raise ReplyRefused(
-                f"the queue of the caller {'is gone' if isinstance(failure, Unroutable) else 'has not taken it'}"
+                f"the queue of the caller {'is gone' if isinstance(failure, MessageReturned) else 'has not taken it'}"
             )
 
 

@@ -11,9 +11,9 @@ from esb_plugins.adapters.amqp.client import (
     Client,
     Confirms,
     ConnectionEnded,
+    MessageReturned,
     OutgoingMessage,
     PublishRefused,
-    Unroutable,
     publish_frame,
 )
 from esb_plugins.adapters.amqp.connection import (
@@ -101,7 +101,7 @@ class AmqpTarget(Struct, frozen=True, forbid_unknown_fields=True):
         return not self.exchange and is_reply_address(self.routing_key)
 
 
-class Envelope(Struct, frozen=True):
+class PublishAddress(Struct, frozen=True):
     """The address and properties of a published message, without its body, id and time. `made_of` are the values of the
     delivery that it depends on."""
 
@@ -131,7 +131,7 @@ class AmqpPublisher:
         self._retry_connection = shared_client(options, context, options.exchange)
         self._retry_lock = asyncio.Lock()
         self._blocked_attempts = 0
-        self._last_envelope: Envelope | None = None
+        self._last_envelope: PublishAddress | None = None
         given = {name: getattr(options, name) for name in (*_PROPERTY_OPTIONS, "content_type")}
         self._configured_properties: dict[str, str] = {name: text for name, text in given.items() if text is not None}
         self._header_filter = HeaderFilter(
@@ -155,7 +155,7 @@ class AmqpPublisher:
             delivery.exchange.is_unsent = True
         client = await self._shared_connection.get()
         messages: list[OutgoingMessage] = []
-        envelopes: list[Envelope] = []
+        envelopes: list[PublishAddress] = []
         keys: list[int] = []
         for key, delivery in deliveries.items():
             try:
@@ -225,7 +225,7 @@ class AmqpPublisher:
         except ConnectionEnded as end:
             raise Unavailable(f"{self._options.url}: {end}", code="D481") from end
 
-    def _encode(self, client: Client, delivery: Delivery, body: bytes) -> tuple[Envelope, OutgoingMessage]:
+    def _encode(self, client: Client, delivery: Delivery, body: bytes) -> tuple[PublishAddress, OutgoingMessage]:
         """Records the request, and encodes it. Deliveries in a row usually share their envelope. Raises Rejected for
         values that AMQP cannot carry, because the broker would close the connection."""
         envelope = self._last_envelope
@@ -264,7 +264,7 @@ class AmqpPublisher:
 
     def _make_envelope(
         self, delivery: Delivery, attributes: Mapping[str, str], packing: Mapping[str, str], made_of: tuple[object, ...]
-    ) -> Envelope:
+    ) -> PublishAddress:
         """Builds the envelope of a delivery, and records its request.
 
         `attributes` are the headers of a CloudEvent, and `packing` names the compression of the body. Raises Rejected
@@ -290,7 +290,7 @@ class AmqpPublisher:
         receipt = Receipt(note=f"confirmed by {where}")
         is_temporary = not self._options.exchange and routing_key.startswith(_TEMPORARY_QUEUE_PREFIX)
         is_reply = is_temporary or self._options.is_for_replies
-        return Envelope(
+        return PublishAddress(
             made_of=made_of,
             header=header,
             method=method,
@@ -345,14 +345,14 @@ class AmqpPublisher:
         await self._retry_connection.aclose()
 
 
-def _publish_error(error: BaseException, envelope: Envelope) -> DeliveryError:
+def _publish_error(error: BaseException, envelope: PublishAddress) -> DeliveryError:
     """Returns the delivery error for a message that the broker has not confirmed.
 
     It is MaybeSent whenever a queue may have the message."""
     where = envelope.where
-    if isinstance(error, Unroutable) and envelope.is_reply:
+    if isinstance(error, MessageReturned) and envelope.is_reply:
         return Rejected(f"the caller has gone: no queue takes the reply to {where}", code="D971")
-    if isinstance(error, Unroutable):
+    if isinstance(error, MessageReturned):
         return Unavailable(
             f"no queue takes what goes to {where}. Bind a queue at the broker, or correct routing_key", code="D482"
         )

@@ -33,7 +33,7 @@ class Request(Struct, frozen=True):
         return self.headers.get("x-amz-target", "").rpartition(".")[2]
 
 
-class Answer(Struct, frozen=True):
+class PeerResponse(Struct, frozen=True):
     """The HTTP response of a stand-in."""
 
     status: int = 200
@@ -41,11 +41,11 @@ class Answer(Struct, frozen=True):
     headers: Mapping[str, str] = {}
 
     @classmethod
-    def of(cls, value: object, status: int = 200) -> Answer:
+    def of(cls, value: object, status: int = 200) -> PeerResponse:
         return cls(status, json.dumps(value).encode())
 
 
-Respond = Callable[[Request], Awaitable[Answer | None]]
+Respond = Callable[[Request], Awaitable[PeerResponse | None]]
 """The answer None closes the connection."""
 
 
@@ -79,9 +79,9 @@ def options_for(server: PeerServer) -> dict[str, Any]:
 def with_login(answer: Respond) -> Respond:
     """Wraps a responder, so that a request without the sample access key gets 403. The signature is not checked."""
 
-    async def checked(request: Request) -> Answer | None:
+    async def checked(request: Request) -> PeerResponse | None:
         if f"Credential={SECRET}/" not in request.headers.get("authorization", ""):
-            return Answer(403)
+            return PeerResponse(403)
         return await answer(request)
 
     return checked
@@ -101,14 +101,14 @@ async def play(script: Script, message: bytes) -> Move:
     return move
 
 
-def _about_queue(request: Request) -> Answer:
+def _about_queue(request: Request) -> PeerResponse:
     names = json.loads(request.body).get("AttributeNames", ())
     attributes = {name: str(VISIBILITY_S) if name == "VisibilityTimeout" else "0" for name in names}
-    return Answer.of({"QueueUrl": f"http://{request.headers['host']}/1/orders", "Attributes": attributes})
+    return PeerResponse.of({"QueueUrl": f"http://{request.headers['host']}/1/orders", "Attributes": attributes})
 
 
 def sqs_target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]]:
-    async def answer(request: Request) -> Answer | None:
+    async def answer(request: Request) -> PeerResponse | None:
         if request.operation != "SendMessageBatch":
             return _about_queue(request)
         results: dict[str, list[Any]] = {"Successful": [], "Failed": []}
@@ -120,7 +120,7 @@ def sqs_target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, 
                 results["Failed"].append({"Id": entry["Id"], "Code": code, "SenderFault": move == "no"})
             else:
                 results["Successful"].append({"Id": entry["Id"] if move == "yes" else "other", "MessageId": "1"})
-        return Answer.of(results)
+        return PeerResponse.of(results)
 
     return serve_script(script, answer)
 
@@ -128,10 +128,10 @@ def sqs_target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, 
 def eventbridge_target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]]:
     codes = {"no": "MalformedDetail", "later": "ThrottlingException"}
 
-    async def answer(request: Request) -> Answer | None:
+    async def answer(request: Request) -> PeerResponse | None:
         moves = [await play(script, entry["Detail"].encode()) for entry in json.loads(request.body).get("Entries", ())]
         results = [{"ErrorCode": codes[move]} if move in codes else {"EventId": "1"} for move in moves]
-        return None if "close" in moves else Answer.of({"Entries": results})
+        return None if "close" in moves else PeerResponse.of({"Entries": results})
 
     return serve_script(script, answer)
 
@@ -160,13 +160,13 @@ class MemoryQueue:
         await self._deleted[place].wait()
         return "yes"
 
-    async def answer(self, request: Request) -> Answer:
+    async def answer(self, request: Request) -> PeerResponse:
         if request.operation == "ReceiveMessage":
             await asyncio.sleep(WAIT_S)
             places = [place for place, due in self._visible_at.items() if due <= time.monotonic()][:10]
             self._visible_at.update(dict.fromkeys(places, time.monotonic() + VISIBILITY_S))
             found = [{"MessageId": f"{at}", "ReceiptHandle": f"{at}", "Body": self._bodies[at]} for at in places]
-            return Answer.of({"Messages": found})
+            return PeerResponse.of({"Messages": found})
         if not request.operation.endswith("Batch"):
             return _about_queue(request)
         entries = json.loads(request.body)["Entries"]
@@ -177,7 +177,7 @@ class MemoryQueue:
                 self._deleted[place].set()
             elif place in self._visible_at:
                 self._visible_at[place] = time.monotonic() + entry["VisibilityTimeout"]
-        return Answer.of({"Successful": [{"Id": entry["Id"]} for entry in entries]})
+        return PeerResponse.of({"Successful": [{"Id": entry["Id"]} for entry in entries]})
 
 
 @asynccontextmanager

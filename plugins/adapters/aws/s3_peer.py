@@ -13,7 +13,15 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qsl, quote, unquote
 
-from esb_plugins.adapters.aws.peers import Answer, Request, options_for, play, serve_requests, serve_script, with_login
+from esb_plugins.adapters.aws.peers import (
+    PeerResponse,
+    Request,
+    options_for,
+    play,
+    serve_requests,
+    serve_script,
+    with_login,
+)
 from msgspec import Struct, field
 
 from esb import Script, SourcePeer, Verdict
@@ -33,8 +41,8 @@ class StoredObject(Struct, frozen=True):
         return f'"{hashlib.sha256(self.content).hexdigest()[:32]}"'
 
 
-def s3_error(name: str, status: int) -> Answer:
-    return Answer(status, f"<Error><Code>{name}</Code></Error>".encode())
+def s3_error(name: str, status: int) -> PeerResponse:
+    return PeerResponse(status, f"<Error><Code>{name}</Code></Error>".encode())
 
 
 class MemoryBucket:
@@ -46,7 +54,7 @@ class MemoryBucket:
     def __init__(self) -> None:
         self.objects: dict[str, StoredObject] = {}
 
-    async def answer(self, request: Request) -> Answer | None:
+    async def answer(self, request: Request) -> PeerResponse | None:
         quoted_path, _, query = request.target.partition("?")
         path = unquote(quoted_path)
         parameters = dict(parse_qsl(query))
@@ -54,19 +62,19 @@ class MemoryBucket:
             return self._page(f"{path}/", parameters.get("prefix", ""), parameters.get("continuation-token", ""))
         if "x-amz-copy-source" in request.headers:
             self.objects[path] = self.objects[f"/{unquote(request.headers['x-amz-copy-source'])}"]
-            return Answer(body=b"<CopyObjectResult></CopyObjectResult>")
+            return PeerResponse(body=b"<CopyObjectResult></CopyObjectResult>")
         if request.method == "PUT":
             metadata = {name: value for name, value in request.headers.items() if name.startswith("x-amz-meta-")}
             self.objects[path] = StoredObject(request.body, metadata)
-            return Answer(headers={"etag": self.objects[path].etag})
+            return PeerResponse(headers={"etag": self.objects[path].etag})
         if request.method == "DELETE":
             self.objects.pop(path, None)
-            return Answer(204)
+            return PeerResponse(204)
         if (found := self.objects.get(path)) is None:
             return s3_error("NoSuchKey", 404)
-        return Answer(200, found.content, {**found.metadata, "etag": found.etag, "last-modified": found.modified})
+        return PeerResponse(200, found.content, {**found.metadata, "etag": found.etag, "last-modified": found.modified})
 
-    def _page(self, bucket: str, prefix: str, after: str) -> Answer:
+    def _page(self, bucket: str, prefix: str, after: str) -> PeerResponse:
         """Answers a listing with the next two keys behind `after`. Subfolders are left out."""
         keys = sorted(path.removeprefix(bucket) for path in self.objects if path.startswith(bucket + prefix))
         keys = [key for key in keys if "/" not in key.removeprefix(prefix) and key > unquote(after)]
@@ -76,13 +84,13 @@ class MemoryBucket:
             found = self.objects[bucket + key]
             text += f"<Contents><Key>{quote(key)}</Key><Size>{len(found.content)}</Size><ETag>{found.etag}</ETag>"
             text += f"<LastModified>{found.modified}</LastModified></Contents>"
-        return Answer(body=f"<ListBucketResult>{text}</ListBucketResult>".encode())
+        return PeerResponse(body=f"<ListBucketResult>{text}</ListBucketResult>".encode())
 
 
 def target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]]:
     bucket = MemoryBucket()
 
-    async def answer(request: Request) -> Answer | None:
+    async def answer(request: Request) -> PeerResponse | None:
         move = await play(script, request.body) if request.method == "PUT" else "yes"
         if move == "yes":
             return await bucket.answer(request)

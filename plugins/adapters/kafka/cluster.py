@@ -22,7 +22,7 @@ from confluent_kafka import (
 )
 from confluent_kafka.admin import AdminClient, OffsetSpec  # type: ignore[attr-defined]
 from esb_plugins.adapters.kafka.offsets import Commit, Topic
-from esb_plugins.adapters.kafka.options import PASSWORD_MECHANISMS, Connection
+from esb_plugins.adapters.kafka.options import PASSWORD_MECHANISMS, KafkaOptions
 
 from esb import Context, DeliveryError, EsbError, Tls, Unauthorized, Unavailable, access_token, check_egress, one_line
 
@@ -80,7 +80,7 @@ class Cluster:
     Each question raises Unavailable or Unauthorized. `settings` make further clients.
     """
 
-    def __init__(self, options: Connection, context: Context) -> None:
+    def __init__(self, options: KafkaOptions, context: Context) -> None:
         self.brokers = options.brokers
         self.settings: dict[str, Any] = {}
         self._options = options
@@ -306,7 +306,7 @@ def _check_announced(nodes: Iterable[Any]) -> None:
         check_egress(host, port)
 
 
-def _settings(options: Connection, context: Context) -> dict[str, Any]:
+def _settings(options: KafkaOptions, context: Context) -> dict[str, Any]:
     has_login = options.user is not None or context.auth is not None or bool(options.mechanism)
     settings: dict[str, Any] = {
         "bootstrap.servers": options.brokers.replace(" ", ""),
@@ -337,7 +337,7 @@ def _settings(options: Connection, context: Context) -> dict[str, Any]:
 
 
 @asynccontextmanager
-async def open_cluster(options: Connection, context: Context) -> AsyncIterator[Cluster]:
+async def open_cluster(options: KafkaOptions, context: Context) -> AsyncIterator[Cluster]:
     async with aclosing(Cluster(options, context)) as cluster:
         await cluster.open()
         yield cluster

@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 from esb_plugins.adapters.checkpoints import read_checkpoint
 from esb_plugins.adapters.kafka.cluster import Cluster, open_cluster
-from esb_plugins.adapters.kafka.offsets import Facts, Mark, Memory, Start, Topic, choose_start
+from esb_plugins.adapters.kafka.offsets import Facts, Memory, OffsetMark, Start, Topic, choose_start
 from esb_plugins.adapters.kafka.options import KafkaSource
 from msgspec.structs import replace
 
@@ -55,7 +55,7 @@ async def save_beginnings(context: Context, facts: Facts, starts: Mapping[int, S
     """Saves in the checkpoint where each partition begins, and logs and saves new notices, such as gaps. Raises
     StoreError.
     """
-    marks: dict[int, Mark] = {number: start.mark for number, start in starts.items()}
+    marks: dict[int, OffsetMark] = {number: start.mark for number, start in starts.items()}
     # Another worker may have saved its partitions since the facts were read.
     memory = read_checkpoint(await context.checkpoint(), Memory).of(facts.memory.group, facts.topic, facts.positions)
     now = context.clock.now()

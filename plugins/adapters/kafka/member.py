@@ -18,7 +18,7 @@ from typing import Any, Final, TypeVar
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
 from esb_plugins.adapters.kafka.cluster import Cluster, Faults, open_cluster
 from esb_plugins.adapters.kafka.group import find_starts, read_facts, save_beginnings
-from esb_plugins.adapters.kafka.offsets import Mark, Topic
+from esb_plugins.adapters.kafka.offsets import OffsetMark, Topic
 from esb_plugins.adapters.kafka.options import KafkaSource
 from esb_plugins.adapters.kafka.partitions import Partition, Watch
 from esb_plugins.adapters.kafka.records import to_incoming
@@ -139,7 +139,7 @@ class Member(BrokerSession[Message]):
         self._is_leaving = True
         for task in self._tasks:
             task.cancel()
-        marks: Mapping[int, Mark] = {}
+        marks: Mapping[int, OffsetMark] = {}
         try:
             marks = await self._last_marks()
         finally:
@@ -277,7 +277,7 @@ class Member(BrokerSession[Message]):
         for partition, mark in marks:
             partition.release(mark)
 
-    async def _last_marks(self) -> dict[int, Mark]:
+    async def _last_marks(self) -> dict[int, OffsetMark]:
         """Returns the offsets to commit before the partitions are given up, after a short wait for ordered
         deliveries.
         """
@@ -286,7 +286,7 @@ class Member(BrokerSession[Message]):
                 await self._release()
         return {item.number: item.released for item in self._owned.values() if item.is_due}
 
-    async def _commit(self, marks: Mapping[int, Mark]) -> bool:
+    async def _commit(self, marks: Mapping[int, OffsetMark]) -> bool:
         """Commits these offsets to the group, and returns whether it has done so.
 
         A commit that a rebalance or an absent coordinator has prevented is repeated later.
@@ -306,7 +306,7 @@ class Member(BrokerSession[Message]):
         await self._watch.note_commit("")
         return error is None
 
-    async def _give_up(self) -> dict[int, Mark]:
+    async def _give_up(self) -> dict[int, OffsetMark]:
         """Gives up all partitions for a rebalance: finishes the storing that has begun, and returns the offsets to
         commit.
         """
@@ -352,7 +352,7 @@ class Member(BrokerSession[Message]):
             self._send_commit(asyncio.run_coroutine_threadsafe(self._give_up(), self._loop).result())
         consumer.unassign()
 
-    def _send_commit(self, marks: Mapping[int, Mark]) -> KafkaError | None:
+    def _send_commit(self, marks: Mapping[int, OffsetMark]) -> KafkaError | None:
         topic = self._options.topic
         offsets = [TopicPartition(topic, number, mark.offset, mark.encode()) for number, mark in marks.items()]
         try:
@@ -361,7 +361,7 @@ class Member(BrokerSession[Message]):
             return error.args[0]  # type: ignore[no-any-return]
         return next((item.error for item in answers if item.error is not None), None)
 
-    def _close(self, marks: Mapping[int, Mark]) -> None:
+    def _close(self, marks: Mapping[int, OffsetMark]) -> None:
         if hasattr(self, "_consumer"):
             self._send_commit(marks)
             with suppress(KafkaException):

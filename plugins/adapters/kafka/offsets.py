@@ -38,7 +38,7 @@ class Commit(Struct, frozen=True):
     metadata: str = ""
 
 
-class Mark(Struct, frozen=True, tag="esb", array_like=True):
+class OffsetMark(Struct, frozen=True, tag="esb", array_like=True):
     """The metadata of an offset that the source has committed. `partitions` is their number when the group began, and
     `time` that of the last stored record, in seconds since the epoch."""
 
@@ -58,7 +58,7 @@ class Beginning(Struct, frozen=True):
     Positions of the store up to `stale` are of other generations.
     """
 
-    mark: Mark | None = None
+    mark: OffsetMark | None = None
     stale: int = -1
 
 
@@ -91,7 +91,7 @@ class Memory(Struct, frozen=True):
         is_same = generation == (FIRST_GENERATION if known.mark is None else known.mark.generation)
         return positions[number] + 1 if is_same and positions.get(number, -1) > known.stale else 0
 
-    def with_marks(self, marks: Mapping[int, Mark], positions: Mapping[int, int]) -> Memory:
+    def with_marks(self, marks: Mapping[int, OffsetMark], positions: Mapping[int, int]) -> Memory:
         """Returns the checkpoint with these beginnings.
 
         A new generation makes the partition's stored position stale.
@@ -127,12 +127,12 @@ class Facts(Struct, frozen=True, kw_only=True):
 class Start(Struct, frozen=True):
     """Where a partition is read: at `mark`, or at a `place` that the broker must look up. `notice` is a problem."""
 
-    mark: Mark
+    mark: OffsetMark
     place: Place | None = None
     notice: str = ""
 
 
-def decode_mark(commit: Commit) -> Mark | None:
+def decode_mark(commit: Commit) -> OffsetMark | None:
     """Returns the mark that esb has put into the metadata of a committed offset, or None if another program set the
     offset.
     """
@@ -140,13 +140,13 @@ def decode_mark(commit: Commit) -> Mark | None:
     return mark if mark is not None and mark.offset == commit.offset else None
 
 
-def _any_mark(commit: Commit) -> Mark | None:
+def _any_mark(commit: Commit) -> OffsetMark | None:
     """Decodes the mark in a commit's metadata, even if it is for another offset, or returns None.
 
     MirrorMaker copies the metadata, also beside an offset that it has translated.
     """
     try:
-        return msgspec.json.decode(commit.metadata, type=Mark)
+        return msgspec.json.decode(commit.metadata, type=OffsetMark)
     except msgspec.DecodeError:
         return None
 
@@ -160,7 +160,7 @@ def choose_start(number: int, facts: Facts, begin: Place, new_generation: str) -
     commit = facts.commits.get(number)
     memory = facts.memory
     counts = (mark.partitions for mark in map(decode_mark, facts.commits.values()) if mark is not None)
-    fresh = Mark(topic.id, FIRST_GENERATION, min(counts, default=topic.partitions), facts.first[number])
+    fresh = OffsetMark(topic.id, FIRST_GENERATION, min(counts, default=topic.partitions), facts.first[number])
     if commit is None:
         known = memory.beginnings.get(number, Beginning()).mark
         stored = memory.stored_until(number, (known or fresh).generation, facts.positions)
@@ -186,7 +186,7 @@ def _other_topic(topic: Topic, where: str) -> str:
     return f"D552 {topic.name} is a mirror, or was made again: it is read {where}, and records may be delivered again"
 
 
-def _within_limits(number: int, mark: Mark, facts: Facts, new_generation: str) -> Start:
+def _within_limits(number: int, mark: OffsetMark, facts: Facts, new_generation: str) -> Start:
     """Returns the start at a mark, moved into the offsets that the partition still has, with a notice of lost
     records.
     """

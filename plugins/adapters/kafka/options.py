@@ -27,7 +27,7 @@ TOPIC_RULE: Final = 'a topic has 1 to 249 letters, digits, ".", "_" and "-"'
 _TOPIC: Final = re.compile(r"(?!\.\.?$)[A-Za-z0-9._-]{1,249}")
 
 
-class Connection(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+class KafkaOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The options for the connection to a Kafka cluster.
 
     `brokers` are addresses with commas between them. With `auth` the mechanism is OAUTHBEARER.
@@ -44,7 +44,7 @@ class Connection(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         return [Remote(*split_address(address), bool(self.tls)) for address in self.brokers.split(",")]
 
 
-class KafkaSource(Connection, frozen=True, kw_only=True):
+class KafkaSource(KafkaOptions, frozen=True, kw_only=True):
     """The options of the source `kafka`."""
 
     topic: str
@@ -64,7 +64,7 @@ class KafkaSource(Connection, frozen=True, kw_only=True):
         return read_start_time(self.start).timestamp()
 
 
-class KafkaTarget(Connection, frozen=True, kw_only=True):
+class KafkaTarget(KafkaOptions, frozen=True, kw_only=True):
     """The options of the target `kafka`."""
 
     topic: Template
@@ -109,7 +109,7 @@ def check_target(options: KafkaTarget) -> None:
         raise OptionError("tombstone", f'"{options.tombstone}" is no condition', hint)
 
 
-def warnings_of(options: Connection) -> Iterator[OptionError]:
+def warnings_of(options: KafkaOptions) -> Iterator[OptionError]:
     """Warns of a password that anybody on the network can read."""
     if (options.mechanism or "").upper() == "PLAIN" and not options.tls:
         yield OptionError(
@@ -122,7 +122,7 @@ def _check_topic(name: str) -> None:
         raise OptionError("topic", f'"{name}" is not the name of a topic', TOPIC_RULE)
 
 
-def _check_connection(options: Connection) -> None:
+def _check_connection(options: KafkaOptions) -> None:
     for address in options.brokers.split(","):
         if not all(split_address(address, "brokers", example="kafka.example.org:9092")):
             raise OptionError("brokers", f'"{address}" lacks its host or port', 'write "HOST:9092"')
@@ -135,7 +135,7 @@ def _check_connection(options: Connection) -> None:
     _check_extensions(options)
 
 
-def _check_extensions(options: Connection) -> None:
+def _check_extensions(options: KafkaOptions) -> None:
     """RFC 7628, 3.1."""
     if options.extensions and options.user is not None:
         raise OptionError("extensions", "only a login with a token has extensions", 'write auth = "NAME"')
@@ -145,7 +145,7 @@ def _check_extensions(options: Connection) -> None:
             raise OptionError("extensions", f'"{name}" cannot be sent as an extension', hint)
 
 
-def _check_login(options: Connection) -> None:
+def _check_login(options: KafkaOptions) -> None:
     mechanism = (options.mechanism or "").upper()
     if mechanism in ("GSSAPI", "KERBEROS"):
         message = "Kerberos cannot be used: the package confluent-kafka is built without it"

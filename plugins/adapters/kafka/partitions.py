@@ -9,7 +9,7 @@ from typing import Final
 
 from esb_plugins.adapters.checkpoints import read_checkpoint
 from esb_plugins.adapters.kafka.cluster import Cluster
-from esb_plugins.adapters.kafka.offsets import Mark, Memory, Topic
+from esb_plugins.adapters.kafka.offsets import Memory, OffsetMark, Topic
 from esb_plugins.adapters.kafka.options import KafkaSource
 from msgspec.structs import replace
 
@@ -27,7 +27,7 @@ class Partition:
     behind the record.
     """
 
-    def __init__(self, options: KafkaSource, number: int, mark: Mark, prefix: str = "") -> None:
+    def __init__(self, options: KafkaSource, number: int, mark: OffsetMark, prefix: str = "") -> None:
         self.number = number
         self.name = f"{prefix}{number}"
         self.id_prefix = f"{options.group}/{options.topic}/{mark.topic_id}/{number}/{mark.generation}/"
@@ -35,7 +35,7 @@ class Partition:
         self.released = self._stored = mark
 
     @property
-    def mark(self) -> Mark:
+    def mark(self) -> OffsetMark:
         """The offset, with its metadata, up to which the records are on disk.
 
         When all records are stored, it lies behind the markers of transactions and the aborted records too.
@@ -56,7 +56,7 @@ class Partition:
     def note_stored(self, offset: int, time: float) -> None:
         self._stored = replace(self._stored, offset=offset + 1, time=max(time, 0.0))
 
-    def release(self, mark: Mark) -> None:
+    def release(self, mark: OffsetMark) -> None:
         if mark.offset > self.released.offset:
             self.released = mark
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 
-from esb_plugins.adapters.kafka.options import NEEDS, Connection, KafkaSource, check_source, warnings_of
+from esb_plugins.adapters.kafka.options import NEEDS, KafkaOptions, KafkaSource, check_source, warnings_of
 from esb_plugins.adapters.kafka.peers import source_peer
 from esb_plugins.adapters.kafka.records import KEY
 from esb_plugins.adapters.start_time import start_warnings
@@ -66,7 +66,7 @@ SOURCE = Component(
     main="brokers",
     source_fields=lambda options: ["topic", "partition", "offset", "key", "tombstone", "timestamp"],
     key=lambda options: KEY,
-    calls=Connection.calls,
+    calls=KafkaOptions.calls,
     zone_warnings=start_warnings,
     open=_open,
     trusted=True,

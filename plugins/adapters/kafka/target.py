@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import AbstractAsyncContextManager, aclosing
 
-from esb_plugins.adapters.kafka.options import NEEDS, Connection, KafkaTarget, check_target, warnings_of
+from esb_plugins.adapters.kafka.options import NEEDS, KafkaOptions, KafkaTarget, check_target, warnings_of
 from esb_plugins.adapters.kafka.peers import target_peer
 from esb_plugins.cloudevents.bindings import data_builder
 
@@ -34,7 +34,7 @@ TARGET = Component(
     about="Writes records to a Kafka topic, in the order of their key and confirmed by all replicas in sync",
     options=KafkaTarget,
     main="brokers",
-    calls=Connection.calls,
+    calls=KafkaOptions.calls,
     builds_request=lambda options: data_builder if options.cloudevents else None,
     open=_open,
     trusted=True,

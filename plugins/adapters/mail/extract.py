@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from esb_plugins.adapters.mail.headers import decode_words, encodings_of, mailboxes
 from esb_plugins.adapters.mail.inventory import Entry, list_parts
-from esb_plugins.adapters.mail.mime import Part, parse_part, payload, text_of
+from esb_plugins.adapters.mail.mime import MailPart, parse_part, payload, text_of
 from esb_plugins.adapters.mail.options import MailContent
 from esb_plugins.file_kit.unpacking import is_unpacked, unpacked
 from msgspec.structs import replace
@@ -38,7 +38,7 @@ def extract(raw: bytes, content: MailContent) -> list[Incoming]:
         raise DecodeError(f"the mail cannot be read: {one_line(str(error))}") from error
 
 
-def _extract_parts(mail: Part, entries: Sequence[Entry], content: MailContent) -> list[Incoming]:
+def _extract_parts(mail: MailPart, entries: Sequence[Entry], content: MailContent) -> list[Incoming]:
     taken = [entry for entry in entries if not entry.reason]
     about = _describe(mail) | {
         "attachments": [entry.name for entry in entries if entry.is_file],
@@ -93,7 +93,7 @@ async def with_members(found: list[Incoming], content: MailContent, context: Con
         yield [replace(message, about={**message.about, **more}) for message in taken]
 
 
-def _media_type(part: Part, body: bytes) -> str:
+def _media_type(part: MailPart, body: bytes) -> str:
     """The media type of an attachment. application/octet-stream does not count: mail programs give it to any unknown
     file."""
     kind = part.kind
@@ -122,7 +122,7 @@ def _is_in(encoding: str, body: bytes) -> bool:
     return True
 
 
-def _text(parts: Sequence[Part]) -> tuple[bytes, str, str]:
+def _text(parts: Sequence[MailPart]) -> tuple[bytes, str, str]:
     """Joins the text parts of a mail to one body in UTF-8. Returns it, an empty file name, and its media type.
 
     One part in HTML makes the whole text HTML.
@@ -142,7 +142,7 @@ def _text(parts: Sequence[Part]) -> tuple[bytes, str, str]:
     return "\n".join(pieces).encode(), "", "text/html; charset=utf-8"
 
 
-def _describe(mail: Part) -> dict[str, Any]:
+def _describe(mail: MailPart) -> dict[str, Any]:
     senders = mailboxes(mail.headers.get("from", ""))
     return {
         "from": senders[0] if senders else "",
@@ -154,7 +154,7 @@ def _describe(mail: Part) -> dict[str, Any]:
     }
 
 
-def _incoming(about: dict[str, Any], mail: Part, body: bytes, name: str, media_type: str) -> Incoming:
+def _incoming(about: dict[str, Any], mail: MailPart, body: bytes, name: str, media_type: str) -> Incoming:
     about = about | {"name": name, "size": len(body), "sha256": hashlib.sha256(body).hexdigest()}
     headers = {"x-file-name": name, "esb-hops": mail.headers.get("esb-hops", "")}
     headers = {key: value for key, value in headers.items() if value}

@@ -8,7 +8,7 @@ from typing import Final
 from urllib.parse import unquote
 
 from esb_plugins.adapters.mail import tnef
-from esb_plugins.adapters.mail.mime import Part, parse_part, payload, split_parts, text_of
+from esb_plugins.adapters.mail.mime import MailPart, parse_part, payload, split_parts, text_of
 from esb_plugins.adapters.mail.options import MailContent
 from msgspec import Struct
 from msgspec.structs import replace
@@ -108,7 +108,7 @@ class Entry(Struct, frozen=True):
     """A part with content: an attachment (`is_file`), a text, or something else. `reason` says why it is left out; it
     is empty for a part that is taken."""
 
-    part: Part
+    part: MailPart
     is_file: bool = False
     reason: str = ""
 
@@ -120,7 +120,7 @@ class Entry(Struct, frozen=True):
         return f"{one_line(self.part.name or self.part.kind or 'text', 200)}: {self.reason}"
 
 
-def list_parts(mail: Part, content: MailContent) -> list[Entry]:
+def list_parts(mail: MailPart, content: MailContent) -> list[Entry]:
     """Lists every part of a mail, each as taken or with the reason why it is left out.
 
     Raises DecodeError for a mail that is damaged, encrypted, a fragment, or too large.
@@ -139,7 +139,7 @@ class _Walk:
         self._room = room
         self._count = 0
 
-    def entries(self, part: Part, parent: str, depth: int) -> list[Entry]:
+    def entries(self, part: MailPart, parent: str, depth: int) -> list[Entry]:
         self._count += bool(depth)
         if self._count > MAX_PARTS:
             raise DecodeError(f"the mail has over {MAX_PARTS} parts", code="M215")
@@ -159,20 +159,20 @@ class _Walk:
             return [Entry(part, reason="" if self._content.take == "text" else "it is the text of the mail")]
         return self._container(part, parent, depth + 1) or [self._file(part)]
 
-    def _file(self, part: Part) -> Entry:
+    def _file(self, part: MailPart) -> Entry:
         entry = Entry(part, is_file=True)
         if self._content.take == "text":
             return replace(entry, reason="it is an attachment, and the source takes the text")
         return entry if self._content.takes(entry.name) else replace(entry, reason=self._content.mismatch)
 
-    def _multipart(self, part: Part, depth: int) -> list[Entry]:
+    def _multipart(self, part: MailPart, depth: int) -> list[Entry]:
         groups = [self.entries(child, part.kind, depth) for child in split_parts(part)]
         if part.kind == "multipart/alternative" and self._content.take == "text":
             groups = _with_one_text(groups)
         entries = [entry for group in groups for entry in group]
         return _without_pictures(entries, groups) if part.kind == "multipart/related" else entries
 
-    def _container(self, part: Part, parent: str, depth: int) -> list[Entry]:
+    def _container(self, part: MailPart, parent: str, depth: int) -> list[Entry]:
         """Returns the entries within a forwarded mail, signed data or winmail.dat; none for an ordinary attachment."""
         name = part.name.lower()
         if part.kind in _FORWARDED:
@@ -200,7 +200,7 @@ class _Walk:
         patterns = tuple(pattern for pattern in self._content.patterns if pattern.lower().endswith(ending))
         return replace(self._content, patterns=patterns).fits(name)
 
-    def _open(self, part: Part) -> bytes | memoryview:
+    def _open(self, part: MailPart) -> bytes | memoryview:
         """Decodes a part that contains further parts. Raises DecodeError when too many bytes were decoded for this
         mail.
         """
@@ -211,7 +211,7 @@ class _Walk:
             raise DecodeError("the parts of the mail are nested too deep", code="M214")
         return payload(part)
 
-    def _forwarded(self, part: Part, parent: str, depth: int) -> list[Entry]:
+    def _forwarded(self, part: MailPart, parent: str, depth: int) -> list[Entry]:
         """Returns the entries for a forwarded mail: its parts, or the mail itself as an `.eml` attachment.
 
         Some programs declare Base64 for a forwarded mail, and only some of them apply it.
@@ -231,19 +231,19 @@ class _Walk:
         is_attached_mail = parent != "multipart/report" and part.name.lower() != "smime.p7m"
         return self._whole_unless_taken(whole, inner) if is_attached_mail else inner
 
-    def _whole_unless_taken(self, mail: Part, inner: list[Entry]) -> list[Entry]:
+    def _whole_unless_taken(self, mail: MailPart, inner: list[Entry]) -> list[Entry]:
         """Returns an attached mail as one attachment if its name fits and none of its parts is taken; else its
         parts.
         """
         whole = self._file(mail)
         return inner if whole.reason or any(not entry.reason for entry in inner) else [whole]
 
-    def _saved_mail(self, part: Part, depth: int) -> list[Entry]:
+    def _saved_mail(self, part: MailPart, depth: int) -> list[Entry]:
         data = self._open(part)
         inner = self.entries(parse_part(data), "", depth) if _HEADER.match(data) else []
         return [self._file(part), *_as_forwarded(inner)]
 
-    def _winmail(self, part: Part, depth: int) -> list[Entry]:
+    def _winmail(self, part: MailPart, depth: int) -> list[Entry]:
         data = self._open(part)
         if not tnef.is_tnef(data):
             return []
@@ -251,7 +251,7 @@ class _Walk:
         reason = "it is Outlook's formatted text; attachments in it are listed by their own names"
         return [*_as_forwarded(inner), Entry(replace(part, name=part.name or "winmail.dat"), reason=reason)]
 
-    def _in_winmail(self, file: Part, parent: str, depth: int) -> list[Entry]:
+    def _in_winmail(self, file: MailPart, parent: str, depth: int) -> list[Entry]:
         entries = self.entries(file, parent, depth)
         if not file.is_attached:
             return [Entry(file, reason=_SHOWN)]
@@ -259,7 +259,7 @@ class _Walk:
             return self._whole_unless_taken(replace(file, name=f"{file.name or 'mail'}.tnef"), entries)
         return entries
 
-    def _signed(self, part: Part, depth: int) -> list[Entry]:
+    def _signed(self, part: MailPart, depth: int) -> list[Entry]:
         """Returns the entries within a part that is signed by S/MIME. Raises DecodeError for an encrypted mail.
 
         There are none for a signed file, such as an invoice. Its content has no headers, and it is an ordinary
@@ -275,11 +275,11 @@ class _Walk:
         inner = parse_part(content)
         if "content-type" not in inner.headers:
             return []
-        signature = Part(kind=part.kind, body=memoryview(b""), name=part.name or "smime.p7m")
+        signature = MailPart(kind=part.kind, body=memoryview(b""), name=part.name or "smime.p7m")
         return [*self.entries(inner, "", depth), Entry(signature, reason=_UNVERIFIED)]
 
 
-def _no_content(part: Part, parent: str) -> str:
+def _no_content(part: MailPart, parent: str) -> str:
     """The reason why a part is neither a text nor an attachment; empty for other parts."""
     is_signature = part.kind.endswith(("pkcs7-signature", "pgp-signature")) or part.name.lower() == "smime.p7s"
     if parent == "multipart/signed" and is_signature:
@@ -323,14 +323,14 @@ def _without_pictures(entries: list[Entry], groups: list[list[Entry]]) -> list[E
     return [Entry(entry.part, reason=_SHOWN) if id(entry) in pictures else entry for entry in entries]
 
 
-def _references(html: Part) -> set[str]:
+def _references(html: MailPart) -> set[str]:
     try:
         return {unquote(cid) or url for cid, url in _REFERENCE.findall(payload(html).decode("latin-1"))}
     except DecodeError:
         return set()
 
 
-def _is_shown(part: Part, references: set[str]) -> bool:
+def _is_shown(part: MailPart, references: set[str]) -> bool:
     if not part.kind.startswith("image/") or part.is_attached or "content-id" not in part.headers:
         return False
     return part.headers["content-id"].strip("<> ") in references or part.headers.get("content-location") in references

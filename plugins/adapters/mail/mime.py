@@ -37,7 +37,7 @@ _PROSE: Final = re.compile(rb"\n\w{1,20} \w")
 _UUENCODED: Final = re.compile(rb"^begin [0-7]+ .*\n", re.MULTILINE)
 
 
-class Part(Struct, frozen=True, kw_only=True):
+class MailPart(Struct, frozen=True, kw_only=True):
     """A mail, or a part of one. `headers` has those that esb reads. `kind` is the media type in lower case, `options`
     are its parameters. `name` is the file name without folders, or empty. `body` is still in its transfer encoding."""
 
@@ -57,7 +57,7 @@ class Part(Struct, frozen=True, kw_only=True):
         return re.split(r"[;(]", self.headers.get("content-transfer-encoding", ""))[0].strip(' \t"').lower()
 
 
-def parse_part(data: bytes | memoryview, default_kind: str = "text/plain") -> Part:
+def parse_part(data: bytes | memoryview, default_kind: str = "text/plain") -> MailPart:
     """Parses the headers of a mail or of one MIME part, and returns it with its body still encoded."""
     view = memoryview(data)
     view = view[3:] if bytes(view[:3]) == b"\xef\xbb\xbf" else view
@@ -67,7 +67,7 @@ def parse_part(data: bytes | memoryview, default_kind: str = "text/plain") -> Pa
     disposition = headers.get("content-disposition", "")
     kind = re.split(r"[;\s(]", media)[0].lower()
     options = parameters(media)
-    return Part(
+    return MailPart(
         kind=kind if kind.count("/") == 1 else default_kind,
         body=body,
         headers=headers,
@@ -116,7 +116,7 @@ def _read_headers(head: memoryview) -> dict[str, str]:
     return headers
 
 
-def split_parts(part: Part) -> Iterator[Part]:
+def split_parts(part: MailPart) -> Iterator[MailPart]:
     """The parts of a multipart. Text behind the last one comes as a part without a `kind`."""
     boundary = re.escape(part.options.get("boundary", "").rstrip().encode())
     default_kind = "message/rfc822" if part.kind == "multipart/digest" else "text/plain"
@@ -133,7 +133,7 @@ def split_parts(part: Part) -> Iterator[Part]:
                 yield parse_part(body[start:end], default_kind)
             if line[1] and start is not None:
                 if re.search(rb"\S", body[line.end() :]):
-                    yield Part(kind="", body=body[line.end() :])
+                    yield MailPart(kind="", body=body[line.end() :])
                 return
             start = line.end()
     raise DecodeError("the mail breaks off, or the boundary of its parts is wrong")
@@ -147,7 +147,7 @@ def _hides_part(body: memoryview, boundary: re.Match[bytes]) -> bool:
     return not is_other and _CONTENT_FIELD.match(body, boundary.end() - 1) is not None
 
 
-def payload(part: Part) -> bytes:
+def payload(part: MailPart) -> bytes:
     """The body without its transfer encoding."""
     try:
         match part.encoding:
@@ -198,7 +198,7 @@ def _from_uuencode(body: memoryview) -> bytes:
     raise ValueError("no beginning or no end")
 
 
-def text_of(part: Part) -> str:
+def text_of(part: MailPart) -> str:
     """The text of a part, with LF at the end of its lines."""
     raw = payload(part)
     try:

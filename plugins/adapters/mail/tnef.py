@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from esb_plugins.adapters.mail.headers import decode_header_text, decode_words
-from esb_plugins.adapters.mail.mime import Part, base_name
+from esb_plugins.adapters.mail.mime import MailPart, base_name
 
 from esb import DecodeError
 
@@ -64,7 +64,7 @@ def is_tnef(data: bytes | memoryview) -> bool:
     return data[:4] == _SIGNATURE
 
 
-def attachments(data: bytes | memoryview) -> Iterator[Part]:
+def attachments(data: bytes | memoryview) -> Iterator[MailPart]:
     """Yields the attachments in a winmail.dat as MIME parts.
 
     An attached mail is a part of the kind `KIND`, and a link to a file one of the kind message/external-body.
@@ -130,7 +130,7 @@ def _properties(data: memoryview) -> _Values:
     return found
 
 
-def _part(values: _Values, charset: str) -> Part:
+def _part(values: _Values, charset: str) -> MailPart:
     """Builds the MIME part of one attachment from its attributes and properties."""
 
     def text(key: int) -> str:
@@ -153,4 +153,4 @@ def _part(values: _Values, charset: str) -> Part:
     is_picture = media.startswith("image/") or name.lower().endswith(_PICTURE_ENDINGS)
     is_shown = is_picture and _HIDDEN in values and any(values[_HIDDEN][1][:2])
     headers, media = {"content-type": media}, media or "application/octet-stream"
-    return Part(kind=media, body=body, headers=headers, name=name, is_attached=not is_shown)
+    return MailPart(kind=media, body=body, headers=headers, name=name, is_attached=not is_shown)

@@ -23,7 +23,7 @@ from esb_plugins.adapters.remote_files.session import (
     read_secret,
     within,
 )
-from esb_plugins.adapters.remote_files.smb_share import NoEncryption, Share
+from esb_plugins.adapters.remote_files.smb_share import NoEncryption, SmbShare
 from smbprotocol.exceptions import SMBResponseException
 
 from esb import Context, DeliveryError, EsbError, Unauthorized, Unavailable, describe, unreachable
@@ -73,7 +73,7 @@ class SmbSession:
 
     def __init__(self, address: Address, timeout_s: float) -> None:
         self.home = f"/{address.share}"
-        self._share = Share(address)
+        self._share = SmbShare(address)
         self._timeout_s = timeout_s
         self._calls: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._thread = threading.Thread(target=self._work, name="esb-smb", daemon=True)

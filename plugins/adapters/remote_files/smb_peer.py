@@ -36,7 +36,7 @@ class Unanswered(Exception):
     """Ends a request without a response."""
 
 
-class Connection:
+class PeerConnection:
     """The server's side of one SMB connection.
 
     The method for each command gets a whole request, and returns the body of its response.
@@ -170,7 +170,7 @@ async def serve(root: Path, on_rename: Callable[[Path], Move], nt_hash: bytes) -
     """Serves `root` over SMB, and yields the options that lead to it. `on_rename` decides how a rename is answered."""
 
     async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        connection = Connection(root, on_rename, nt_hash)
+        connection = PeerConnection(root, on_rename, nt_hash)
         while True:
             request = await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
             with suppress(Unanswered):

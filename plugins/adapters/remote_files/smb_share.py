@@ -41,7 +41,7 @@ class NoEncryption(Exception):
     """The server cannot encrypt."""
 
 
-class Share:
+class SmbShare:
     """The blocking file operations on one SMB share.
 
     Paths begin with the name of the share. Each method raises the errors of the library.

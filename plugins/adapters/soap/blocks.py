@@ -9,7 +9,16 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 from xml.sax.saxutils import quoteattr
 
-from esb_plugins.adapters.soap.envelope import VERSIONS, WSA, WSU, Envelope, Version, detach, local_name, reparse
+from esb_plugins.adapters.soap.envelope import (
+    VERSIONS,
+    WSA,
+    WSU,
+    SoapEnvelope,
+    SoapVersion,
+    detach,
+    local_name,
+    reparse,
+)
 from esb_plugins.adapters.soap.security import SECURITY
 from esb_plugins.formats.xml.parser import Element, Parser
 from msgspec import Struct
@@ -29,7 +38,7 @@ class Carried(Struct, frozen=True):
     left: Sequence[str] = ()
 
 
-def application_blocks(envelope: Envelope) -> list[Element]:
+def application_blocks(envelope: SoapEnvelope) -> list[Element]:
     """Returns all header blocks except those of WS-Security and WS-Addressing, which are for one connection."""
     return [block for block in envelope.all_blocks if not block.tag.startswith(_OF_ONE_HOP)]
 
@@ -66,7 +75,7 @@ def read_carried(headers: Mapping[str, str]) -> Carried:
     return Carried(root.get("for", ""), list(root), root.get("left", "").split())
 
 
-def write_block(block: Element, version: Version, *, may_be_mandatory: bool = True) -> bytes:
+def write_block(block: Element, version: SoapVersion, *, may_be_mandatory: bool = True) -> bytes:
     """Serialises a header block for this SOAP version, with `mustUnderstand` and its role as that version writes
     them.
     """

@@ -8,16 +8,16 @@ from typing import Final, Literal
 
 from esb_plugins.adapters.soap.documents import SOAP_ENCODING, WSDL, XS, Document
 from esb_plugins.adapters.soap.envelope import (
-    Envelope,
     Payload,
-    Version,
+    SoapEnvelope,
+    SoapVersion,
     local_name,
     namespace_of,
     qualified,
     reparse,
     resolve_name,
 )
-from esb_plugins.adapters.soap.operations import Part, Shape
+from esb_plugins.adapters.soap.operations import MessagePart, Shape
 from esb_plugins.adapters.soap.schema_repair import ARRAY, BUILT_IN_TYPES
 from esb_plugins.adapters.soap.schemas import RPC, Schemas, raise_findings
 from esb_plugins.adapters.soap.values import ENCODING_1_2, NIL, Value, ValueReader, write_value
@@ -75,7 +75,7 @@ class Types:
         }
         self._known: dict[Element, Type] = {}
 
-    def of_part(self, part: Part) -> Member:
+    def of_part(self, part: MessagePart) -> Member:
         """Returns the tag and the type of a WSDL message part, from its element's declaration if it has one."""
         declaration = None if part.type else self._declared.get(("element", part.tag))
         return Member(part.tag, part.type or ANY) if declaration is None else self._member(declaration)
@@ -138,7 +138,7 @@ class Types:
 
     def _member(self, element: Element) -> Member:
         if reference := element.get("ref"):
-            return self.of_part(Part(resolve_name(element, reference)))
+            return self.of_part(MessagePart(resolve_name(element, reference)))
         schema = next(element.iterancestors(f"{XS}schema"))
         form = element.get("form") or schema.get("elementFormDefault")
         is_qualified = form == "qualified" or element.getparent() is schema
@@ -147,7 +147,7 @@ class Types:
         return Member(tag, resolve_name(element, element.get("type")) if element.get("type") else inner)
 
 
-class Encoding:
+class RpcEncoding:
     """Converts between the style rpc/encoded and plain XML, by the types of a WSDL.
 
     Its methods raise Fault for invalid references.
@@ -156,7 +156,7 @@ class Encoding:
     def __init__(self, documents: Sequence[Document]) -> None:
         self._types = Types(documents)
 
-    def decode(self, envelope: Envelope, shape: Shape) -> Payload:
+    def decode(self, envelope: SoapEnvelope, shape: Shape) -> Payload:
         """The content of the Body as plain XML. Parts whose names are all unknown count by their position."""
         wrapper = self._wrapper(shape)
         value = ValueReader(envelope.root).read(envelope.content)
@@ -166,7 +166,7 @@ class Encoding:
         plain = self._plain(replace(value, tag=shape.tag, type="", children=parts), wrapper)
         return Payload(shape.tag, write_value(plain))
 
-    def encode(self, payload: Payload, shape: Shape, version: Version) -> bytes:
+    def encode(self, payload: Payload, shape: Shape, version: SoapVersion) -> bytes:
         """Converts a message in plain XML to the rpc/encoded content of a Body, with the type of each value."""
         value = self._encoded(_read(payload), self._wrapper(shape), shape.encoding)
         attributes = {**value.attributes, version.tag("encodingStyle"): shape.encoding}

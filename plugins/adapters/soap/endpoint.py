@@ -20,9 +20,9 @@ from esb_plugins.adapters.soap.envelope import (
     SOAP_1_1,
     SOAP_1_2,
     WSA,
-    Envelope,
     Fault,
-    Version,
+    SoapEnvelope,
+    SoapVersion,
     write_envelope,
     write_fault,
 )
@@ -108,7 +108,12 @@ class Endpoint:
         return await read_whole_body(request, self._limits)
 
     async def _call(
-        self, request: web.BaseRequest, headers: Mapping[str, str], envelope: Envelope, size: int, more: dict[str, str]
+        self,
+        request: web.BaseRequest,
+        headers: Mapping[str, str],
+        envelope: SoapEnvelope,
+        size: int,
+        more: dict[str, str],
     ) -> web.Response:
         """Finds the route of a request, checks its caller, gives it to the bus, and returns the response.
 
@@ -190,7 +195,7 @@ def _distance(error: BaseException | None) -> int:
     return 0 if isinstance(error, Busy) else 1 if isinstance(error, ScopeMissing) else 2
 
 
-def find_route(routes: Sequence[SoapRoute], envelope: Envelope, action: str) -> tuple[SoapRoute, Operation]:
+def find_route(routes: Sequence[SoapRoute], envelope: SoapEnvelope, action: str) -> tuple[SoapRoute, Operation]:
     """Returns the route and the operation for a request, by the element in its Body.
 
     The action only chooses among operations with the same element, and must not contradict. Raises Fault, and Closing
@@ -221,7 +226,7 @@ def find_route(routes: Sequence[SoapRoute], envelope: Envelope, action: str) -> 
     raise Closing(f"no route takes the operation {found[0].name} now")
 
 
-def _error_response(error: Exception, version: Version) -> web.Response:
+def _error_response(error: Exception, version: SoapVersion) -> web.Response:
     """Returns the HTTP response with the SOAP fault for an error.
 
     The status 429 or 503 asks the sender to try again.

@@ -27,7 +27,7 @@ _CODES_OF_1_2: Final = {"Client": "Sender", "Server": "Receiver"}
 _CODES: Final = ("Sender", "Receiver", "VersionMismatch", "MustUnderstand", "DataEncodingUnknown")
 
 
-class Version(Struct, frozen=True):
+class SoapVersion(Struct, frozen=True):
     """A version of SOAP, 1.1 or 1.2, with its namespace and media type.
 
     `role` is the attribute that addresses a header block; `own_roles` are its values that mean us.
@@ -44,21 +44,21 @@ class Version(Struct, frozen=True):
 
 
 _ENVELOPE_1_2: Final = "http://www.w3.org/2003/05/soap-envelope"
-SOAP_1_1: Final = Version(
+SOAP_1_1: Final = SoapVersion(
     "1.1",
     "http://schemas.xmlsoap.org/soap/envelope/",
     "text/xml",
     "actor",
     ("", "http://schemas.xmlsoap.org/soap/actor/next"),
 )
-SOAP_1_2: Final = Version(
+SOAP_1_2: Final = SoapVersion(
     "1.2",
     _ENVELOPE_1_2,
     "application/soap+xml",
     "role",
     ("", f"{_ENVELOPE_1_2}/role/next", f"{_ENVELOPE_1_2}/role/ultimateReceiver"),
 )
-VERSIONS: Final[Mapping[str, Version]] = {"1.1": SOAP_1_1, "1.2": SOAP_1_2}
+VERSIONS: Final[Mapping[str, SoapVersion]] = {"1.1": SOAP_1_1, "1.2": SOAP_1_2}
 _BY_TAG: Final = {version.tag("Envelope"): version for version in VERSIONS.values()}
 _PROTOCOL_NAMESPACES: Final = (SOAP_1_1.namespace, SOAP_1_2.namespace, WSA, WSSE, WSU)
 
@@ -95,11 +95,11 @@ class Fault(Exception):
         self.details = details
 
 
-class Envelope(Struct, frozen=True):
+class SoapEnvelope(Struct, frozen=True):
     """A parsed envelope. `blocks` are the header blocks that are addressed to us; `content` is the first element of
     `body`. `attachments` are the parts that no xop:Include refers to. `repair` says what was changed to read it."""
 
-    version: Version
+    version: SoapVersion
     root: Element
     blocks: Sequence[Element]
     body: Element
@@ -175,7 +175,7 @@ def is_envelope(root: Element) -> bool:
     return root.tag in _BY_TAG
 
 
-def read_envelope(root: Element) -> Envelope:
+def read_envelope(root: Element) -> SoapEnvelope:
     """Splits a parsed document into its SOAP version, header blocks and Body.
 
     Raises Fault unless it is an envelope with one Body, which has only elements.
@@ -195,10 +195,10 @@ def read_envelope(root: Element) -> Envelope:
         raise Fault("Sender", "the Body has text beside its element")
     content = next((item for item in body if item.get(_ROOT_OF_ENCODING) != "0"), None)
     ours = [block for block in blocks if block.get(version.tag(version.role), "").strip() in version.own_roles]
-    return Envelope(version, root, ours, body, content)
+    return SoapEnvelope(version, root, ours, body, content)
 
 
-def write_envelope(version: Version, blocks: Sequence[bytes], content: bytes) -> bytes:
+def write_envelope(version: SoapVersion, blocks: Sequence[bytes], content: bytes) -> bytes:
     """Builds a SOAP envelope from serialised header blocks and the content of its Body.
 
     Header blocks may use the prefix `soap`. The parts are joined as bytes: moved elements would lose prefixes.
@@ -213,7 +213,7 @@ def addressing_blocks(**values: str) -> list[bytes]:
     return [f'<wsa:{name} xmlns:wsa="{WSA}">{xml_text(text)}</wsa:{name}>'.encode() for name, text in values.items()]
 
 
-def read_fault(envelope: Envelope) -> Fault | None:
+def read_fault(envelope: SoapEnvelope) -> Fault | None:
     """The fault in the Body, or None. Services differ in the namespaces of its children, so these are ignored."""
     fault = envelope.content
     if fault is None or fault.tag != envelope.version.tag("Fault"):
@@ -231,7 +231,7 @@ def read_fault(envelope: Envelope) -> Fault | None:
     return Fault("", reason.strip(), tags, details)
 
 
-def write_fault(version: Version, fault: Fault) -> bytes:
+def write_fault(version: SoapVersion, fault: Fault) -> bytes:
     """Serialises a fault as the element Fault of this SOAP version.
 
     SOAP 1.1 has one code only: a code of WS-Security or of the application takes its place, and other subcodes are

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 from esb_plugins.adapters.soap.documents import BINDINGS, SOAP_ENCODING, WSDL, XS, Document, wsdl_error
-from esb_plugins.adapters.soap.envelope import VERSIONS, Version, local_name, qualified, resolve_name
+from esb_plugins.adapters.soap.envelope import VERSIONS, SoapVersion, local_name, qualified, resolve_name
 from esb_plugins.formats.xml.parser import Element
 from msgspec import Struct
 from msgspec.structs import replace
@@ -22,7 +22,7 @@ _ACTION_ATTRIBUTES: Final = (
 _MIME: Final = "{http://schemas.xmlsoap.org/wsdl/mime/}"
 
 
-class Part(Struct, frozen=True):
+class MessagePart(Struct, frozen=True):
     """A part of a message: an element with this tag and type. Without a type it is a global element."""
 
     tag: str
@@ -38,7 +38,7 @@ class Shape(Struct, frozen=True):
     """
 
     tag: str
-    parts: tuple[Part, ...] | None = None
+    parts: tuple[MessagePart, ...] | None = None
     headers: frozenset[str] = frozenset()
     action: str = ""
     encoding: str = ""
@@ -59,7 +59,7 @@ class Operation(Struct, frozen=True, kw_only=True):
 
     name: str
     port: str
-    version: Version
+    version: SoapVersion
     address: str
     action: str = ""
     request: Shape = Shape("")
@@ -97,7 +97,7 @@ class Definitions:
                 if binding.find(f"{soap}binding") is not None:
                     yield from self._port_operations(port, binding, VERSIONS[name])
 
-    def _port_operations(self, port: Element, binding: Element, version: Version) -> Iterator[Operation]:
+    def _port_operations(self, port: Element, binding: Element, version: SoapVersion) -> Iterator[Operation]:
         """Yields the operations of one port, an unusable one with its `refusal`.
 
         An operation with the name of an earlier one gets the name of its input.
@@ -236,11 +236,11 @@ def _declaration(candidates: Sequence[Element], bound: Element) -> Element:
     return next((item for item in candidates if _input_name(item) == _input_name(bound)), candidates[0])
 
 
-def _part(part: Element, namespace: str = "") -> Part:
+def _part(part: Element, namespace: str = "") -> MessagePart:
     if element := part.get("element"):
-        return Part(resolve_name(part, element))
+        return MessagePart(resolve_name(part, element))
     kind = resolve_name(part, part.get("type")) if part.get("type") else f"{XS}anyType"
-    return Part(qualified(namespace, part.get("name", "")), kind)
+    return MessagePart(qualified(namespace, part.get("name", "")), kind)
 
 
 def _action(message: Element, soap_action: str) -> str:

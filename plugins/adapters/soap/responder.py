@@ -18,11 +18,11 @@ from esb_plugins.adapters.soap.envelope import (
     NOT_DELIVERED,
     SOAP_1_2,
     WSA,
-    Envelope,
     Fault,
     MimePart,
     Payload,
-    Version,
+    SoapEnvelope,
+    SoapVersion,
     addressing_blocks,
     detach,
     is_envelope,
@@ -99,7 +99,7 @@ class Responder:
             self._context.logger("soap").error("%s: %s; %s", self._context.name, reason, hint)
             raise Fault("Receiver", reason)
 
-    def answer(self, operation: Operation, accepted: Accepted, request: Envelope) -> tuple[int, bytes, str]:
+    def answer(self, operation: Operation, accepted: Accepted, request: SoapEnvelope) -> tuple[int, bytes, str]:
         """The status, body and Content-Type for a stored request. Raises Fault when they cannot be written."""
         version = operation.version
         shape = operation.response
@@ -198,7 +198,7 @@ class Responder:
         return payload if is_in_order else self._service.bodies.in_order(payload, shape)
 
 
-def _with_references(fault: Fault, envelope: Envelope) -> Fault:
+def _with_references(fault: Fault, envelope: SoapEnvelope) -> Fault:
     """Returns the fault with the references in its details resolved. In rpc/encoded they may lead elsewhere in the
     Body.
     """
@@ -211,7 +211,7 @@ def _with_references(fault: Fault, envelope: Envelope) -> Fault:
     )
 
 
-def fault_status(fault: Fault, version: Version) -> int:
+def fault_status(fault: Fault, version: SoapVersion) -> int:
     """Returns the HTTP status for a fault: 400 for a sender's fault in SOAP 1.2, and else 500."""
     return 400 if version is SOAP_1_2 and fault.code == "Sender" else 500
 

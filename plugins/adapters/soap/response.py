@@ -22,9 +22,9 @@ from esb_plugins.adapters.soap.envelope import (
     NOT_DELIVERED,
     WSA,
     WSSE,
-    Envelope,
     Fault,
     Payload,
+    SoapEnvelope,
     detach,
     local_name,
     namespace_of,
@@ -194,7 +194,7 @@ class ResponseReader:
             return Receipt(note=str(response.status))
         return self._of_success(envelope, response)
 
-    def _envelope(self, response: Response, delivery_id: str) -> Envelope:
+    def _envelope(self, response: Response, delivery_id: str) -> SoapEnvelope:
         if not response.is_complete:
             raise Fault("Receiver", "the response broke off or is longer than max_reply")
         content_type = response.headers.get("content-type", "")
@@ -225,13 +225,13 @@ class ResponseReader:
         reason = f"answered 415: it does not take this message of SOAP {self._operation.version.name}. {hint}"
         return Rejected(reason, evidence=error.evidence)
 
-    def _verify(self, envelope: Envelope, response: Response) -> Sequence[Element]:
+    def _verify(self, envelope: SoapEnvelope, response: Response) -> Sequence[Element]:
         try:
             return self._writer.wire.verify(envelope)[1]
         except (Fault, Unavailable) as error:
             raise _unreadable(response, str(error)) from error
 
-    def _of_fault(self, fault: Fault, envelope: Envelope, response: Response) -> Receipt:
+    def _of_fault(self, fault: Fault, envelope: SoapEnvelope, response: Response) -> Receipt:
         """Raises the delivery error for a fault, or returns a receipt if the fault counts as "delivered" or "not
         found".
         """
@@ -241,7 +241,7 @@ class ResponseReader:
         self._verify(envelope, response)
         return Receipt(note=describe_fault(fault), reply=Reply(status=404) if outcome == "not found" else None)
 
-    def _of_success(self, envelope: Envelope, response: Response) -> Receipt:
+    def _of_success(self, envelope: SoapEnvelope, response: Response) -> Receipt:
         """Verifies and judges a successful response, and returns its receipt with the reply.
 
         A response that only breaks its schema still counts as delivered: the service has done the work.
@@ -256,7 +256,7 @@ class ResponseReader:
             note = f"(in the response {envelope.repair}) {note}"
         return Receipt(note=f"{response.status} {note}".rstrip()[:1000], reply=reply)
 
-    def _payload(self, envelope: Envelope, response: Response) -> tuple[Payload, str]:
+    def _payload(self, envelope: SoapEnvelope, response: Response) -> tuple[Payload, str]:
         """Returns the payload of a response, and a note if it breaks its schema or cannot be checked."""
         if (shape := self._operation.response) is None:
             return detach(envelope.content), ""
@@ -273,7 +273,7 @@ class ResponseReader:
         obstacle = self._bodies.obstacle(shape)
         return payload, obstacle and f"the response is not checked: {obstacle}"
 
-    def _reply(self, envelope: Envelope, payload: Payload, trusted: Sequence[Element]) -> Reply:
+    def _reply(self, envelope: SoapEnvelope, payload: Payload, trusted: Sequence[Element]) -> Reply:
         """Builds the reply from the payload of a response and those of its header blocks that are passed on.
 
         A block that repeats one of ours with a secret is never passed on.

@@ -16,9 +16,9 @@ from esb_plugins.adapters.soap.blocks import (
 )
 from esb_plugins.adapters.soap.envelope import (
     WSA,
-    Envelope,
     Fault,
     Payload,
+    SoapEnvelope,
     detach,
     local_name,
 )
@@ -62,7 +62,7 @@ class SoapRoute:
         reference = self.options.users.get(user)
         return None if reference is None else self.context.secret(reference)
 
-    async def identify(self, envelope: Envelope, operation: Operation, size: int, address: str) -> Sender:
+    async def identify(self, envelope: SoapEnvelope, operation: Operation, size: int, address: str) -> Sender:
         """Checks the signature and the UsernameToken of an envelope of `size` bytes. Raises Fault, RequestRefused after
         too many wrong ones, and Busy when a password or a certificate cannot be read."""
         self._check_understood(envelope, operation.request)
@@ -77,7 +77,7 @@ class SoapRoute:
         await self.login.report(address, None, user)
         return sender
 
-    def incoming(self, envelope: Envelope, operation: Operation, request: Incoming, sender: Sender) -> Incoming:
+    def incoming(self, envelope: SoapEnvelope, operation: Operation, request: Incoming, sender: Sender) -> Incoming:
         """Adds the content of the envelope to the message that HTTP has made of the request. Raises Fault."""
         caller, trusted = sender
         self.responder.check_has_response(operation)
@@ -112,7 +112,7 @@ class SoapRoute:
             media_type=MEDIA_TYPE,
         )
 
-    def _carried(self, envelope: Envelope, payload: Payload, trusted: Sequence[Element]) -> Mapping[str, str]:
+    def _carried(self, envelope: SoapEnvelope, payload: Payload, trusted: Sequence[Element]) -> Mapping[str, str]:
         """Returns the message header that carries the request's trusted SOAP header blocks to a target.
 
         A block Security is left out, because it may have a password.
@@ -125,7 +125,7 @@ class SoapRoute:
             left += ["Security" for block in envelope.all_blocks if block.tag == SECURITY]
         return write_carried(Carried(payload.tag, [block for block in blocks if block in trusted], left))
 
-    def _check_understood(self, envelope: Envelope, shape: Shape) -> None:
+    def _check_understood(self, envelope: SoapEnvelope, shape: Shape) -> None:
         """Raises Fault for a mandatory header block that the route does not know, or for a reply address elsewhere."""
         known = {*shape.headers, *([SECURITY] if self.options.users or self.options.trust else [])}
         for tag in envelope.mandatory_tags():
@@ -137,7 +137,7 @@ class SoapRoute:
                 subcodes = [f"{{{WSA}}}InvalidAddressingHeader", f"{{{WSA}}}OnlyAnonymousAddressSupported"]
                 raise Fault("Sender", "the response is only sent on the connection of the request", subcodes)
 
-    def _authenticate(self, envelope: Envelope) -> Sender:
+    def _authenticate(self, envelope: SoapEnvelope) -> Sender:
         try:
             caller, trusted = self.wire.verify(envelope)
             if self.options.users:

@@ -12,7 +12,7 @@ from esb_plugins.adapters.soap.documents import XS, Document
 from esb_plugins.adapters.soap.documents import read_documents as read_documents
 from esb_plugins.adapters.soap.envelope import Payload, local_name, namespace_of, qualified, reparse, resolve_name
 from esb_plugins.adapters.soap.operations import Definitions as Definitions
-from esb_plugins.adapters.soap.operations import Part, Shape
+from esb_plugins.adapters.soap.operations import MessagePart, Shape
 from esb_plugins.adapters.soap.schema_repair import STANDARD_SCHEMAS, repaired
 from esb_plugins.formats.xml.parser import Element
 from lxml import etree
@@ -357,12 +357,12 @@ def _schema(namespace: str, content: str) -> Element:
     )
 
 
-def _declare_wrapper(name: str, parts: Sequence[Part]) -> str:
+def _declare_wrapper(name: str, parts: Sequence[MessagePart]) -> str:
     content = f"<xs:complexType><xs:sequence>{''.join(map(_declare_part, parts))}</xs:sequence></xs:complexType>"
     return f'<xs:element name="{name}">{content}</xs:element>'
 
 
-def _declare_part(part: Part) -> str:
+def _declare_part(part: MessagePart) -> str:
     tag = part.type or part.tag
     named = f"name={quoteattr(part.tag)} type" if part.type else "ref"
     return f"<xs:element xmlns={quoteattr(namespace_of(tag))} {named}={quoteattr(local_name(tag))}/>"

@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from threading import Lock
 from typing import Final
 
-from esb_plugins.adapters.soap.envelope import OASIS, WSSE, WSU, Envelope, Fault, detach, local_name, xml_text
+from esb_plugins.adapters.soap.envelope import OASIS, WSSE, WSU, Fault, SoapEnvelope, detach, local_name, xml_text
 from esb_plugins.formats.xml.parser import Element
 from msgspec import Struct
 
@@ -98,7 +98,7 @@ def merge_security(own: Security, blocks: Sequence[Element], *, signs: bool) -> 
     return merged, [f"Security/{local_name(item.tag)}" for item in given if item.tag in replaced]
 
 
-def read_security(envelope: Envelope, now: float, tolerance: float) -> Element:
+def read_security(envelope: SoapEnvelope, now: float, tolerance: float) -> Element:
     """The header block Security. Raises Fault unless there is exactly one, and when its Timestamp is not current."""
     found = [block for block in envelope.blocks if block.tag == SECURITY]
     if len(found) != 1:
@@ -111,7 +111,7 @@ def read_security(envelope: Envelope, now: float, tolerance: float) -> Element:
     return found[0]
 
 
-def claimed_user(envelope: Envelope) -> str:
+def claimed_user(envelope: SoapEnvelope) -> str:
     """The name in the UsernameToken, whether its password is right or not; "" without one."""
     blocks = (block for block in envelope.blocks if block.tag == SECURITY)
     return next((str(block.findtext(f"{USERNAME_TOKEN}/{{{WSSE}}}Username", "")) for block in blocks), "")

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from esb_plugins.adapters.soap.documents import WSDL, XS, Document, read_documents
-from esb_plugins.adapters.soap.encoding import Encoding
-from esb_plugins.adapters.soap.envelope import Envelope, Fault, Payload, Version, detach, reparse
+from esb_plugins.adapters.soap.encoding import RpcEncoding
+from esb_plugins.adapters.soap.envelope import Fault, Payload, SoapEnvelope, SoapVersion, detach, reparse
 from esb_plugins.adapters.soap.operations import Definitions, Operation, Shape, choose
 from esb_plugins.adapters.soap.options import SoapSource, SoapTarget
 from esb_plugins.adapters.soap.schemas import Schemas, describe_bodies
@@ -23,7 +23,7 @@ class Bodies:
 
     def __init__(self, documents: Sequence[Document], shapes: Sequence[Shape], *, checks: bool) -> None:
         self._schemas = Schemas(documents, shapes) if checks else None
-        self._encoding = Encoding(documents if any(shape.encoding for shape in shapes) else ())
+        self._encoding = RpcEncoding(documents if any(shape.encoding for shape in shapes) else ())
 
     def obstacle(self, shape: Shape) -> str:
         """The reason why a body cannot be checked although it should be, or ""."""
@@ -67,7 +67,7 @@ class Bodies:
         is_known = payload.tag == shape.tag and not shape.encoding
         return self._schemas.in_order(payload, shape) if self._schemas is not None and is_known else payload
 
-    def read(self, envelope: Envelope, shape: Shape) -> Payload:
+    def read(self, envelope: SoapEnvelope, shape: Shape) -> Payload:
         """Returns the content of an envelope's Body as a message of the bus, in plain XML. Raises Fault."""
         if shape.is_bare and envelope.tag != shape.tag:
             begin, _, end = write_value(Value(shape.tag)).rpartition(b"</")
@@ -80,7 +80,7 @@ class Bodies:
             raise Fault("Sender", "the Body has more than one element")
         return detach(envelope.content)
 
-    def write(self, payload: Payload, shape: Shape, version: Version) -> bytes:
+    def write(self, payload: Payload, shape: Shape, version: SoapVersion) -> bytes:
         """Converts a message of the bus to the content of a Body, in the style of its operation. Raises Fault."""
         if shape.encoding:
             return self._encoding.encode(payload, shape, version)

@@ -15,7 +15,7 @@ from uuid import uuid4
 
 import xmlsec
 from esb_plugins.adapters.soap.documents import XML
-from esb_plugins.adapters.soap.envelope import OASIS, WSSE, WSU, Envelope
+from esb_plugins.adapters.soap.envelope import OASIS, WSSE, WSU, SoapEnvelope
 from esb_plugins.adapters.soap.options import Sign
 from esb_plugins.adapters.soap.security import BASE64, SECURITY, TIMESTAMP, USERNAME_TOKEN, security_fault
 from esb_plugins.formats.xml.parser import Element
@@ -68,7 +68,7 @@ def _private_key(pem: bytes, password: str) -> Any:
     return xmlsec.Key.from_memory(pem, _TRANSFORMS.KeyDataFormatPem, password or "-")
 
 
-def sign(envelope: Envelope, options: Sign, folder: Path, password: str) -> None:
+def sign(envelope: SoapEnvelope, options: Sign, folder: Path, password: str) -> None:
     """Signs the Body, the header blocks and the Timestamp and login in Security, and adds the certificate. The files
     are read as they are now. Raises Unavailable."""
     certificate = read_certificate(folder / options.cert)
@@ -99,7 +99,7 @@ def sign(envelope: Envelope, options: Sign, folder: Path, password: str) -> None
 
 
 def verify(
-    envelope: Envelope, security: Element, trusted: Sequence[Path], *, allow_sha1: bool
+    envelope: SoapEnvelope, security: Element, trusted: Sequence[Path], *, allow_sha1: bool
 ) -> tuple[Path, list[Element]]:
     """Verifies an envelope's signature, and returns the trusted certificate that made it and all elements that it
     covers.
@@ -155,7 +155,7 @@ def _check_form(signature: Element, hashes: Sequence[str]) -> None:
         raise security_fault("InvalidSecurity", f"the signature has over {MAX_REFERENCES} references or transforms")
 
 
-def _signed_elements(envelope: Envelope, security: Element, signature: Element) -> dict[Element, str]:
+def _signed_elements(envelope: SoapEnvelope, security: Element, signature: Element) -> dict[Element, str]:
     """The elements that the references name, each with the attribute that has its id. Raises Fault unless each is at
     the place where it is read, and the Body and the Timestamp are among them."""
     ids = defaultdict(list)

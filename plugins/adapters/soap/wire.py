@@ -12,10 +12,10 @@ from typing import Any, Final, TypeVar, cast
 from esb_plugins.adapters.http.serving.body import MAX_INLINE_BYTES
 from esb_plugins.adapters.soap.envelope import (
     SOAP_1_1,
-    Envelope,
     Fault,
     MimePart,
-    Version,
+    SoapEnvelope,
+    SoapVersion,
     read_envelope,
     reparse,
     write_envelope,
@@ -87,7 +87,7 @@ def parse_outgoing(body: bytes, content_type: str) -> Element:
     return root
 
 
-def unpack(body: bytes, content_type: str, limit: int, *, is_response: bool = False) -> Envelope:
+def unpack(body: bytes, content_type: str, limit: int, *, is_response: bool = False) -> SoapEnvelope:
     """Parses an HTTP body, plain or multipart, to an envelope with its attachments. Raises Fault.
 
     A response cannot be refused, so it is repaired where that is possible, and may have MTOM parts that nothing refers
@@ -151,7 +151,7 @@ class Wire:
 
     def pack(
         self,
-        version: Version,
+        version: SoapVersion,
         content: bytes,
         blocks: Sequence[bytes] = (),
         *,
@@ -188,7 +188,7 @@ class Wire:
             return body, content_type + named
         return xml, f"{version.media_type}; charset=utf-8{named}"
 
-    def verify(self, envelope: Envelope) -> tuple[str, Sequence[Element]]:
+    def verify(self, envelope: SoapEnvelope) -> tuple[str, Sequence[Element]]:
         """Verifies an envelope's signature, and returns the name of the certificate that made it, and the signed
         elements.
 
@@ -201,7 +201,9 @@ class Wire:
             raise security_fault("FailedCheck", "the signature does not cover an attachment outside of MTOM")
         return self._verify(envelope, self._trusted, allow_sha1=self._options.allow_sha1)
 
-    def _verify(self, envelope: Envelope, files: Sequence[Path], *, allow_sha1: bool) -> tuple[str, Sequence[Element]]:
+    def _verify(
+        self, envelope: SoapEnvelope, files: Sequence[Path], *, allow_sha1: bool
+    ) -> tuple[str, Sequence[Element]]:
         security = read_security(envelope, self._context.clock.now(), float(self._options.tolerance))
         from esb_plugins.adapters.soap import signature
 

@@ -65,7 +65,7 @@ class CacheKey:
     """
 
 
-class Connection:
+class PooledConnection:
     """A pooled database connection, with the writers that targets have opened on it."""
 
     def __init__(self, database: Database) -> None:
@@ -115,7 +115,7 @@ class Connections:
     @asynccontextmanager
     async def borrow(
         self, *deliveries: Delivery, timer: asyncio.Timeout | None = None
-    ) -> AsyncIterator[Loan[Connection]]:
+    ) -> AsyncIterator[Loan[PooledConnection]]:
         """Lends a connection from the pool for the `async with` block.
 
         The block must end its transaction, or raise: an error closes the connection.
@@ -162,7 +162,7 @@ class Connections:
             return free
         return self._pool.queue_at(free)
 
-    async def _join_group(self, connection: Connection) -> None:
+    async def _join_group(self, connection: PooledConnection) -> None:
         """Stops sharing connections with other sources and targets, unless a reset removes all state that this one may
         leave.
 
@@ -193,20 +193,20 @@ class Connections:
             self._triggers |= {text for (text,) in found}
         return self._triggers
 
-    def _new_pool(self, sharing: Sharing, *, size: int | None) -> ClientPool[Connection]:
+    def _new_pool(self, sharing: Sharing, *, size: int | None) -> ClientPool[PooledConnection]:
         options = self._options
         return ClientPool(
             self._context,
             self._connect,
             faults=(ConnectionLost,),
-            is_alive=Connection.is_alive,
+            is_alive=PooledConnection.is_alive,
             size=size,
             idle_timeout=math.inf if keeps_session(options) else IDLE_TIMEOUT_S,
             server=None if self._address.kind == "sqlite" else self._server(),
             sharing=sharing,
             subject=table_of(options) if isinstance(options, SqlTarget) else options.table,
             reset=self._reset,
-            ping=None if self._address.kind == "sqlite" else Connection.ping,
+            ping=None if self._address.kind == "sqlite" else PooledConnection.ping,
         )
 
     def _server(self) -> PoolServer:
@@ -222,13 +222,13 @@ class Connections:
         )
 
     @asynccontextmanager
-    async def _connect(self) -> AsyncIterator[Connection]:
+    async def _connect(self) -> AsyncIterator[PooledConnection]:
         database = await connect(self._options, self._context)
         self._has_checked_zone = True
-        async with aclosing(Connection(database)) as connection:
+        async with aclosing(PooledConnection(database)) as connection:
             yield connection
 
-    async def _reset(self, connection: Connection) -> None:
+    async def _reset(self, connection: PooledConnection) -> None:
         """Prepares a connection that this source or target takes over: checks egress, resets the session, checks its
         zone.
 

@@ -24,7 +24,7 @@ from esb_plugins.adapters.sql.database import (
 )
 from esb_plugins.adapters.sql.line_writer import open_line_writer
 from esb_plugins.adapters.sql.options import DEFAULT_CONNECTIONS, SqlTarget, only_reads, responds
-from esb_plugins.adapters.sql.pooling import Connection, Connections, Session
+from esb_plugins.adapters.sql.pooling import Connections, PooledConnection, Session
 from esb_plugins.adapters.sql.row_bodies import row_bodies
 from esb_plugins.adapters.sql.row_writers import (
     BoundRow,
@@ -340,7 +340,7 @@ class RowTarget:
                 continue
             return started
 
-    async def _session_on(self, connection: Connection, timer: asyncio.Timeout) -> Session:
+    async def _session_on(self, connection: PooledConnection, timer: asyncio.Timeout) -> Session:
         """Returns this target's cached writer on the connection, and opens a new one when its column types are too
         old.
         """

@@ -24,7 +24,7 @@ DUPLICATE_HEADER: Final = "_AMQ_DUPL_ID"
 REREAD_S: Final = 1.0
 
 
-class Mark(msgspec.Struct, frozen=True):
+class IdMark(msgspec.Struct, frozen=True):
     """The suffix that all duplicate ids have since the last refusal, and the time of that refusal."""
 
     text: str = ""
@@ -36,7 +36,7 @@ class DuplicateIds:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._mark = Mark()
+        self._mark = IdMark()
         self._read_at = 0.0
         self._lock = asyncio.Lock()
 
@@ -57,7 +57,7 @@ class DuplicateIds:
         async with self._lock:
             await self._save(max(self._context.clock.now(), refused.created))
 
-    async def _current(self, *, is_retry: bool) -> Mark:
+    async def _current(self, *, is_retry: bool) -> IdMark:
         """Returns the current mark, which is read from the store again for a retry.
 
         Another worker, or the sender from before a reload, may have had a refusal. A released delivery looks like a new
@@ -66,7 +66,7 @@ class DuplicateIds:
         async with self._lock:
             now = self._context.clock.now()
             if is_retry or not self._mark.text or abs(now - self._read_at) > REREAD_S:
-                saved = read_checkpoint(await self._context.checkpoint(), Mark)
+                saved = read_checkpoint(await self._context.checkpoint(), IdMark)
                 self._read_at = now
                 if not self._mark.text or (saved.refused_at or 0) > (self._mark.refused_at or 0):
                     self._mark = saved
@@ -75,5 +75,5 @@ class DuplicateIds:
             return self._mark
 
     async def _save(self, refused_at: float | None) -> None:
-        self._mark = Mark(token_hex(8), refused_at)
+        self._mark = IdMark(token_hex(8), refused_at)
         await self._context.save_checkpoint(msgspec.json.encode(self._mark))

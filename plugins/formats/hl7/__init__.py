@@ -14,13 +14,13 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Any, Final, Literal
 
-from esb_plugins.formats.hl7.blocks import HEADERS, SEGMENT_NAME, Block, Lines, blocks_of, read_blocks
+from esb_plugins.formats.hl7.blocks import HEADERS, SEGMENT_NAME, Hl7Block, Lines, blocks_of, read_blocks
 from esb_plugins.formats.hl7.charsets import Charsets
 from esb_plugins.formats.hl7.edits import is_of_message, numbered_path, resolve
 from esb_plugins.formats.hl7.groups import divided, drop, grouped_tree, put, split_name
 from esb_plugins.formats.hl7.headers import Header, control_id_of, with_carriage_returns
 from esb_plugins.formats.hl7.names import names_in
-from esb_plugins.formats.hl7.originals import Original, Source
+from esb_plugins.formats.hl7.originals import Original, OriginalMessage
 from esb_plugins.formats.hl7.paths import hl7
 from esb_plugins.formats.hl7.reader import BatchReader, envelopes, read_message, read_segments, read_used_segments
 from esb_plugins.formats.hl7.samples import ADMISSION
@@ -307,7 +307,7 @@ class Hl7Codec:
     def _batch_reader(self) -> BatchReader:
         return BatchReader(counts="count" not in self._options.tolerate, exact=self._options.exact)
 
-    def _read_message(self, block: Block) -> tuple[dict[str, Any], Lines | None]:
+    def _read_message(self, block: Hl7Block) -> tuple[dict[str, Any], Lines | None]:
         return read_message(block, self._charsets, self._build, exact=self._options.exact)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
@@ -319,7 +319,7 @@ class Hl7Codec:
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         """Writes a message, a list of messages, or a batch. Unchanged fields keep their text."""
-        if not isinstance(memory, (Original, Source)):
+        if not isinstance(memory, (Original, OriginalMessage)):
             memory = Original(None)
         tree = memory.annotate(tree)
         if isinstance(memory, Original) and memory.lacks_segments:
@@ -330,16 +330,16 @@ class Hl7Codec:
             tree, memory = memory.completed(tree)
         return self._write_xml(tree) if self._is_xml else self._writer(tree, memory).write(tree)
 
-    def _writer(self, tree: Any, memory: Original | Source) -> Writer:
+    def _writer(self, tree: Any, memory: Original | OriginalMessage) -> Writer:
         is_inherited = self._options.encoding is None and self._options.use_msh_18
         charsets = (is_inherited and memory.charsets) or self._charsets
         return Writer(charsets, self._options.newline, memory.lines_for(tree))
 
-    def memory_of(self, origin: Decoded | Part) -> Source:
+    def memory_of(self, origin: Decoded | Part) -> OriginalMessage:
         """Returns the original text for writing a tree that a map has made of `origin`, which can have segments in any
         format.
         """
-        return Source(origin.memory if isinstance(origin.memory, Original) else Original(origin.tree))
+        return OriginalMessage(origin.memory if isinstance(origin.memory, Original) else Original(origin.tree))
 
     def keeps(self, codec: object) -> bool:
         """Whether this codec writes the form that `codec` reads, so that unchanged bytes can be sent as they are."""

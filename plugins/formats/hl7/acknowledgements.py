@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from esb_plugins.formats.hl7.blocks import Block
+from esb_plugins.formats.hl7.blocks import Hl7Block
 from esb_plugins.formats.hl7.headers import CONTROL_ID_LENGTH, Header, is_usual_message, with_carriage_returns
 
 from esb import DecodeError, Problem, quoted
@@ -91,7 +91,7 @@ def _error_segment(header: Header, problem: Problem, *, is_old: bool) -> bytes:
     return header.line("ERR", "", component.join(place).rstrip(component), condition, "E", problem.code, "", "", text)
 
 
-class Acknowledgement(NamedTuple):
+class Hl7Acknowledgement(NamedTuple):
     """A parsed HL7 acknowledgement, which is an answer with an MSA segment.
 
     `segments` have the fields as they are written. `code` is MSA-1, and `control_id` is MSA-2 without escapes.
@@ -103,10 +103,10 @@ class Acknowledgement(NamedTuple):
     control_id: str
 
     @classmethod
-    def read(cls, answer: bytes) -> Acknowledgement:
+    def read(cls, answer: bytes) -> Hl7Acknowledgement:
         """Parses the bytes of an acknowledgement. Raises DecodeError for an answer without a valid MSA."""
         header = Header.read(answer)
-        message = answer if is_usual_message(answer) else with_carriage_returns(Block(answer, 1))
+        message = answer if is_usual_message(answer) else with_carriage_returns(Hl7Block(answer, 1))
         marks = header.separators
         segments = [line.split(marks.field) for line in message.decode("latin-1").split("\r")[:-1]]
         for fields in segments:
@@ -179,7 +179,7 @@ def split_answers(answer: bytes) -> list[bytes]:
 def is_acknowledgement(answer: bytes) -> bool:
     """Whether the bytes are a message with a valid MSA."""
     try:
-        Acknowledgement.read(answer)
+        Hl7Acknowledgement.read(answer)
     except DecodeError:
         return False
     return True

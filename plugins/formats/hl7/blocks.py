@@ -62,7 +62,7 @@ class SegmentTexts(Sequence[str]):
         return str(self._content[self._starts[at] : self._stops[at]], self._encoding)
 
 
-class Block(NamedTuple):
+class Hl7Block(NamedTuple):
     """The bytes of one message, or of one segment of a batch envelope.
 
     `line` is the number of its first line in the body. With `only_cr` a line feed never ends a segment.
@@ -105,7 +105,7 @@ class Lines(NamedTuple):
     built: Sequence[int] = ()
 
 
-def read_blocks(chunks: Iterable[bytes], max_size: int, *, only_cr: bool = False) -> Iterator[Block]:
+def read_blocks(chunks: Iterable[bytes], max_size: int, *, only_cr: bool = False) -> Iterator[Hl7Block]:
     """Yields the blocks of a body. Raises DecodeError for one of over `max_size` bytes."""
     buffer: bytes | bytearray = b""
     searched = 0
@@ -116,19 +116,19 @@ def read_blocks(chunks: Iterable[bytes], max_size: int, *, only_cr: bool = False
         sure = len(buffer) - (0 if is_last else _BOUNDARY_BYTES)
         for end in [found.end() for found in _BOUNDARY.finditer(buffer, searched) if found.start() < sure]:
             if not LEAD.fullmatch(buffer, start, end) and not _is_line_of_text(buffer, start, end):
-                block = Block(bytes(buffer[start:end]), line, only_cr)
+                block = Hl7Block(bytes(buffer[start:end]), line, only_cr)
                 yield _within(block, max_size)
                 start, line = end, line + len(block.raw.splitlines())
         buffer = buffer[start:] if start else buffer
         searched = max(sure - start, 0)
         if is_last or len(buffer) > max_size + _BOUNDARY_BYTES:
-            yield _within(Block(bytes(buffer), line, only_cr, is_last), max_size)
+            yield _within(Hl7Block(bytes(buffer), line, only_cr, is_last), max_size)
 
 
-def blocks_of(body: bytes, *, only_cr: bool = False) -> Iterable[Block]:
+def blocks_of(body: bytes, *, only_cr: bool = False) -> Iterable[Hl7Block]:
     """The blocks of a whole body."""
     if _BOUNDARY.search(body) is None:
-        return (Block(body, 1, only_cr),)
+        return (Hl7Block(body, 1, only_cr),)
     return read_blocks([body], len(body), only_cr=only_cr)
 
 
@@ -145,7 +145,7 @@ def _is_line_of_text(buffer: bytes | bytearray, start: int, at: int) -> bool:
     """Whether the line at `at`, such as `FHS: 140`, belongs to a field of the block that begins at `start`."""
     if buffer[at - 1] != ord("\n") or buffer[at - 2] == ord("\r") or _SEGMENT_START.match(buffer, at):
         return False
-    header = Block(bytes(buffer[start : min(at, start + 4096)]), 1)
+    header = Hl7Block(bytes(buffer[start : min(at, start + 4096)]), 1)
     own_mark = header.content[3:4]
     return buffer[at + 3 : at + 4] != own_mark and header.content[len(header.first_line) :].startswith(b"\r")
 
@@ -156,13 +156,13 @@ def _with_end(chunks: Iterable[bytes]) -> Iterator[tuple[bytes, bool]]:
     yield b"", True
 
 
-def _within(block: Block, max_size: int) -> Block:
+def _within(block: Hl7Block, max_size: int) -> Hl7Block:
     if len(block.raw) > max_size:
         raise DecodeError(f"a message has over {max_size} bytes (option max_size)", code="M215", line=block.line)
     return block
 
 
-def require_header(block: Block) -> None:
+def require_header(block: Hl7Block) -> None:
     """Raises DecodeError, with the likely cause, unless the block begins with MSH, BHS or FHS."""
     if block.name in HEADERS:
         return
@@ -173,7 +173,7 @@ def require_header(block: Block) -> None:
     raise DecodeError(f"this is not HL7 v2: it does not begin with MSH, BHS or FHS{hint}", line=block.line)
 
 
-def header_fields(block: Block) -> tuple[list[str], Separators]:
+def header_fields(block: Hl7Block) -> tuple[list[str], Separators]:
     """The fields of a header as they are written, one character for each byte; MSH-10 has the index 9. Raises
     DecodeError."""
     text = block.first_line.decode("latin-1")
@@ -186,7 +186,7 @@ def header_fields(block: Block) -> tuple[list[str], Separators]:
         raise DecodeError(f"line {block.line}: {error}", line=block.line) from None
 
 
-def read_lines(block: Block, charsets: Charsets, before: Separators | None = None) -> Lines:
+def read_lines(block: Hl7Block, charsets: Charsets, before: Separators | None = None) -> Lines:
     """Decodes a block. A trailer has the separators of the block `before` it. Raises DecodeError."""
     fields, marks = ([], before) if before is not None and block.name in TRAILERS else header_fields(block)
     names = fields[17].split(marks.repetition) if len(fields) > 17 else []

@@ -7,7 +7,7 @@ import re
 from hashlib import sha256
 from typing import Any, ClassVar, Final
 
-from esb_plugins.formats.hl7.blocks import Block, header_fields, read_blocks
+from esb_plugins.formats.hl7.blocks import Hl7Block, header_fields, read_blocks
 from esb_plugins.formats.hl7.charsets import Charsets
 from esb_plugins.formats.hl7.separators import STANDARD_MARKS, Separators, separators_of
 
@@ -41,7 +41,7 @@ class Header:
     @classmethod
     def read(cls, message: bytes) -> Header:
         """The header of a message; for a batch, the header of its first message. Raises DecodeError."""
-        block = Block(message, 1)
+        block = Hl7Block(message, 1)
         if message[:3] != b"MSH" and block.name in ("BHS", "FHS"):
             block = next((item for item in read_blocks([message], len(message)) if item.name == "MSH"), block)
             if block.name != "MSH":
@@ -101,7 +101,7 @@ def is_usual_message(body: bytes) -> bool:
     return has_ends and _LINE_FEED not in body and _FRAME_END not in body and _UNUSUAL_SEGMENT.search(body) is None
 
 
-def with_carriage_returns(block: Block) -> bytes:
+def with_carriage_returns(block: Hl7Block) -> bytes:
     """A message whose segments end as the standard says, also when it comes from a text file."""
     content = block.content.rstrip(b"\x1a\x1c\r\n")
     after_first = content[len(block.first_line) :][:2]

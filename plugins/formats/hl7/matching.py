@@ -59,7 +59,7 @@ Place = tuple[Instance, Slot | None]
 """The place of a segment. One that its group does not have has no slot."""
 
 
-class Move(NamedTuple):
+class SegmentMove(NamedTuple):
     """The transition from one segment's slot to that of the next segment.
 
     `up` groups end, the groups of `down` begin, and the segment takes `slot`. With `resumes` the last repetition of
@@ -134,7 +134,7 @@ def _begins_next(instance: Instance, slot: Slot, state: Slot, segments: Sequence
     return next((name for name in following if name in (group.head.name, slot.name, "OBX")), "") == group.head.name
 
 
-def move_from(state: Slot, key: str) -> Move:
+def move_from(state: Slot, key: str) -> SegmentMove:
     """Returns the move from the slot `state` to the place of the next segment, whose name is `key`, and caches it."""
     name = key[:3]
     levels = list(_open_slots(state))
@@ -157,12 +157,12 @@ def _open_slots(slot: Slot | None) -> Iterator[Slot]:
         slot = slot.group.slot
 
 
-def _move(levels: list[Slot], up: int, slot: Slot, **flags: bool) -> Move:
+def _move(levels: list[Slot], up: int, slot: Slot, **flags: bool) -> SegmentMove:
     groups = [one.group for one in _open_slots(slot)]
-    return Move(up, tuple(reversed(groups[: groups.index(levels[up].group)])), slot, **flags)
+    return SegmentMove(up, tuple(reversed(groups[: groups.index(levels[up].group)])), slot, **flags)
 
 
-def _regular_move(levels: list[Slot], key: str) -> Move | None:
+def _regular_move(levels: list[Slot], key: str) -> SegmentMove | None:
     """The move to a later slot or to another repetition, in the innermost group that allows one."""
     name = key[:3]
     for up, level in enumerate(levels):
@@ -175,7 +175,7 @@ def _regular_move(levels: list[Slot], key: str) -> Move | None:
         if name in group.leaders:
             found = next(slot for slot in group.slots if slot.name == name and not (slot.inner or slot.host))
             if not _is_doubtful_prior(levels[0], found, key):
-                return Move(up, (), found)
+                return SegmentMove(up, (), found)
     return None
 
 
@@ -190,7 +190,7 @@ def _prior_slots(state: Slot) -> Iterator[Slot]:
     return (slot for slot in _open_slots(state) if slot.group.is_prior)
 
 
-def _backward_move(levels: list[Slot], name: str) -> Move | None:
+def _backward_move(levels: list[Slot], name: str) -> SegmentMove | None:
     """Returns the move to an earlier slot, for a segment that comes late, or None if there is no such slot."""
     for up, level in enumerate(levels):
         for slot in reversed(level.group.slots[: level.index + 1]):
@@ -200,7 +200,7 @@ def _backward_move(levels: list[Slot], name: str) -> Move | None:
     return None
 
 
-def _resuming_move(levels: list[Slot], name: str) -> Move:
+def _resuming_move(levels: list[Slot], name: str) -> SegmentMove:
     """Returns the move into the middle of a group, for a segment that cannot begin that group."""
     for up, level in enumerate(levels):
         if (found := level.group.find(name)) is not None:
@@ -212,15 +212,15 @@ def _is_patient(slot: Slot) -> bool:
     return slot.name == "PID" and slot.inner is None
 
 
-def _foreign_move(levels: list[Slot], name: str) -> Move:
+def _foreign_move(levels: list[Slot], name: str) -> SegmentMove:
     """Returns the move for a segment that has no slot here, such as a Z segment. A note or a Z segment belongs to the
     segment before it. Other segments do not belong to a single OBX.
     """
     heads = [level.group.head.name for level in levels]
     patients = [up for up, level in enumerate(levels) if any(map(_is_patient, level.group.slots))]
     if name in _OF_PATIENT and patients:
-        return Move(patients[-1], (), None)
+        return SegmentMove(patients[-1], (), None)
     skipped = ("TQ1",) if name[0] == "Z" or name in ("NTE", "ADD", "PRT") else ("TQ1", "OBX")
     up = next(up for up, head in enumerate(heads) if head not in skipped)
     earlier = [slot for slot in levels[up].group.slots[: levels[up].index + 1] if slot.name == name]
-    return Move(up, (), earlier[-1] if earlier else None, stays=True)
+    return SegmentMove(up, (), earlier[-1] if earlier else None, stays=True)

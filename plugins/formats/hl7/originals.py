@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Any
 
-from esb_plugins.formats.hl7.blocks import Block, Lines, blocks_of
+from esb_plugins.formats.hl7.blocks import Hl7Block, Lines, blocks_of
 from esb_plugins.formats.hl7.charsets import Charsets
 from esb_plugins.formats.hl7.reader import read_message
 from esb_plugins.formats.hl7.spelling import SPELLING, Spellings
@@ -59,7 +59,7 @@ class Original:
         """Adds the segments that the read has skipped to a changed tree. Returns it, and an `Original` with all
         segments.
         """
-        whole, lines = read_message(Block(self._body, 1, self._only_cr), self.charsets or Charsets())
+        whole, lines = read_message(Hl7Block(self._body, 1, self._only_cr), self.charsets or Charsets())
         unread = {name: whole[name] for name, value in self._tree.items() if not value}
         return tree | unread, Original(whole, self._body, self.charsets, lines, only_cr=self._only_cr)
 
@@ -105,7 +105,7 @@ class Original:
         return {id(segment): lines for message, lines in pairs for segment in message.values()}
 
 
-class Source(Struct, frozen=True):
+class OriginalMessage(Struct, frozen=True):
     """The original of a new message, which a map or a split has made. Its fields keep their text, but the message has
     the line ends and the charset of a new one."""
 

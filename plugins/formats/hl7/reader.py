@@ -7,7 +7,7 @@ from itertools import islice, repeat
 from typing import Any, Final
 
 import msgspec
-from esb_plugins.formats.hl7.blocks import HEADERS, TRAILERS, Block, Lines, header_fields, read_lines
+from esb_plugins.formats.hl7.blocks import HEADERS, TRAILERS, Hl7Block, Lines, header_fields, read_lines
 from esb_plugins.formats.hl7.charsets import Charsets
 from esb_plugins.formats.hl7.separators import Separators
 from esb_plugins.formats.hl7.spelling import SPELLING, WINDOWS, describe_spelling
@@ -40,7 +40,7 @@ _PREDECESSORS: Final = {
 
 
 def read_message(
-    block: Block, charsets: Charsets, build: TreeBuilder = message_tree, *, exact: bool = False
+    block: Hl7Block, charsets: Charsets, build: TreeBuilder = message_tree, *, exact: bool = False
 ) -> tuple[dict[str, Any], Lines | None]:
     """The tree of one message, and its lines with their snapshot, unless it is large. Raises DecodeError."""
     lines = read_lines(block, charsets)
@@ -51,7 +51,7 @@ def read_message(
     return build(segments), Lines(lines.lead, lines.texts, lines.ends, lines.separators, lines.is_windows, snapshot)
 
 
-def read_used_segments(block: Block, charsets: Charsets, used: frozenset[str]) -> tuple[dict[str, Any], Lines]:
+def read_used_segments(block: Hl7Block, charsets: Charsets, used: frozenset[str]) -> tuple[dict[str, Any], Lines]:
     """Reads a message like `read_message`, but parses only the `used` segments. Any other name has an empty list.
 
     All faults are found in the lines, and the tree has all names in their order. So errors and their hints are those of
@@ -149,10 +149,10 @@ class BatchReader:
         self._total = self._messages = self._batches = 0
         self._last = ""
 
-    def messages(self, blocks: Iterable[Block], charsets: Charsets) -> Iterator[Block]:
+    def messages(self, blocks: Iterable[Hl7Block], charsets: Charsets) -> Iterator[Hl7Block]:
         """Yields the blocks that are messages. Raises DecodeError for a fault of the envelope."""
         separators: Separators | None = None
-        before: Block | None = None
+        before: Hl7Block | None = None
         for block in blocks:
             if block.name == "MSH":
                 self.count_message(block.line)
@@ -168,7 +168,7 @@ class BatchReader:
             before = block
         self.finish()
 
-    def _check_last_message(self, block: Block) -> None:
+    def _check_last_message(self, block: Hl7Block) -> None:
         """Raises DecodeError for a message that may be cut off, at the end of an envelope without a trailer. The
         standard allows a single batch without BTS, but no segment without its end."""
         self.finish()

@@ -10,7 +10,7 @@ from typing import Literal
 
 import msgspec
 from esb_plugins.formats.hl7 import Hl7Codec, Options
-from esb_plugins.formats.hl7.acknowledgements import Acknowledgement, acknowledge
+from esb_plugins.formats.hl7.acknowledgements import Hl7Acknowledgement, acknowledge
 from esb_plugins.formats.hl7.headers import Header
 
 from esb import (
@@ -128,7 +128,7 @@ class Receiver:
             self._send_result("AA")
             return ""
         try:
-            answer = Acknowledgement.read(_as_hl7(reply.body) if self._has_own_reply else reply.body)
+            answer = Hl7Acknowledgement.read(_as_hl7(reply.body) if self._has_own_reply else reply.body)
         except MessageError as error:
             code, problems = _result(reply, accepted.id)
             self._send_result("AR" if self.has_expired(accepted) and not accepted.duplicate else code, problems)
@@ -142,7 +142,7 @@ class Receiver:
         if self._asks_for(16, success=code == "AA"):
             self._acknowledge(code, problems)
 
-    def _pass_on(self, answer: Acknowledgement, status: int, is_duplicate: bool) -> str:
+    def _pass_on(self, answer: Hl7Acknowledgement, status: int, is_duplicate: bool) -> str:
         """Sends the route's own answer as it is. A target's answer gets the code and the control id for this sender."""
         is_own = self._has_own_reply and (status < 400 or (status != 502 and not answer.is_positive))
         code = "AE" if status >= 400 and answer.code in ("AA", "CA", "CE", "CR") else "A" + answer.code[1]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from esb_plugins.formats.hl7.acknowledgements import Acknowledgement, acknowledge
+from esb_plugins.formats.hl7.acknowledgements import Hl7Acknowledgement, acknowledge
 from esb_plugins.formats.hl7.headers import MLLP, Header
 
 from esb import Move, Sample, Verdict, framed_source_peer, framed_target_peer
@@ -24,7 +24,7 @@ def _answer(message: bytes, move: Move) -> bytes:
 
 
 def _verdict(answer: bytes) -> Verdict:
-    found = Acknowledgement.read(answer)
+    found = Hl7Acknowledgement.read(answer)
     return "yes" if found.is_positive else "later" if found.code == "AR" and not found.blames_message else "no"
 
 

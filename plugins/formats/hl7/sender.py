@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Literal
 
-from esb_plugins.formats.hl7.acknowledgements import Acknowledgement, split_answers
+from esb_plugins.formats.hl7.acknowledgements import Hl7Acknowledgement, split_answers
 from esb_plugins.formats.hl7.blocks import read_blocks
 from esb_plugins.formats.hl7.headers import Header, control_id_of, is_usual_message, with_carriage_returns
 
@@ -61,9 +61,9 @@ class History:
             return
         for piece in split_answers(answer):
             with suppress(DecodeError):
-                self.take(Acknowledgement.read(piece))
+                self.take(Hl7Acknowledgement.read(piece))
 
-    def take(self, found: Acknowledgement) -> None:
+    def take(self, found: Hl7Acknowledgement) -> None:
         """Processes an acknowledgement of an earlier message, and reports it if it is that message's late result."""
         delivery_id, code = self._sent.get(found.control_id, ("an earlier delivery", "CA" if self._sent else ""))
         if not found.is_positive and code in ("AA", "CA"):
@@ -105,7 +105,7 @@ class Sender:
         """
         for piece in split_answers(answer):
             try:
-                found = Acknowledgement.read(piece)
+                found = Hl7Acknowledgement.read(piece)
             except DecodeError as error:
                 if self.receipt is None:
                     came = quoted(piece[:400].decode("utf-8", "backslashreplace"))
@@ -121,7 +121,7 @@ class Sender:
         is_ours = any(name.strip() in ("", self.control_id) or not self._options.match_id for _, _, name in found)
         return is_ours and all(code in ("AA", "CA") for _, code, _ in found)
 
-    def _read_one(self, found: Acknowledgement, answer: bytes, history: History) -> None:
+    def _read_one(self, found: Hl7Acknowledgement, answer: bytes, history: History) -> None:
         # A peer that could not read the message refuses it without a control id.
         is_unread = not (found.control_id or found.is_positive or history.may_get_result)
         if found.control_id != self.control_id and self._options.match_id and not is_unread:
@@ -135,7 +135,7 @@ class Sender:
         else:
             raise Rejected(found.quoted_reason, evidence=answer, answer_type=Header.MEDIA_TYPE).without_words()
 
-    def _skip(self, found: Acknowledgement, answer: bytes, history: History) -> None:
+    def _skip(self, found: Hl7Acknowledgement, answer: bytes, history: History) -> None:
         history.take(found)
         if found.control_id not in history:
             other = f"another MSA-2, {quoted(found.control_id, 40)}" if found.control_id else "an empty MSA-2"

@@ -15,7 +15,7 @@ from itertools import chain, pairwise
 from typing import Any, Final
 
 import msgspec
-from esb_plugins.formats.hl7.blocks import HEADERS, TRAILERS, Block, Lines, read_lines
+from esb_plugins.formats.hl7.blocks import HEADERS, TRAILERS, Hl7Block, Lines, read_lines
 from esb_plugins.formats.hl7.charsets import WINDOWS_SUPERSETS, Charsets
 from esb_plugins.formats.hl7.placing import ordered_segments, simply_ordered
 from esb_plugins.formats.hl7.separators import STANDARD_MARKS, Separators, in_order, separators_of
@@ -141,7 +141,7 @@ def _first_line_end(end: str) -> str:
     return found[0] if found else "\r"
 
 
-def original_lines(blocks: Iterable[Block], charsets: Charsets) -> list[Lines]:
+def original_lines(blocks: Iterable[Hl7Block], charsets: Charsets) -> list[Lines]:
     """The lines of a body that was read before."""
     found: list[Lines] = []
     envelope = None

@@ -23,7 +23,7 @@ FAULT_CODE: Final = "M862"
 Role = Literal["decrypt", "verify", "encrypt", "sign"]
 
 
-class Key(Struct, frozen=True):
+class PgpKey(Struct, frozen=True):
     """An OpenPGP primary key with its subkeys.
 
     `ends` has the time until which it encrypts ("e") and signs ("s"). A time is infinite if the key never expires, and
@@ -35,7 +35,7 @@ class Key(Struct, frozen=True):
     ends: dict[str, float]
 
 
-def read_listing(listing: str) -> list[Key]:
+def read_listing(listing: str) -> list[PgpKey]:
     """The keys in the output of `gpg --with-colons`."""
     groups: list[list[list[str]]] = []
     for fields in (line.split(":") for line in listing.split("\n")):
@@ -46,7 +46,7 @@ def read_listing(listing: str) -> list[Key]:
     return [_read_key(records) for records in groups]
 
 
-def _read_key(records: list[list[str]]) -> Key:
+def _read_key(records: list[list[str]]) -> PgpKey:
     primary = records[0]
     usable = [fields for fields in records if fields[0] in ("pub", "sec", "sub", "ssb") and _is_valid(fields)]
     ends: dict[str, float] = {}
@@ -54,7 +54,7 @@ def _read_key(records: list[list[str]]) -> Key:
         for fields in usable:
             for purpose in {"e", "s"} & set(fields[11]):
                 ends[purpose] = max(ends.get(purpose, 0.0), min(_end(fields), _end(primary)))
-    return Key(next(fields[9] for fields in records if fields[0] == "fpr"), primary[0] == "sec", ends)
+    return PgpKey(next(fields[9] for fields in records if fields[0] == "fpr"), primary[0] == "sec", ends)
 
 
 def _is_valid(fields: list[str]) -> bool:
@@ -76,7 +76,7 @@ class KeyUse(Struct, frozen=True):
     role: Role
     passphrase: str | None = None
 
-    def end(self, keys: Sequence[Key]) -> float:
+    def end(self, keys: Sequence[PgpKey]) -> float:
         """Returns the time from which the keys can no longer be used in this role, or infinity if they never expire."""
         purpose = "e" if self.role in ("encrypt", "decrypt") else "s"
         ends = [key.ends[purpose] for key in keys if purpose in key.ends]
@@ -88,7 +88,7 @@ class Imported(Struct, frozen=True):
 
     home: Home
     texts: Sequence[str]
-    keys: Mapping[Role, Sequence[Key]]
+    keys: Mapping[Role, Sequence[PgpKey]]
     passphrase: str
     since: float
 
@@ -182,7 +182,7 @@ def _is_stale(imported: Imported) -> bool:
     return time.monotonic() - imported.since > MAX_HOME_AGE_S or not (imported.home.folder / "pubring.kbx").exists()
 
 
-def _import_keys(home: Home, use: KeyUse, text: str) -> list[Key]:
+def _import_keys(home: Home, use: KeyUse, text: str) -> list[PgpKey]:
     """Imports the keys of one secret into the home, and returns them.
 
     Raises GpgFault for a text without the kind of key that the role needs.

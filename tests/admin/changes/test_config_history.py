@@ -10,7 +10,7 @@ from esb.admin.changes import applying as history
 from esb.admin.changes.applying import PlanOutdated
 from esb.admin.changes.approvals import ChangeState
 from esb.config.loader import load
-from esb.engine.store.config_changes import Plan, read_history
+from esb.engine.store.config_changes import PlannedChange, read_history
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import StoreError
 from esb.plugin.registry import load_plugins
@@ -26,7 +26,7 @@ def write(bus: Harness, text: str, **moved: str) -> str:
     """This configuration is on disk; gives the plan that leads to it."""
     file = bus.bus.config.file
     file.write_text(text)
-    return Plan(bus.bus.config.hash, load(file, bus.bus.registry).hash, moved).hash
+    return PlannedChange(bus.bus.config.hash, load(file, bus.bus.registry).hash, moved).hash
 
 
 async def made(bus: Harness) -> list[tuple[str, str, str]]:

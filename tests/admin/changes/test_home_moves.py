@@ -3,7 +3,7 @@
 from esb.admin.changes import home_moves
 from esb.admin.changes.applying import list_rollback_warnings
 from esb.config.loader import load
-from esb.engine.store.outbox.home_records import Claim
+from esb.engine.store.outbox.home_records import HomeClaim
 from esb.testing.harness import open_harness, write_config
 
 CONFIG = """esb = 2
@@ -23,7 +23,7 @@ BROKER = 'broker = "amqp://127.0.0.1:9"'
 
 
 async def test_a_rollback_names_the_memory_that_stays_behind_or_the_home_that_stays(tmp_path, monkeypatch):
-    monkeypatch.setattr(home_moves, "_read_saved_claims", lambda config: {"route r": Claim(("id",), "two", "two")})
+    monkeypatch.setattr(home_moves, "_read_saved_claims", lambda config: {"route r": HomeClaim(("id",), "two", "two")})
     async with open_harness(CONFIG % ("", ', node = "two"')) as harness:
         for node, expected in (
             (', node = "one"', ["moves from node two to one, once a node of that name runs"]),

@@ -10,9 +10,9 @@ from esb.admin.changes.applying import save_change
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held
 from esb.admin.held.outdated_watch import OutdatedWatch
-from esb.admin.repair.key_order import Key, KeyOrder
+from esb.admin.repair.key_order import KeyOrder, OrderingKey
 from esb.config.loader import load
-from esb.engine.store.config_changes import Plan
+from esb.engine.store.config_changes import PlannedChange
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.sqlite.selects import select_value
 from esb.errors import Rejected
@@ -55,7 +55,7 @@ class Shop:
         text = self.bus.config.file.read_text().replace(old, self.target)
         await self.harness.apply_config(text, moved={old: self.target})
         action = OperatorAction(what="apply", actor="ann")
-        await save_change(self.bus, Plan("", self.bus.config.hash), action, self.bus.outbound.moved_targets)
+        await save_change(self.bus, PlannedChange("", self.bus.config.hash), action, self.bus.outbound.moved_targets)
 
     async def pause(self):
         await self.bus.pauses.pause("target", self.target, "closed")
@@ -132,5 +132,5 @@ async def test_a_later_message_of_a_business_key_is_found_at_the_removed_target(
     async with open_shop(tmp_path) as shop:
         await shop.update()
         await shop.move()
-        keys = [Key("B", "sku"), Key("A", "sku")]
+        keys = [OrderingKey("B", "sku"), OrderingKey("A", "sku")]
         assert await shop.bus.store.query(KeyOrder(shop.bus.config).find_shared, keys, shop.target, (0,)) == keys[1]

@@ -39,7 +39,7 @@ async def test_the_backlog_of_a_slow_target_is_not_called_sent(reasons: list[str
         for _ in reasons:
             harness.targets["erp"].answer(answer_late)
             await harness.send("orders", b"{}")
-        await until(lambda: harness.bus.outbound.lanes["erp"].load.under_way == reasons.count(SENT))
+        await until(lambda: harness.bus.outbound.lanes["erp"].load.in_flight == reasons.count(SENT))
         waiting = await create_control_bus(harness.bus).backlog.list_waiting({})
         released.set()
         await harness.settled()

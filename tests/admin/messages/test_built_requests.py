@@ -22,7 +22,7 @@ from esb.config.loader import load
 from esb.dry_run.differences import PlanComparison
 from esb.dry_run.explain import example_message
 from esb.dry_run.replan import open_watched_replanner
-from esb.engine.store.config_changes import Plan
+from esb.engine.store.config_changes import PlannedChange
 from esb.engine.store.journal_chain import OperatorAction
 from esb.message.masking import Mask
 from esb.plugin.registry import load_plugins
@@ -103,7 +103,7 @@ async def test_a_corrected_request_is_sent_again_once(tmp_path: Path, correction
     route, body, target, wrong, right = correction
     async with open_plant(tmp_path, CONFIG, files=FILES) as plant:
         bus = plant.harness.bus
-        await save_change(bus, Plan("", bus.config.hash), OperatorAction(what="start"), {})
+        await save_change(bus, PlannedChange("", bus.config.hash), OperatorAction(what="start"), {})
         uid = await send(plant, route, body)
         if not has_record:
             await bus.store.write(lambda transaction: transaction.db.execute("DELETE FROM sent").close())

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from esb.config.maps.mapping import CompiledMap, Field
+from esb.config.maps.mapping import CompiledMap, MappedField
 from esb.errors import ExpressionError
 from esb.expressions import Environment
 from esb.expressions.error_mapping import ErrorMapper
@@ -101,7 +101,7 @@ def test_nested_fields_are_set_as_field_by_field_and_leave_the_message_unchanged
         fields = []
         for role in random.choices(("field", "copy"), (9, 1), k=6):
             path = tuple(random.choices("abc", k=random.randint(role == "field", 4)))
-            fields.append(Field(role, path, "map.one", program=environment.compile(random.choice(texts))))
+            fields.append(MappedField(role, path, "map.one", program=environment.compile(random.choice(texts))))
         mapping = CompiledMap("one", fields, environment.functions, 1000, is_for_items=False)
         assert outcome(mapping.prepare(), scope) == outcome(mapping.apply_by_field, scope)
     assert scope == before

@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from esb.config.policies.retry import (
     AuthPolicy,
     Dead,
+    DeliveryHistory,
     Failure,
     FaultPolicy,
-    History,
     Park,
     PauseTarget,
     PermanentPolicy,
@@ -30,8 +30,8 @@ NOW = 1_750_000_000.0
 STEADY = RetryPolicy(transient=TransientPolicy(jitter=Percent(0)))
 
 
-def history(attempts: int = 1, age: float = 0) -> History:
-    return History("id.erp", attempts, age)
+def history(attempts: int = 1, age: float = 0) -> DeliveryHistory:
+    return DeliveryHistory("id.erp", attempts, age)
 
 
 @pytest.mark.parametrize(
@@ -60,8 +60,8 @@ def test_transient_waits_grow_to_the_cap(attempts: int, seconds: float) -> None:
 @given(st.integers(min_value=1, max_value=10_000), st.text(min_size=1))
 def test_jitter_stays_within_its_share_and_is_the_same_every_time(attempts: int, name: str) -> None:
     policy, failure = RetryPolicy(), Failure("transient", "D410", "down")
-    first = decide(policy, failure, History(name, attempts, 0), NOW)
-    assert first == decide(policy, failure, History(name, attempts, 0), NOW)
+    first = decide(policy, failure, DeliveryHistory(name, attempts, 0), NOW)
+    assert first == decide(policy, failure, DeliveryHistory(name, attempts, 0), NOW)
     assert isinstance(first, RetryAt)
     assert 1.6 - 1e-6 <= first.at - NOW <= 360 + 1e-6
 

@@ -14,7 +14,7 @@ from support.small_configs import find_problems
 
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import cell_number
-from esb.config.tables.decision import Decision, Rule
+from esb.config.tables.decision import Decision, DecisionRule
 from esb.config.tables.lookup import Lookup, index_spellings
 from esb.config.tables.rule_finder import RuleFinder
 from esb.errors import MessageError
@@ -27,7 +27,9 @@ from esb.testing.harness import open_harness, write_config
 
 
 def first_cell(cells: list[str], value: Any, format: ConfigFormat, mark: str = "") -> str | None:
-    rules = tuple(Rule((parse_condition(cell, cell_number),), {"cell": cell}, line) for line, cell in enumerate(cells))
+    rules = tuple(
+        DecisionRule((parse_condition(cell, cell_number),), {"cell": cell}, line) for line, cell in enumerate(cells)
+    )
     finder = RuleFinder(Decision("d", {"x": "x"}, "first", rules), format, ZoneInfo("Europe/Berlin"))
     try:
         return next((str(rule.gives["cell"]) for rule in finder.matching_rules([value], mark)), None)

@@ -13,7 +13,7 @@ import pytest
 from esb.config.tables import rule_index
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import cell_number
-from esb.config.tables.decision import NO_VALUE, Condition, Decision, Rule
+from esb.config.tables.decision import NO_VALUE, Condition, Decision, DecisionRule
 from esb.config.tables.rule_checks import find_unreachable
 from esb.config.tables.rule_finder import _by_readings
 from esb.errors import MessageError
@@ -30,14 +30,14 @@ COLUMNS = {
 ORDER_KEYS = partial(_by_readings, UTC)
 
 
-def draw_rules(random: Random) -> tuple[Rule, ...]:
+def draw_rules(random: Random) -> tuple[DecisionRule, ...]:
     rules = []
     for line in range(random.choice([0, 3, 80, 80])):
         cells = []
         for limits in COLUMNS.values():
             text = random.choice(FORMS).format(*sorted(random.choices(limits, k=2), key=limits.index))
             cells.append(parse_condition(text, cell_number))
-        rules.append(Rule(tuple(cells), {}, line))
+        rules.append(DecisionRule(tuple(cells), {}, line))
     return tuple(rules)
 
 

@@ -16,7 +16,7 @@ import pytest
 from support.stylesheets import config, outcome, sheet, value_of
 from support.waiting import until
 
-from esb.config.xslt.saxon_process import Program, Reply, SaxonProcess
+from esb.config.xslt.saxon_process import SaxonProcess, SaxonProgram, SaxonReply
 from esb.errors import NotReady
 from esb.testing.harness import open_harness
 
@@ -32,8 +32,8 @@ def saxon() -> Iterator[SaxonProcess]:
     process.stop()
 
 
-def program(text: str) -> Program:
-    return Program({"esb:/o.xsl": text})
+def program(text: str) -> SaxonProgram:
+    return SaxonProgram({"esb:/o.xsl": text})
 
 
 async def test_a_stylesheet_is_stopped_at_step_timeout_and_the_next_message_is_transformed() -> None:
@@ -72,8 +72,8 @@ def test_a_process_that_has_ended_is_started_again(saxon: SaxonProcess) -> None:
 
 OWNER = """
 import sys
-from esb.config.xslt.saxon_process import Program, SaxonProcess
-saxon, adding = SaxonProcess("UTC"), Program({"esb:/o.xsl": sys.argv[1]})
+from esb.config.xslt.saxon_process import SaxonProcess, SaxonProgram
+saxon, adding = SaxonProcess("UTC"), SaxonProgram({"esb:/o.xsl": sys.argv[1]})
 saxon.compile(adding)
 print(saxon._process.pid, flush=True)
 saxon.run(adding, "<a>1000000</a>", {}, False)
@@ -104,7 +104,7 @@ def end_during_runs(monkeypatch: pytest.MonkeyPatch, count: int) -> None:
     """Ends the process at its next documents, as a service manager or a lack of memory does."""
     ask, left = SaxonProcess._ask, list(range(count))
 
-    def ask_ended(saxon: SaxonProcess, request: dict[str, Any], limit_s: float) -> Reply:
+    def ask_ended(saxon: SaxonProcess, request: dict[str, Any], limit_s: float) -> SaxonReply:
         if "document" in request and left and saxon._process is not None:
             left.pop()
             saxon._process.kill()

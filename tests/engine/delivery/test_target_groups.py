@@ -184,7 +184,7 @@ async def killed_unwritten(folder: Path, loaded: Config, name: str) -> Path:
         waiting: list[asyncio.Future[bool]] = []
         bus.targets[name].answer(takes)
         await bus.send("r", "{}")
-        while not (bus.targets[name].taken and bus.bus.outbound.lanes[name].load.under_way == 0):
+        while not (bus.targets[name].taken and bus.bus.outbound.lanes[name].load.in_flight == 0):
             await asyncio.sleep(0)
         leave(store.folder, left)
         written.set()

@@ -108,7 +108,7 @@ async def test_a_target_that_hangs_gives_504(tmp_path, name):
         released = asyncio.Event()
         harness.targets["price"].answer(lambda _: released.wait())
         sender = asyncio.ensure_future(harness.send("price", b"", about={"method": "GET"}))
-        await until(lambda: harness.bus.outbound.lanes["price"].outcomes.commits.under_way, pause=0)
+        await until(lambda: harness.bus.outbound.lanes["price"].outcomes.commits.in_flight, pause=0)
         await until(lambda: harness.clock.now() + 4 in harness.clock.due_times(), pause=0)
         harness.clock.advance(4)
         await until(sender.done)

@@ -110,7 +110,7 @@ async def test_after_a_caller_has_left_only_the_backend_decides(tmp_path, keep, 
         await shop.leave(caplog)
         assert shop.red() == []
         is_free.set()
-        await until(lambda: not shop.bus.outbound.lanes["old"].outcomes.commits.under_way)
+        await until(lambda: not shop.bus.outbound.lanes["old"].outcomes.commits.in_flight)
         assert shop.red() == red
 
 

@@ -31,4 +31,4 @@ async def test_no_task_passes_an_earlier_one_and_a_cancelled_one_holds_nobody_up
             chance.choice(tasks[-4:]).cancel()
     await asyncio.wait(tasks)
     assert passed == [number for number, task in enumerate(tasks) if not task.cancelled()]
-    assert order.under_way == 0
+    assert order.in_flight == 0

@@ -59,7 +59,7 @@ async def sending(harness: Harness, body: bytes) -> AsyncIterator[asyncio.Task]:
         os.kill(pid, signal.SIGSTOP)
     sender = asyncio.create_task(harness.bus.inbound.inject("orders", incoming(body, "under way")))
     try:
-        await until(lambda: pool.orders["orders"].under_way)
+        await until(lambda: pool.orders["orders"].in_flight)
         yield sender
     finally:
         for pid in set(pids).intersection(pool.processes.pids):

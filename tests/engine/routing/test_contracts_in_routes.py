@@ -30,7 +30,7 @@ to = ["erp"]
 """
 
 
-async def fate(bus: Harness, body: object) -> tuple[str, str]:
+async def outcome(bus: Harness, body: object) -> tuple[str, str]:
     accepted = await bus.send("r", body if isinstance(body, str) else json.dumps(body))
     await bus.settled()
     state = await bus.bus.store.read(message_state, accepted.id)
@@ -42,13 +42,13 @@ async def test_the_gravest_finding_decides_and_one_without_a_severity_is_what_th
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async with open_harness(CHECKED, files={"contracts/order@1.toml": ORDER}) as bus:
-        assert (await fate(bus, {"id": "1", "note": "long"}))[0] == "done"
+        assert (await outcome(bus, {"id": "1", "note": "long"}))[0] == "done"
         assert "body.note" not in caplog.text
         with caplog.at_level(logging.WARNING):
-            assert (await fate(bus, {"id": "1", "note": "long", "name": "Ludwig"}))[0] == "done"
+            assert (await outcome(bus, {"id": "1", "note": "long", "name": "Ludwig"}))[0] == "done"
         assert "body.name: has 6 characters, which is more than 3; it is ***" in caplog.text
-        assert (await fate(bus, {"note": "long"}))[0] == "dead"
-        state, reason = await fate(bus, {"id": "1", "note": "long", "total": 101})
+        assert (await outcome(bus, {"note": "long"}))[0] == "dead"
+        state, reason = await outcome(bus, {"id": "1", "note": "long", "total": 101})
         assert (state, reason) == (
             "quarantined", "breaks contract order@1: body.total: is more than 100; it is 101 (and 1 more)"
         )  # fmt: skip
@@ -82,8 +82,8 @@ SENT = {"erp-order@3.json": '{"required": ["id"], "properties": {"total": {"type
 async def test_a_message_that_a_target_does_not_accept_is_bad_data_and_goes_only_to_the_others() -> None:
     files = {f"contracts/{name}": text for name, text in SENT.items()}
     async with open_harness(ACCEPTS.replace("FORMAT", "json"), files=files) as bus:
-        assert await fate(bus, {"id": "1", "total": 9}) == ("done", "")
-        state, reason = await fate(bus, {"id": "1", "total": 10})
+        assert await outcome(bus, {"id": "1", "total": 9}) == ("done", "")
+        state, reason = await outcome(bus, {"id": "1", "total": 10})
         assert state == "dead"
         assert "what goes to target erp breaks contract erp-order@3: body.total: is greater than" in reason
         assert [len(bus.targets[name].taken) for name in ("log", "erp")] == [2, 1]
@@ -103,15 +103,15 @@ async def test_a_targets_contract_looks_at_the_very_bytes_also_of_what_no_step_h
 async def test_a_target_that_takes_csv_accepts_it_by_a_field_list() -> None:
     files = {"contracts/erp-order@3.toml": '[field]\ntotal = { type = "decimal", range = "..9", required = true }'}
     async with open_harness(ACCEPTS.replace("FORMAT", "csv"), files=files) as bus:
-        assert await fate(bus, {"id": "1", "total": 9}) == ("done", "")
-        assert "body.total: is more than 9" in (await fate(bus, {"id": "1", "total": 10}))[1]
+        assert await outcome(bus, {"id": "1", "total": 9}) == ("done", "")
+        assert "body.total: is more than 9" in (await outcome(bus, {"id": "1", "total": 10}))[1]
 
 
 async def test_a_target_that_takes_a_binary_format_accepts_it_by_what_it_was_made_of() -> None:
     files = {f"contracts/{name}": text for name, text in SENT.items()}
     async with open_harness(ACCEPTS.replace("FORMAT", "msgpack"), files=files) as bus:
-        assert await fate(bus, {"id": "1", "total": 9}) == ("done", "")
-        assert (await fate(bus, {"id": "1", "total": 10}))[0] == "dead"
+        assert await outcome(bus, {"id": "1", "total": 9}) == ("done", "")
+        assert (await outcome(bus, {"id": "1", "total": 10}))[0] == "dead"
 
 
 VERSIONS = f"""{HEAD}
@@ -146,7 +146,7 @@ async def test_older_versions_are_taken_and_become_the_newest(caplog: pytest.Log
     files = {**KEPT, "contracts/order.toml": KEPT["contracts/order.toml"].replace("1970-01-02", "2999-12-31")}
     async with open_harness(VERSIONS, files=files) as bus:
         for body in ({"id": 3, "lines": []}, {"id": 2}, {"nr": 1}, {"nr": 1}):
-            assert (await fate(bus, body))[0] == "done"
+            assert (await outcome(bus, body))[0] == "done"
         assert [json.loads(body) for body in bus.targets["erp"].bodies] == [
             {"id": 3, "lines": []}, {"id": 2, "lines": [2]}, {"id": 1, "lines": [1]}, {"id": 1, "lines": [1]}
         ]  # fmt: skip
@@ -160,4 +160,4 @@ async def test_a_version_is_refused_after_its_last_day() -> None:
     async with open_harness(VERSIONS, files=KEPT) as bus:
         with pytest.raises(Invalid, match=r"order@1 ended on 1970-01-02\. Send order@3"):
             await bus.send("r", '{"nr": 1}')
-        assert (await fate(bus, {"id": 2}))[0] == "done"
+        assert (await outcome(bus, {"id": 2}))[0] == "done"

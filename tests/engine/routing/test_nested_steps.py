@@ -65,10 +65,10 @@ async def came(bus: Harness, **body: Any) -> tuple[str, str, list[Any]]:
     """The state of a message, the reason, and what the ERP has got since the beginning."""
     accepted = await bus.send("r", json.dumps(body))
     await bus.settled()
-    return await fate(bus, accepted.id)
+    return await outcome(bus, accepted.id)
 
 
-async def fate(bus: Harness, uid: str) -> tuple[str, str, list[Any]]:
+async def outcome(bus: Harness, uid: str) -> tuple[str, str, list[Any]]:
     state = await bus.bus.store.read(message_state, uid)
     assert state is not None
     return state.state, state.reason, [json.loads(item) for item in bus.targets["erp"].bodies]
@@ -134,14 +134,14 @@ async def test_a_system_is_asked_again_until_it_is_ready_also_when_the_bus_ends_
         bus.targets["jobs"].answer(job("new"))
         uid = (await bus.send("r", '{"id": 7}')).id
         await bus.settled()
-        assert (len(bus.targets["jobs"].taken), (await fate(bus, uid))[0]) == (1, "open")
+        assert (len(bus.targets["jobs"].taken), (await outcome(bus, uid))[0]) == (1, "open")
     async with open_config_harness(loaded, registry, tmp_path, clock=clock) as bus:
         bus.targets["jobs"].answer(job("running"), job("ready"))
         await bus.advance(30)
         assert bus.targets["jobs"].taken == [], "a round is a minute after the one before"
         await bus.advance(120)
         assert [item.id for item in bus.targets["jobs"].taken] == [f"{uid}.jobs.2001", f"{uid}.jobs.2002"]
-        assert await fate(bus, uid) == ("done", "", [{"id": 7, "job": {"state": "ready"}}])
+        assert await outcome(bus, uid) == ("done", "", [{"id": 7, "job": {"state": "ready"}}])
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
@@ -150,12 +150,12 @@ async def test_a_system_that_is_never_ready_is_asked_up_to_the_bound_and_again_a
         bus.targets["jobs"].answer(*[job("new")] * 3, job("ready"))
         uid = (await bus.send("r", '{"id": 7}')).id
         await bus.advance(600)
-        state, reason, _ = await fate(bus, uid)
+        state, reason, _ = await outcome(bus, uid)
         assert (state, reason.endswith("is still true after 3 rounds")) == ("quarantined", True)
         await held_items.release(bus.bus.store, "quarantine", Selection(), OperatorAction(what="release"))
         bus.bus.outbound.wake()
         await bus.settled()
-        assert (await fate(bus, uid))[0] == "done"
+        assert (await outcome(bus, uid))[0] == "done"
         assert len(bus.targets["jobs"].taken) == 4
 
 

@@ -10,7 +10,7 @@ from support.store_builders import accept, check_books, message, opened, rows_of
 from esb.engine.store.staged import aggregates
 from esb.engine.store.staged.aggregates import AggregationCommit, AggregationGroup, GroupItem, GroupKey
 from esb.engine.store.staged.open_messages import read_staged
-from esb.engine.store.staged.stages import OpenMessage, Progress
+from esb.engine.store.staged.stages import OpenMessage, StageProgress
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 
@@ -23,8 +23,8 @@ async def staged(store: Store, count: int) -> list[OpenMessage]:
     return await store.read(read_staged, "fold", 10, 0, store.bodies.file)
 
 
-def taken(row: OpenMessage) -> Progress:
-    return Progress(message=row, state="gathered", reason="gathered into x")
+def taken(row: OpenMessage) -> StageProgress:
+    return StageProgress(message=row, state="gathered", reason="gathered into x")
 
 
 async def test_a_turn_ends_its_messages_and_makes_the_new_one_with_its_deliveries(tmp_path: Path) -> None:
@@ -72,7 +72,7 @@ async def test_the_parts_of_a_whole_are_waited_for_until_none_is_on_its_way(tmp_
             message(made="part", part=1, parent=whole.uid, route=whole.route, stage="fold:2"),
             message(made="part", part=2, parent=whole.uid, route=whole.route, state="quarantined", reason="bad"),
         ]
-        await store.staged.save_progress(Progress(message=whole, made=parts, stage="parts:2", next_index=2))
+        await store.staged.save_progress(StageProgress(message=whole, made=parts, stage="parts:2", next_index=2))
         assert await store.read(aggregates.read_split_messages, 10, 0, store.bodies.file) == (None, [])
         [part] = await store.read(read_staged, "fold", 10, 0, store.bodies.file)
         await store.staged.save_progress(taken(part))

@@ -14,7 +14,7 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.engine_queries import message_state, read_due
 from esb.engine.store.records import NewMessage
-from esb.engine.store.staged.stages import OpenMessage, Progress
+from esb.engine.store.staged.stages import OpenMessage, StageProgress
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 from esb.message.ids import derived_uid
@@ -52,13 +52,13 @@ async def test_a_chunk_and_the_parents_place_are_one_commit_r5(tmp_path: Path) -
     async with opened(tmp_path) as store:
         row = await staged(store)
         made = [part(row, 1, "erp"), part(row, 2, state="quarantined", reason="bad row")]
-        rows = await store.staged.save_progress(Progress(message=row, made=made, stage="split:1", next_index=2))
+        rows = await store.staged.save_progress(StageProgress(message=row, made=made, stage="split:1", next_index=2))
         assert [item.uid for item in rows] == [made[0].uid]
         (row,) = await store.staged.open_messages(10)
         assert row.parts_done == 2
         await check_books(store)
         await store.staged.save_progress(
-            Progress(message=row, made=[part(row, 3, "erp", last=True)], next_index=3, state="split")
+            StageProgress(message=row, made=[part(row, 3, "erp", last=True)], next_index=3, state="split")
         )
         assert await store.staged.open_messages(10) == []
         fate = await store.read(message_state, row.uid)
@@ -73,7 +73,7 @@ async def test_a_chunk_and_the_parents_place_are_one_commit_r5(tmp_path: Path) -
 async def test_after_a_crash_a_split_goes_on_where_it_was_and_no_row_gets_a_second_message_r5(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         row = await staged(store)
-        chunk = Progress(message=row, made=[part(row, 1, "erp")], stage="split:1", next_index=1)
+        chunk = StageProgress(message=row, made=[part(row, 1, "erp")], stage="split:1", next_index=1)
         await store.staged.save_progress(chunk)
         with pytest.raises(StoreError, match="is in another state: 1 part made"):
             await store.staged.save_progress(chunk)
@@ -84,7 +84,7 @@ async def test_after_a_crash_a_split_goes_on_where_it_was_and_no_row_gets_a_seco
         assert row.parts_done == 1
         with pytest.raises(StoreError):
             await store.staged.save_progress(
-                Progress(message=row, made=[part(row, 1, "erp")], stage="split:1", next_index=2)
+                StageProgress(message=row, made=[part(row, 1, "erp")], stage="split:1", next_index=2)
             )
         await check_books(store)
 
@@ -93,10 +93,10 @@ async def test_an_input_that_breaks_off_ends_as_quarantined_and_its_parts_stand_
     async with opened(tmp_path) as store:
         row = await staged(store)
         await store.staged.save_progress(
-            Progress(message=row, made=[part(row, 1, "erp")], stage="split:1", next_index=1)
+            StageProgress(message=row, made=[part(row, 1, "erp")], stage="split:1", next_index=1)
         )
         reason = "1 part made, stopped at line 2: unclosed quote"
-        await store.staged.save_progress(Progress(message=row, state="quarantined", reason=reason, next_index=1))
+        await store.staged.save_progress(StageProgress(message=row, state="quarantined", reason=reason, next_index=1))
         fate = await store.read(message_state, row.uid)
         assert fate is not None
         assert (fate.state, fate.reason, fate.parts) == ("quarantined", reason, 1)
@@ -113,7 +113,7 @@ async def test_rejected_rows_come_back_with_line_bytes_and_reason(tmp_path: Path
         bad = {"state": "quarantined", "reason": "qty is not a number", "trace": TRACE}
         large = {"state": "quarantined", "reason": "too long"}
         made = [part(row, 1, "erp"), part(row, 2, data=b"b,many", **bad), part(row, 3, data=b"x" * 70_000, **large)]
-        await store.staged.save_progress(Progress(message=row, made=made, next_index=3, state="split"))
+        await store.staged.save_progress(StageProgress(message=row, made=made, next_index=3, state="split"))
         assert await store.staged.rejected_parts(row.uid) == [
             (7, b"b,many", "qty is not a number"), (None, b"x" * 70_000, "too long"),
         ]  # fmt: skip
@@ -126,7 +126,7 @@ async def test_rejected_rows_beyond_the_limit_are_counted(tmp_path: Path, monkey
         row = await staged(store)
         bad = {"state": "quarantined", "reason": "qty is not a number", "trace": TRACE}
         made = [part(row, n, data=b"b,many", **bad) for n in range(1, 6)]
-        await store.staged.save_progress(Progress(message=row, made=made, next_index=5, state="split"))
+        await store.staged.save_progress(StageProgress(message=row, made=made, next_index=5, state="split"))
         *rows, last = await store.staged.rejected_parts(row.uid)
         assert len(rows) == 2
         assert last == (None, b"", "and 3 more, which are not in this file: esb held export ID")
@@ -142,7 +142,9 @@ async def test_ordered_parts_stand_in_line_across_chunks_r14(tmp_path: Path) -> 
                 for n in range(2)
             ]
             uids += [item.uid for item in made]
-            await store.staged.save_progress(Progress(message=row, made=made, stage="split:1", next_index=index * 2))
+            await store.staged.save_progress(
+                StageProgress(message=row, made=made, stage="split:1", next_index=index * 2)
+            )
         taken = []
         rows, _ = await store.read(read_due, "erp", NOW, 10)
         while rows:
@@ -160,7 +162,7 @@ async def test_a_released_message_gets_its_deliveries_from_its_new_plan(tmp_path
         await held_items.release(store, "quarantine", Selection(), OperatorAction(what="release"))
         (row,) = await store.staged.open_messages(10)
         plan = [delivery("erp"), delivery("wms", body=b"{}")]
-        rows = await store.staged.save_progress(Progress(message=row, deliveries=plan, state="open", trace=b"new"))
+        rows = await store.staged.save_progress(StageProgress(message=row, deliveries=plan, state="open", trace=b"new"))
         assert [(item.target, item.content) for item in rows] == [("erp", b"<good/>"), ("wms", b"{}")]
         assert await store.staged.open_messages(10) == []
         await check_books(store)
@@ -175,7 +177,7 @@ async def test_a_released_message_may_end_in_planning_again(tmp_path: Path) -> N
         stored = await accept(store, state="unmatched", reason="no case")
         await held_items.release(store, "parked", Selection(), OperatorAction(what="release"))
         (row,) = await store.staged.open_messages(10)
-        await store.staged.save_progress(Progress(message=row, state="unmatched", reason="no case still"))
+        await store.staged.save_progress(StageProgress(message=row, state="unmatched", reason="no case still"))
         fate = await store.read(message_state, stored.uid)
         assert fate is not None
         assert (fate.state, fate.reason) == ("unmatched", "no case still")
@@ -189,7 +191,7 @@ async def test_a_released_message_with_one_large_body_is_delivered_from_a_file(t
         await held_items.release(store, "parked", Selection(), OperatorAction(what="release"))
         (row,) = await store.staged.open_messages(10)
         (made,) = await store.staged.save_progress(
-            Progress(message=row, deliveries=[delivery("erp", body=b"y" * 70_000)])
+            StageProgress(message=row, deliveries=[delivery("erp", body=b"y" * 70_000)])
         )
         assert made.body_file is not None
         assert await store.body_rows.read(made.body_id) == b"y" * 70_000
@@ -199,6 +201,6 @@ async def test_a_released_message_with_one_large_body_is_delivered_from_a_file(t
 async def test_a_message_can_be_planned_without_any_delivery(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         row = await staged(store)
-        assert await store.staged.save_progress(Progress(message=row, state="dropped", reason="empty file")) == []
+        assert await store.staged.save_progress(StageProgress(message=row, state="dropped", reason="empty file")) == []
         assert await state_of(store, row.uid) == "dropped"
         await check_books(store)

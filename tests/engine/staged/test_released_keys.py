@@ -164,11 +164,11 @@ async def test_a_conflict_from_the_acceptance_is_sent_by_its_first_release(way: 
 async def test_a_message_that_nobody_got_loses_its_key_and_its_replay_is_a_conflict() -> None:
     text = config('{ keep = "body.n > 1", reason = "draft" },')
     async with open_harness(text, files=FILES) as bus:
-        _, draft = await send(bus, order(2), order(1))
+        _, pending_write = await send(bus, order(2), order(1))
         await release(bus, text)
         assert await sent_and_held(bus) == (1, [])
         await bus.apply_config(config())
-        await send_message_again(create_control_bus(bus.bus), {"id": draft})
+        await send_message_again(create_control_bus(bus.bus), {"id": pending_write})
         await bus.settled()
         assert await sent_and_held(bus) == (1, ["conflict"])
 

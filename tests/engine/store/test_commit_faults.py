@@ -177,7 +177,7 @@ async def test_a_store_that_cannot_be_opened_again_accepts_nothing(
         raise sqlite3.OperationalError("unable to open database file")
 
     async with opened(tmp_path) as store:
-        monkeypatch.setattr(connection.Connection, "reopen", reopen)
+        monkeypatch.setattr(connection.WritingConnection, "reopen", reopen)
         faulty.before = once("COMMIT", error_of(sqlite3.SQLITE_IOERR))
         with pytest.raises(OutcomeUnknown):
             await accept(store, "erp")

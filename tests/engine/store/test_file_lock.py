@@ -15,7 +15,7 @@ from support.store_builders import NOW, accept, opened
 from esb.admin.store.backup import back_up
 from esb.admin.store.journal_offline import chain_offline
 from esb.engine.store.reader import query_store
-from esb.engine.store.sqlite.connection import Connection
+from esb.engine.store.sqlite.connection import WritingConnection
 from esb.engine.store.sqlite.open_checks import check_header, check_store_keys, create_database
 from esb.message.cipher import NO_CIPHER
 
@@ -46,7 +46,7 @@ def run_other_program(folder: Path, code: str) -> list[str]:
 
 async def test_the_lock_stays_when_the_connection_is_opened_again_beside_a_reader(tmp_path: Path) -> None:
     create_database(tmp_path, "node")
-    connection = Connection(tmp_path / "esb.db", durable=False)
+    connection = WritingConnection(tmp_path / "esb.db", durable=False)
     await connection.open()
     try:
         with closing(sqlite3.connect(tmp_path / "esb.db")) as reader:
@@ -64,7 +64,7 @@ async def test_the_lock_stays_while_the_connection_cannot_be_opened_again(
         raise sqlite3.OperationalError("disk I/O error")
 
     create_database(tmp_path, "node")
-    connection = Connection(tmp_path / "esb.db", durable=False)
+    connection = WritingConnection(tmp_path / "esb.db", durable=False)
     await connection.open()
     try:
         monkeypatch.setattr("aiosqlite.connect", fail)

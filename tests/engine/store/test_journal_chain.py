@@ -11,10 +11,10 @@ from support.store_builders import NOW, opened, rows_of
 
 from esb.admin.store import config_history, journal_check
 from esb.admin.store.config_history import ChangeRecords, PlanAction
-from esb.admin.store.journal_check import Progress, verify_step
+from esb.admin.store.journal_check import VerifiedChain, verify_step
 from esb.clock import VirtualClock
 from esb.engine.store import journal_chain, journal_gaps, old_records
-from esb.engine.store.config_changes import Plan
+from esb.engine.store.config_changes import PlannedChange
 from esb.engine.store.journal_chain import Link, OperatorAction, log_action, redact_record
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.store import Store
@@ -43,8 +43,8 @@ class Journal:
         while await self.store.write(partial(old_records.delete_actions, before=self.clock.now() - YEARS_S + 1)):
             pass
 
-    async def verify(self, kept: Link | None = None) -> Progress:
-        progress = Progress()
+    async def verify(self, kept: Link | None = None) -> VerifiedChain:
+        progress = VerifiedChain()
         while not progress.is_done:
             await self.store.query(verify_step, progress, kept, self.clock.now())
         return progress
@@ -64,7 +64,9 @@ async def journal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncItera
     async with opened(tmp_path, clock) as store:
         journal = Journal(store, clock)
         await journal.add(4)
-        await store.write(partial(config_history.save_plan, plan=Plan("a", "b"), act=OperatorAction(what="apply")))
+        await store.write(
+            partial(config_history.save_plan, plan=PlannedChange("a", "b"), act=OperatorAction(what="apply"))
+        )
         await journal.add(5)
         yield journal
 
@@ -132,7 +134,7 @@ async def test_retention_does_not_look_like_a_change_and_its_gaps_stay_few(journ
 
 
 async def test_retention_during_a_verification_is_no_fault(journal: Journal) -> None:
-    progress = Progress()
+    progress = VerifiedChain()
     await journal.store.query(verify_step, progress, None, NOW)
     await journal.expire()
     while not progress.is_done:

@@ -13,7 +13,7 @@ from esb.admin.store.part_activity import LastMessage, read_last_messages
 from esb.clock import VirtualClock
 from esb.config.specs.routes import Retention
 from esb.engine.store import old_records
-from esb.engine.store.config_changes import Plan, read_history
+from esb.engine.store.config_changes import PlannedChange, read_history
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.option_types import Duration
@@ -48,7 +48,7 @@ async def test_old_actions_are_deleted_except_the_newest_and_the_changes_by_peop
     counts = "SELECT what, count(*) FROM action WHERE what <> 'retention' GROUP BY 1 ORDER BY 1"
     async with opened(tmp_path, clock) as store:
         for number, what in enumerate(["approve", "apply", *["lookup"] * 30]):
-            plan = Plan(str(number), str(number + 1))
+            plan = PlannedChange(str(number), str(number + 1))
             await store.write(partial(config_history.save_plan, plan=plan, act=OperatorAction(what=what)))
         for _ in range(10):
             await store.write(partial(log_action, act=OperatorAction(what="view"), thing="message"))

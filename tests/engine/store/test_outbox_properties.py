@@ -31,7 +31,7 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.outbox.rules import find_broken_rules
 from esb.engine.store.records import Acceptance, Settlement, Stored, StoredDelivery
-from esb.engine.store.staged.stages import Progress
+from esb.engine.store.staged.stages import StageProgress
 from esb.engine.store.store import Store
 from esb.errors import Conflict
 
@@ -148,7 +148,7 @@ class Outbox(RuleBasedStateMachine):
             more: dict[str, Any] = {"made": "part", "part": index, "parent": new.uid, "accepted_at": new.accepted_at}
             made = message("erp", **more) if kind == "erp" else message(state="quarantined", reason="bad", **more)
             last = index == len(parts)
-            progress = Progress(
+            progress = StageProgress(
                 message=row, made=[made], next_index=index, stage="" if last else "split:1",
                 state="split" if last else "open",
             )  # fmt: skip
@@ -205,7 +205,7 @@ class Outbox(RuleBasedStateMachine):
         self.do(held_items.release(self.store, box, Selection(target=place), OperatorAction(what="release")))  # type: ignore[arg-type]
         for row in self.do(self.store.staged.open_messages(1000)):
             if row.stage == "release":
-                self.do(self.store.staged.save_progress(Progress(message=row, deliveries=[delivery("wms")])))
+                self.do(self.store.staged.save_progress(StageProgress(message=row, deliveries=[delivery("wms")])))
 
     @rule(box=st.sampled_from(["dead", "parked", "quarantine"]), place=st.none() | st.sampled_from(TARGETS))
     def discard(self, box: str, place: str | None) -> None:

@@ -76,8 +76,10 @@ class Run:
     async def change_table(self) -> None:
         self.plant = uuid4().hex
         edited = await self.node.command("tables", "edit", "plants.csv", "code=HH", f"plant={self.plant}", "--json")
-        draft = json.loads(edited.splitlines()[0])
-        await self.node.command("tables", "apply", draft["draft"]["id"], "--why", f"moved to {self.plant}", "--yes")
+        pending_write = json.loads(edited.splitlines()[0])
+        await self.node.command(
+            "tables", "apply", pending_write["draft"]["id"], "--why", f"moved to {self.plant}", "--yes"
+        )
 
     async def cut(self, *, erases: bool = False) -> None:
         node = self.node

@@ -15,13 +15,13 @@ from esb.clock import VirtualClock
 from esb.engine.outbound import park_unknown_targets
 from esb.engine.routing.reply_correlation import encode_reply
 from esb.engine.store import maintenance, retention
-from esb.engine.store.config_changes import Plan, save_definition
+from esb.engine.store.config_changes import PlannedChange, save_definition
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state, read_due
 from esb.engine.store.retention import RetentionTimes
-from esb.engine.store.staged.stages import OpenMessage, Progress
+from esb.engine.store.staged.stages import OpenMessage, StageProgress
 from esb.engine.store.store import Store
 from esb.plugin.targets import Reply
 
@@ -145,11 +145,11 @@ async def test_a_parent_goes_after_its_last_part(tmp_path: Path) -> None:
         await check_books(store)
 
 
-def _split(staged: OpenMessage, target: str) -> Progress:
+def _split(staged: OpenMessage, target: str) -> StageProgress:
     from support.store_builders import message
 
     part = message(target, made="part", part=1, last=True, parent=staged.uid)
-    return Progress(message=staged, made=[part], next_index=1, state="split")
+    return StageProgress(message=staged, made=[part], next_index=1, state="split")
 
 
 async def test_a_route_that_is_no_longer_in_the_configuration_is_pruned_by_the_usual_times(tmp_path: Path) -> None:
@@ -316,7 +316,9 @@ async def test_configurations_that_differ_only_in_rows_are_deleted_when_no_messa
         for number in range(60):
             name, what = f"rows {number}", "apply" if number == 5 else "lookup"
             await store.write(partial(save_definition, name=name, kind="table", body=b""))
-            await store.write(partial(config_history.save_plan, plan=Plan(before, name), act=OperatorAction(what=what)))
+            await store.write(
+                partial(config_history.save_plan, plan=PlannedChange(before, name), act=OperatorAction(what=what))
+            )
             clock.advance(600)
             if number in (0, 10):
                 sent = await accept(store, "erp", config_hash=name, accepted_at=clock.now())

@@ -18,7 +18,7 @@ from esb.clock import VirtualClock
 from esb.engine.store import maintenance
 from esb.engine.store.claim_check import ClaimCheckReader, make_reference
 from esb.engine.store.outbox.positions import find_stored
-from esb.engine.store.outbox.rows import Draft, add_messages
+from esb.engine.store.outbox.rows import PendingWrite, add_messages
 from esb.engine.store.reader import open_reader, query_each
 from esb.engine.store.records import Stored
 from esb.engine.store.sqlite import migrations, uid_filter, uid_index
@@ -112,9 +112,12 @@ async def test_a_short_lifetime_ends_ids_of_both_forms(tmp_path: Path, monkeypat
 @pytest.mark.parametrize("uid", [new_uid(NOW), derived_uid("a")], ids=["sorted", "hashed"])
 async def test_no_uid_is_stored_twice(tmp_path: Path, uid: str) -> None:
     async def insert(count: int) -> None:
-        draft = Draft(None, None)
+        pending_write = PendingWrite(None, None)
         await store.write(
-            lambda tx: (add_messages(draft, [message(uid=uid)] * count, tx.numbers, NOW), tx.insert([draft]))
+            lambda tx: (
+                add_messages(pending_write, [message(uid=uid)] * count, tx.numbers, NOW),
+                tx.insert([pending_write]),
+            )
         )
 
     async with opened(tmp_path) as store:

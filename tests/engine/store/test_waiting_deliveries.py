@@ -32,7 +32,7 @@ from esb.engine.store import retention
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.records import Stored, StoredDelivery
-from esb.engine.store.staged.stages import Progress
+from esb.engine.store.staged.stages import StageProgress
 from esb.errors import StoreError
 
 ACT = OperatorAction(what="x", why="y")
@@ -87,7 +87,7 @@ async def test_parents_of_a_held_part_do_not_stop_the_pruning_of_others_r10(
             parent = await accept(store, stage="split:1")
             (staged,) = await store.staged.open_messages(10)
             part = message(made="part", parent=parent.uid, part=1, last=True, state="quarantined", reason="bad row")
-            await store.staged.save_progress(Progress(message=staged, made=[part], next_index=1, state="split"))
+            await store.staged.save_progress(StageProgress(message=staged, made=[part], next_index=1, state="split"))
         clock.advance(1)
         for _ in range(20):
             await settle_all(store, (await accept(store, "a")).deliveries)
@@ -105,7 +105,7 @@ async def test_a_second_edit_leaves_the_body_that_was_planned_with_the_first(tmp
         await held_items.release(store, "quarantine", Selection(ids=(stored.uid,)), ACT)
         (staged,) = await store.staged.open_messages(10)
         await store.staged.save_progress(
-            Progress(message=staged, deliveries=[delivery("audit")], state="unmatched", reason="no case is true")
+            StageProgress(message=staged, deliveries=[delivery("audit")], state="unmatched", reason="no case is true")
         )
         await held_items.edit(store, stored.uid, b'{"a":2}', ACT)
         ((row,), _) = await store.read(read_due, "audit", NOW, 10)
@@ -136,7 +136,7 @@ async def test_an_outcome_does_not_close_a_message_that_waits_to_be_planned_agai
         await settle(store, stored.deliveries[0])
         assert await state_of(store, stored.uid) == "open"
         await store.staged.save_progress(
-            Progress(message=staged, deliveries=[delivery("a"), delivery("b"), delivery("c")])
+            StageProgress(message=staged, deliveries=[delivery("a"), delivery("b"), delivery("c")])
         )
         await check_books(store)
         for target in ("b", "c"):
@@ -154,7 +154,7 @@ async def test_a_row_that_is_committed_late_does_not_stand_before_an_earlier_one
         other = asyncio.ensure_future(accept(store, "z"))
         await until_tasks_wait()
         job = asyncio.ensure_future(
-            store.staged.save_progress(Progress(message=staged, made=[part], next_index=1, state="split"))
+            store.staged.save_progress(StageProgress(message=staged, made=[part], next_index=1, state="split"))
         )
         late = asyncio.ensure_future(accept(store, delivery("a", order_key="K")))
         await asyncio.gather(other, job, late)

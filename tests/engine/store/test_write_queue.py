@@ -13,7 +13,7 @@ from esb.engine.store.records import Settlement
 
 async def held_outcome(store):
     """An outcome that waits, although a later message is on disk already."""
-    stored = await asyncio.gather(*(accept(store, "a") for _ in range(write_queue.BUSY_DRAFTS)))
+    stored = await asyncio.gather(*(accept(store, "a") for _ in range(write_queue.BUSY_WRITES)))
     outcome = store.settle(Settlement(delivery=stored[0].deliveries[0], state="delivered"))
     other = await accept(store, "a")
     assert not outcome.done()
@@ -37,7 +37,7 @@ async def test_a_waiting_outcome_is_committed_before_any_other_write(tmp_path, c
         elif cause == "dead letter":
             await store.settle(Settlement(delivery=other, state="dead"))
         else:
-            await asyncio.gather(*(accept(store, "a") for _ in range(write_queue.LARGE_BATCH_DRAFTS)))
+            await asyncio.gather(*(accept(store, "a") for _ in range(write_queue.LARGE_BATCH_WRITES)))
         assert outcome.result().state == "done"
         await check_books(store)
 

@@ -20,7 +20,7 @@ from esb.config.model import Config
 from esb.config.policies.alerts import CHANNEL_KINDS
 from esb.features.alerts.channels import NotSent, send_notification
 from esb.features.alerts.notification import describe_incident, describe_test, page_link
-from esb.features.alerts.records import AlertIncident, Event, Finding, Notice
+from esb.features.alerts.records import AlertFinding, AlertIncident, Event, PendingNotification
 from esb.features.workers.supervisor import worker_config
 from esb.plugin.registry import load_plugins
 from esb.redaction import Secrets
@@ -48,7 +48,7 @@ to = ["erp"]
 [alert.all]
 {alert}
 """
-FINDING = Finding(
+FINDING = AlertFinding(
     alert="all", subject="target.erp", kind="down", title="Target erp fails", command="esb waiting --target erp",
     page="/ui/targets/erp", routes=("orders",),
 )  # fmt: skip
@@ -74,7 +74,7 @@ async def send(config: Config, event: Event = "opened") -> None:
     item = (
         describe_test("ops", config, 0)
         if event == "test"
-        else describe_incident(incident, Notice("ops", event, 0), config)
+        else describe_incident(incident, PendingNotification("ops", event, 0), config)
     )
     await send_notification(item, config.channels["ops"], Secrets(config.secrets, config.folder), config.folder, 0)
 

@@ -31,7 +31,7 @@ ask_first = {{ target = "find", arrived = "reply > 0", not_arrived = "reply == 0
 [target.find]
 http = "GET {peer}/{{body.id}}"
 """
-MESSAGES, UNDER_WAY = 30, 8
+MESSAGES, IN_FLIGHT = 30, 8
 
 
 class Shop(Peer):
@@ -69,7 +69,7 @@ async def test_each_order_arrives_once_when_the_accepting_or_another_node_dies_r
         async with aiohttp.ClientSession(raise_for_status=True) as session:
             for number in range(MESSAGES):
                 await session.post(f"http://127.0.0.1:{ports['a']}/orders", json={"id": f"n{number}"})
-        await until(lambda: shop.waiting == {"/a": UNDER_WAY, "/b": UNDER_WAY})
+        await until(lambda: shop.waiting == {"/a": IN_FLIGHT, "/b": IN_FLIGHT})
         buses[dies].kill()
         shop.open.set()
         if dies == "a":

@@ -7,12 +7,12 @@ from typing import Any
 import msgspec
 from support.own_sentences import BATCH, REASONS, SENTENCES, UID
 
-from esb.engine.peers import Notice
+from esb.engine.peers import GroupNotice
 from esb.engine.store.records import AttemptRecord
 from esb.features.cluster.rabbitmq.wire_format import DeliveryReceipt
 
 OLD_FIELDS = {
-    Notice: "scope name at on reason until by",
+    GroupNotice: "scope name at on reason until by",
     DeliveryReceipt: """row uid attempts state after reason counts maybe_sent note reply decides attempt since
         shadow_answer leaves_batch due sent response""",
     AttemptRecord: "n at kind code place params ms node",
@@ -34,13 +34,13 @@ def sentences(kind: str) -> list[tuple[str, str, str]]:
 
 def test_a_pause_keeps_its_cause_on_the_way_through_an_older_node() -> None:
     for by, reason, cause in sentences("pause"):
-        old = at_older_node(Notice("target", "erp", 1.0, True, reason, 2.0, by, cause))
-        assert (old.reason, old.by, received(old, Notice).cause) == (reason, by, cause)
+        old = at_older_node(GroupNotice("target", "erp", 1.0, True, reason, 2.0, by, cause))
+        assert (old.reason, old.by, received(old, GroupNotice).cause) == (reason, by, cause)
 
 
 def test_the_pause_of_an_operator_at_an_older_node_has_no_cause() -> None:
-    notices = [at_older_node(Notice("target", "erp", 1.0, True, reason, by="ann")) for reason in REASONS]
-    assert {received(old, Notice).cause for old in notices} == {""}
+    notices = [at_older_node(GroupNotice("target", "erp", 1.0, True, reason, by="ann")) for reason in REASONS]
+    assert {received(old, GroupNotice).cause for old in notices} == {""}
 
 
 def test_the_receipt_of_an_older_node_has_the_cause_of_its_sentence() -> None:

@@ -17,7 +17,7 @@ from esb.features.cluster.nodes.store_mark import StoreMark
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.connect import Server
 from esb.features.cluster.rabbitmq.topology import Topology
-from esb.features.cluster.store.marks import Mark, judge_at_start, judge_later, with_counts
+from esb.features.cluster.store.marks import StoreVersion, judge_at_start, judge_later, with_counts
 from esb.keys import Key, Keys
 from esb.message.cipher import KeyedCipher
 
@@ -38,8 +38,8 @@ to = ["erp"]
 )
 
 
-def mark(number: int, run: str = "own", generation: int = 1) -> Mark:
-    return Mark(1, number, run, 0.0, generation)
+def mark(number: int, run: str = "own", generation: int = 1) -> StoreVersion:
+    return StoreVersion(1, number, run, 0.0, generation)
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,9 @@ def mark(number: int, run: str = "own", generation: int = 1) -> Mark:
         (mark(5), mark(6, generation=9), 1, "old"),
     ],
 )
-def test_the_first_connection_judges_the_store(saved: Mark, found: Mark, generation: int, verdict: str) -> None:
+def test_the_first_connection_judges_the_store(
+    saved: StoreVersion, found: StoreVersion, generation: int, verdict: str
+) -> None:
     assert judge_at_start(saved, found, generation) == verdict
 
 
@@ -66,7 +68,7 @@ def test_the_first_connection_judges_the_store(saved: Mark, found: Mark, generat
     ("found", "verdict"),
     [(None, "sound"), (mark(6), "sound"), (mark(5, "other"), "sound"), (mark(6, "other"), "replaced"), (mark(7), "replaced")],
 )  # fmt: skip
-def test_a_later_connection_finds_a_standby_or_a_clone(found: Mark, verdict: str) -> None:
+def test_a_later_connection_finds_a_standby_or_a_clone(found: StoreVersion, verdict: str) -> None:
     assert judge_later(mark(6), 5, found) == verdict
 
 
@@ -80,7 +82,7 @@ async def test_a_mark_counts_groups_parked_deliveries_unplanned_messages_and_the
             await one.send("{}", "later")
         await until(lambda: store.query(lambda db: db.execute("SELECT sum(held) = 3 FROM state").fetchone()[0]))
 
-        def hold_and_count(transaction) -> Mark:
+        def hold_and_count(transaction) -> StoreVersion:
             transaction.db.execute("UPDATE delivery SET state = 'parked' WHERE id = (SELECT min(id) FROM delivery)")
             transaction.db.execute("UPDATE message SET stage = 'key' WHERE id = (SELECT max(id) FROM message)")
             transaction.db.execute("DELETE FROM action")

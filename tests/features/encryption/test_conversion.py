@@ -93,7 +93,7 @@ def readable(folder: Path) -> Iterator[str]:
     return (name for name, content in files(folder).items() if re.search(rb"Jane|jane[-. ?]", content))
 
 
-async def convert_chunks(store: Store, count: int) -> conversion.Position:
+async def convert_chunks(store: Store, count: int) -> conversion.ConversionPosition:
     return [await store.write(lambda tx: conversion.convert_chunk(tx.db)) for _ in range(count)][-1]
 
 
@@ -129,7 +129,7 @@ async def test_a_conversion_changes_no_value_and_leaves_none_readable(tmp_path: 
 async def test_a_conversion_goes_on_after_a_stop_behind_any_chunk(tmp_path: Path, before: tuple[str, ...]) -> None:
     await fill(tmp_path, *before)
     seen: list[Any] = []
-    at = conversion.Position()
+    at = conversion.ConversionPosition()
     while at.table is not None:
         async with opened(tmp_path, cipher=cipher(NEW_KEY, *before)) as store:
             at = await convert_chunks(store, 5)
@@ -190,7 +190,7 @@ async def test_progress_names_the_rows_and_the_key_that_is_still_needed(tmp_path
     await fill(tmp_path, OLD_KEY)
     new, old = cipher(NEW_KEY).key_id, cipher(OLD_KEY).key_id
     async with opened(tmp_path, cipher=cipher(NEW_KEY, OLD_KEY)) as store:
-        await store.write(lambda tx: conversion.save_position(tx.db, conversion.Position(total=80)))
+        await store.write(lambda tx: conversion.save_position(tx.db, conversion.ConversionPosition(total=80)))
         await convert_chunks(store, 2)
         expected = f"converting to the key {new}: 10% (8 of 80 rows). Keep the key {old} until it is done"
         assert await store.query(describe_progress) == expected
@@ -200,7 +200,7 @@ async def test_progress_names_the_rows_and_the_key_that_is_still_needed(tmp_path
 async def test_an_earlier_key_is_kept_while_a_value_has_it(tmp_path: Path) -> None:
     await fill(tmp_path, OLD_KEY)
     async with opened(tmp_path, cipher=cipher(NEW_KEY, OLD_KEY)) as store:
-        skipped = conversion.Position(("ledger",), total=1)
+        skipped = conversion.ConversionPosition(("ledger",), total=1)
         await store.write(lambda tx: conversion.save_position(tx.db, skipped))
         with pytest.raises(StoreError, match="values in ledger still have an earlier key"):
             await Conversion(store).run_once()

@@ -20,7 +20,7 @@ from esb.admin.messages.message_view import show_message
 from esb.admin.store import message_queries
 from esb.admin.store.backup import restore
 from esb.admin.store.dead_letter_queries import Selection
-from esb.auth.oauth2 import Grant, GrantFile
+from esb.auth.oauth2 import GrantFile, TokenGrant
 from esb.config.sealed_files import TOKENS_FOLDER
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.reader import open_reader
@@ -78,7 +78,7 @@ async def test_a_plain_data_folder_is_converted_and_rotated_with_all_its_files(t
         workers.save_checkpoint("source", marked("position").encode())
         (data / "leases" / f"{'0' * 32}.{'1' * 32}").write_text(marked("unfinished"))
         async with tokens.locked():
-            await tokens.save(Grant(marked("token")))
+            await tokens.save(TokenGrant(marked("token")))
         before, places = await shown(bus), {name.split("/")[0] for name in marks_in_files(data)}
     assert {"bodies", "leases", "tokens", "esb.db: body.data"} <= places
     for keys in ([OLD_KEY], [NEW_KEY, OLD_KEY], [NEW_KEY]):

@@ -4,7 +4,7 @@ import sqlite3
 from contextlib import closing
 
 from esb.features.erasure.store import traces
-from esb.features.erasure.store.family import Family, Member
+from esb.features.erasure.store.family import Family, RelatedMessage
 
 TABLES = """CREATE TABLE keyring (key); CREATE TABLE delivery (holder);
 CREATE TABLE ledger (scope, key, message, answer_body);
@@ -12,7 +12,7 @@ INSERT INTO ledger VALUES ('once:r', 'a', 'shared', 'Ann and Bob'), ('once:r', '
 
 
 def test_the_copied_key_of_a_shared_message_stays_without_its_reply():
-    shared = {1: Member(1, "shared", "source", "r", "done", None, None, "", is_erased=False)}
+    shared = {1: RelatedMessage(1, "shared", "source", "r", "done", None, None, "", is_erased=False)}
     with closing(sqlite3.connect(":memory:")) as first, closing(sqlite3.connect(":memory:")) as second:
         first.executescript(TABLES)
         second.executescript(TABLES)

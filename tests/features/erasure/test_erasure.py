@@ -76,7 +76,7 @@ async def test_no_file_of_the_data_folder_or_of_a_later_backup_has_a_value_of_th
         (record,) = await store.query(message_queries.actions, what="erase")
         assert (record.actor, record.why) == ("ada", "(erased) has asked")
         assert receipt["receipt"] in record.object
-        await store.query(journal_check.verify_step, progress := journal_check.Progress(), None, bus.clock.now())
+        await store.query(journal_check.verify_step, progress := journal_check.VerifiedChain(), None, bus.clock.now())
         assert (progress.fault, progress.is_done) == (None, True)
 
         for double in bus.targets.values():

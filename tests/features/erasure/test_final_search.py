@@ -23,7 +23,7 @@ from esb.admin.store.backup import back_up_open
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.features.erasure import proof
 from esb.features.erasure.store import content_search
-from esb.features.erasure.store.content_search import ContentSearch, Result
+from esb.features.erasure.store.content_search import ContentMatch, ContentSearch
 from esb.features.erasure.store.full_search import FullSearch
 from esb.features.erasure.store.subject import Subject
 
@@ -59,10 +59,10 @@ BASE64 = [base64.b64encode(f"{' ' * at}{NAME}.".encode()) for at in range(3)]
 @pytest.mark.parametrize("data", [*map(str.encode, SPELLINGS), *ENCODED, *PACKED, zipped(PACKED[0]), *BASE64])
 def test_each_spelling_is_found_in_a_body_and_in_a_cell(data):
     content, cell = ContentSearch(Subject("customer", NAME)), msgspec.msgpack.encode([1, data, 65])
-    assert search(NAME, data) == Result.FOUND
+    assert search(NAME, data) == ContentMatch.FOUND
     assert content.may_be_in([b"other", data])
     assert content.is_in_cell(cell)
-    assert search("Jörg Weiss & Co/2", data) == Result.NOTHING or data in BASE64
+    assert search("Jörg Weiss & Co/2", data) == ContentMatch.NOTHING or data in BASE64
 
 
 @pytest.mark.parametrize(
@@ -85,11 +85,11 @@ def test_a_number_is_found_by_its_value_and_a_short_one_by_the_name_of_its_field
 
 
 def test_a_value_is_found_across_pieces_and_other_content_is_told_from_text(monkeypatch):
-    assert search("P1001", b"a P10", b"01 b") == search("P1001", "P1001".encode("utf-16")) == Result.FOUND
-    assert search("P1001", b"\x0bMSH|\r\x1c\r") == search("P1001", "text".encode("utf-16")) == Result.NOTHING
+    assert search("P1001", b"a P10", b"01 b") == search("P1001", "P1001".encode("utf-16")) == ContentMatch.FOUND
+    assert search("P1001", b"\x0bMSH|\r\x1c\r") == search("P1001", "text".encode("utf-16")) == ContentMatch.NOTHING
     monkeypatch.setattr(content_search, "MAX_UNPACKED_BYTES", 1000)
     for data in (PICTURE, b"%PDF-1.7", zipped(PICTURE), PACKED[0][:-9], PACKED[2][:-9], gzip.compress(b"a" * 1001)):
-        assert search("P1001", data) == Result.UNREADABLE
+        assert search("P1001", data) == ContentMatch.UNREADABLE
 
 
 async def test_each_column_of_each_table_is_searched(tmp_path):

@@ -32,8 +32,8 @@ async def assert_erased(bus: Harness) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_under_way", [False, True])
-async def test_a_batch_that_the_target_may_have_is_repeated_unchanged(tmp_path: Path, is_under_way: bool) -> None:
+@pytest.mark.parametrize("is_in_flight", [False, True])
+async def test_a_batch_that_the_target_may_have_is_repeated_unchanged(tmp_path: Path, is_in_flight: bool) -> None:
     begun, ends = asyncio.Event(), asyncio.Event()
 
     async def time_out(delivery: Delivery) -> None:
@@ -46,7 +46,7 @@ async def test_a_batch_that_the_target_may_have_is_repeated_unchanged(tmp_path: 
         for mark in (ANN, BOB):
             await send(bus, mark)
         await begun.wait()
-        if not is_under_way:
+        if not is_in_flight:
             ends.set()
             await bus.settled()
         assert await erase(bus) == ["a target may have it in a batch with messages of other people"]

@@ -14,8 +14,8 @@ from esb.config.store_key import find_cipher
 from esb.config.stored_tables import StoredTable
 from esb.engine.routing.stored_variables import encode_variables
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
-from esb.features.drafts.draft import Draft, save_draft
-from esb.features.erasure.store.content_search import ContentSearch, Result
+from esb.features.drafts.draft import ConfigDraft, save_draft
+from esb.features.erasure.store.content_search import ContentMatch, ContentSearch
 from esb.features.erasure.store.own_encodings import search_draft
 from esb.features.erasure.store.subject import Subject
 from esb.features.tables.draft import DraftRows
@@ -57,7 +57,7 @@ async def test_drafts_and_tests_with_the_value_or_with_a_binary_sample_are_named
         write(tmp_path / "tests/__pycache__/test_it.pyc", PICTURE)
         for name, content in samples.items():
             write(tmp_path / "tests/orders" / name, content)
-            draft = Draft(id=name, author="eve", file="routes.toml", files={"tests/sample": content})
+            draft = ConfigDraft(id=name, author="eve", file="routes.toml", files={"tests/sample": content})
             await save_draft(create_control_bus(bus.bus), draft)
         assert await erase(bus) == {
             "store.draft": {"plain by eve", "packed by eve"},
@@ -73,7 +73,7 @@ def test_a_short_value_is_found_in_variables_and_in_the_draft_of_a_table(value, 
     cell = msgspec.msgpack.encode({VARIABLES_KEY: encode_variables({"customer": 7, "n": 8})})
     assert (content.may_be_in([cell]) and content.is_in_cell(cell)) is is_found
     rows = DraftRows(["n", "customer"], [], [(8, ["8", "7"])], 9)
-    assert search_draft(content, {"kind": "table", "content": msgspec.msgpack.encode(rows)}) == Result(is_found)
+    assert search_draft(content, {"kind": "table", "content": msgspec.msgpack.encode(rows)}) == ContentMatch(is_found)
 
 
 @pytest.mark.parametrize("encrypt", ["", '[bus]\nencrypt = "secret:key"\n[secrets]\nkey = "file:key"\n'])

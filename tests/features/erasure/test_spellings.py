@@ -12,7 +12,7 @@ from support.subject_bus import call, finish
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import list_endpoints
-from esb.admin.store.journal_check import Progress, verify_step
+from esb.admin.store.journal_check import VerifiedChain, verify_step
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.features.erasure.store.subject import Subject
 from esb.features.erasure.store.traces import erase_from_journal
@@ -91,7 +91,7 @@ async def test_an_erasure_removes_a_key_from_the_path_of_a_view(tmp_path: Path, 
         await store.write(partial(erase_from_journal, subject=Subject("customer", value), uids=(), actor="dora"))
         objects = rows_of(tmp_path, "SELECT object FROM action WHERE what = 'view payloads'")
         assert objects == [("/trace/(erased)",), ("/waiting and 7 more",)]
-        progress = Progress()
+        progress = VerifiedChain()
         while not progress.is_done:
             await store.query(verify_step, progress, None, NOW)
         assert progress.fault is None

@@ -11,7 +11,7 @@ from support.suggested_maps import apply, list_wrong_paths, marks_of, suggest
 
 from esb.features.new_map import field_choice
 from esb.features.new_map.marks import ONE_ITEM
-from esb.features.new_map.outline import Rule
+from esb.features.new_map.outline import MapRule
 from esb.features.new_map.samples import detect_format
 
 MSH = "MSH|^~\\&|A|B|C|D|20260317101500||ADT^A01|M1|P|2.5\r"
@@ -259,7 +259,7 @@ def test_a_rule_that_the_planner_does_not_confirm_becomes_a_gap(rule: str, monke
     monkeypatch.setattr(
         field_choice.FieldChooser,
         "choose",
-        lambda self, wanted: Rule((rule,)) if "b" in wanted.path else choose(self, wanted),
+        lambda self, wanted: MapRule((rule,)) if "b" in wanted.path else choose(self, wanted),
     )
     suggestion = suggest((document('{"a":"Kiel","b":"Bonn"}'),) * 2)
     assert (marks_of(suggestion), json.loads(suggestion.results[0])) == ({"b": "GAP"}, {"a": "Kiel"})

@@ -18,7 +18,7 @@ from esb.admin.endpoints import Endpoint
 from esb.admin.monitoring.bus_status import BusStatus
 from esb.features.page import live
 from esb.features.page.page_part import Page
-from esb.features.page.visit import Visit
+from esb.features.page.page_request import PageRequest
 
 
 class Room:
@@ -40,9 +40,9 @@ class Room:
         self.calls.append(endpoint.path)
         return self.response
 
-    async def _view(self, visit: Visit) -> web.Response:
-        status = await visit.get(BusStatus, "/status")
-        return web.Response(text=f"{visit.principal.name} sees\n{status['waiting']}")
+    async def _view(self, page_request: PageRequest) -> web.Response:
+        status = await page_request.get(BusStatus, "/status")
+        return web.Response(text=f"{page_request.principal.name} sees\n{status['waiting']}")
 
     async def _serve(self, request: web.Request) -> web.StreamResponse:
         request[FIND_PRINCIPAL] = lambda: self.people.get(request.query["as"])

@@ -20,7 +20,7 @@ from esb.admin.store_access import writable_access
 from esb.cli import esb
 from esb.engine.routing.probe_mark import ProbeMark
 from esb.errors import Rejected
-from esb.features.alerts.records import AlertIncident, Finding, save_incidents
+from esb.features.alerts.records import AlertFinding, AlertIncident, save_incidents
 from esb.features.report.endpoints import report_period
 from esb.features.report.period_figures import period_start
 from esb.testing.harness import Harness, open_harness
@@ -157,7 +157,10 @@ async def test_a_period_is_compared_with_the_one_before(printed: Printer):
 
 async def test_incidents_count_once_for_all_workers_with_their_time_to_resolve(printed: Printer):
     async with open_harness(CONFIG) as bus:
-        now, worst = bus.clock.now(), Finding(alert="a", subject="target.erp", kind="down", title="down", command="")
+        now, worst = (
+            bus.clock.now(),
+            AlertFinding(alert="a", subject="target.erp", kind="down", title="down", command=""),
+        )
         hours = {"old": (90, 89), "before": (40, 36), "short": (9, 8), "long": (7, 4), "open": (1, None)}
         incidents = {
             name: msgspec.json.encode(

@@ -9,7 +9,7 @@ from support.small_configs import registry, written
 
 from esb.config.loader import load
 from esb.config.model import Config
-from esb.engine.register.owners import Owners, Place, group_owner
+from esb.engine.register.owners import Owners, OwningStores, group_owner
 from esb.engine.register.placing import derive_from_hashes, keep_stores, place_routes
 
 DAY = 86_400.0
@@ -46,8 +46,8 @@ def test_added_targets_and_routes_go_to_the_store_of_their_group(tmp_path: Path,
 def test_a_removed_route_finds_its_store_again(tmp_path: Path) -> None:
     config = loaded(tmp_path, route("orders", OF_WORKER[2]))
     without = placed(placed(Owners(), config), loaded(tmp_path, route("other", "plain")), count=1)
-    assert placed(without, config, count=1).routes["orders"].place == Place(2)
-    assert placed(keep_stores(without, [1]), config, count=1).routes["orders"].place == Place(1)
+    assert placed(without, config, count=1).routes["orders"].place == OwningStores(2)
+    assert placed(keep_stores(without, [1]), config, count=1).routes["orders"].place == OwningStores(1)
 
 
 def test_a_former_spread_is_known_for_the_longest_once_for(tmp_path: Path) -> None:
@@ -55,10 +55,10 @@ def test_a_former_spread_is_known_for_the_longest_once_for(tmp_path: Path) -> No
     short = loaded(tmp_path, route("orders", "plain", more='once = "{header.id}"\nonce_for = "1d"'))
     owners = placed(placed(placed(Owners(), long), short), short, count=3, now=DAY)
     [former] = owners.routes["orders"].former
-    assert (former.place, former.keys_until) == (Place(count=2), 201 * DAY)
+    assert (former.place, former.keys_until) == (OwningStores(count=2), 201 * DAY)
     assert placed(owners, short, count=3, now=202 * DAY).routes["orders"].former == ()
     back = placed(owners, short, count=2, now=2 * DAY)
-    assert [item.place for item in back.routes["orders"].former] == [Place(count=3)]
+    assert [item.place for item in back.routes["orders"].former] == [OwningStores(count=3)]
 
 
 def test_a_join_keeps_the_store_with_the_state_of_a_route(tmp_path: Path) -> None:
@@ -75,7 +75,7 @@ def test_the_upgrade_moves_no_route_and_strict_joins_a_divided_group(tmp_path: P
     earlier = derive_from_hashes(config, 2, has_mark=has_mark)
     owners = placed(earlier, config)
     assert owners.routes == earlier.routes
-    assert owners.routes["notes"].place == (Place(2) if has_mark else Place(count=2))
+    assert owners.routes["notes"].place == (OwningStores(2) if has_mark else OwningStores(count=2))
     joined = placed(owners, loaded(tmp_path, orders, notes + "strict = true\n"))
     assert joined.find_stores(config.routes) == {"orders": 2, "notes": 2}
     assert not joined.apart

@@ -24,22 +24,22 @@ def paces(folder: Path, count: int) -> list[SharedLimits]:
 
 async def most_at_once(folder: Path, workers: int, concurrency: int) -> int:
     """How many deliveries were under way at one moment at most, until each worker has made some; all have work."""
-    under_way = most = 0
+    in_flight = most = 0
     made = [0] * workers
     spec = target(f"concurrency = {concurrency}")
 
     async def work(number: int, pace: SharedLimits) -> None:
-        nonlocal under_way, most
+        nonlocal in_flight, most
         turns = pace.slots(spec)
 
         async def lane() -> None:
-            nonlocal under_way, most
+            nonlocal in_flight, most
             while min(made) < 20:
                 turn = await turns.acquire()
-                under_way += 1
-                most = max(most, under_way)
+                in_flight += 1
+                most = max(most, in_flight)
                 await asyncio.sleep(0)
-                under_way -= 1
+                in_flight -= 1
                 made[number] += 1
                 turns.release(turn)
 

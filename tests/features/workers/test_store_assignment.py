@@ -21,7 +21,7 @@ from esb.admin.store.saved_owners import read_owners, read_saved_owners
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.engine.bus import Bus, open_bus
-from esb.engine.register.owners import Place, group_owner
+from esb.engine.register.owners import OwningStores, group_owner
 from esb.engine.reload import switch_config
 from esb.engine.store.pause_table import read_pauses
 from esb.features.workers.backup import back_up_all, restore_all
@@ -186,7 +186,7 @@ async def test_an_upgrade_with_an_edit_and_fewer_workers_moves_nothing_through_a
     save_worker_count(data, 2)
     assign_stores(config, 1, 0.0, lambda: last)
     owners = read_owners(config)
-    assert owners.routes["orders"].place == Place(2)
+    assert owners.routes["orders"].place == OwningStores(2)
     save_worker_count(data, 2)  # as after a kill between the record and the count
     assign_stores(config, 1, 1.0)
     back_up_all(data, tmp_path / "copy", 2.0)

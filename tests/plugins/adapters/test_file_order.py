@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from esb_plugins.adapters.aws.peers import Answer, serve_requests
+from esb_plugins.adapters.aws.peers import PeerResponse, serve_requests
 from esb_plugins.adapters.aws.s3_peer import MemoryBucket, StoredObject
 from esb_plugins.adapters.remote_files.components import SECRET, _server
 from esb_plugins.adapters.remote_files.ftp import FtpSession
@@ -32,11 +32,13 @@ ORDERS = {"mtime": "dbac", "filename": "abcd", "path": "bcad", "name": "bcad"}
 
 
 class BucketWithFolders(MemoryBucket):
-    def _page(self, bucket: str, prefix: str, after: str) -> Answer:
+    def _page(self, bucket: str, prefix: str, after: str) -> PeerResponse:
         below = (path.removeprefix(bucket + prefix) for path in self.objects if path.startswith(bucket + prefix))
         names = {path.partition("/")[0] for path in below if "/" in path}
         text = "".join(f"<CommonPrefixes><Prefix>{prefix}{name}/</Prefix></CommonPrefixes>" for name in names)
-        return Answer(body=super()._page(bucket, prefix, after).body.replace(b"</List", text.encode() + b"</List"))
+        return PeerResponse(
+            body=super()._page(bucket, prefix, after).body.replace(b"</List", text.encode() + b"</List")
+        )
 
 
 class SteppedClock(SystemClock):

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from esb.config.lint.fields.body_flow import BodyFlow
 from esb.config.lint.fields.body_state import BodyState
-from esb.config.lint.fields.written_fields import Output
+from esb.config.lint.fields.written_fields import WrittenBody
 from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.config.specs.components import Place, StepSpec
@@ -62,5 +62,5 @@ def _body_of_request(step: StepSpec, body: BodyState) -> BodyState:
         return BodyState("unknown")
     has_own_fields = bool(step.effect.sets) and not step.effect.responses  # a later request has the earlier responses
     if has_own_fields or getattr(step.options, "page", None):  # the request for a page has its number or cursor
-        body = replace(body, fields=None, text_format="", output=Output())
+        body = replace(body, fields=None, text_format="", output=WrittenBody())
     return replace(body, header_once=False)

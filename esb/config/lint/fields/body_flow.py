@@ -27,9 +27,9 @@ from esb.config.lint.fields.known_fields import fields_after_step
 from esb.config.lint.fields.shape_types import ShapedBody, first_list, written_as_text, written_in_two_forms
 from esb.config.lint.fields.table_columns import missing_in_rows, rows_after
 from esb.config.lint.fields.unknown_fields import FieldAccessChecker, LocatedText
-from esb.config.lint.fields.written_fields import Output
+from esb.config.lint.fields.written_fields import WrittenBody
 from esb.config.lint.option_texts import expressions_in, option_place
-from esb.config.lint.values.two_meanings import Reading, expressions_of_map, two_meanings
+from esb.config.lint.values.two_meanings import BodyFacts, expressions_of_map, two_meanings
 from esb.config.map_fields import Computed, Each, MapEntry, expressions_of
 from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
@@ -206,7 +206,7 @@ class BodyFlow:
             text_format="" if changed else states[0].text_format,
             has_only_rows=all(state.has_only_rows for state in states),
             added_rows=(),
-            output=Output(),
+            output=WrittenBody(),
         )
 
     def _apply_step(self, step: StepSpec, body: BodyState) -> BodyState:
@@ -326,7 +326,7 @@ class BodyFlow:
         for place, name in [((*write.place, "write"), whole), *self._copied_lists.get(known.origin, ())]:
             self._advise(place, [written_in_two_forms(name)] if name else ())
 
-    def _reading(self, body: BodyState) -> Reading:
+    def _reading(self, body: BodyState) -> BodyFacts:
         steps = list(with_inner_steps(self._route.do))
         has_parts = any(step.effect.body == "parts" for step in steps)
         has_shape = any(step.effect.shape for step in steps)
@@ -335,7 +335,7 @@ class BodyFlow:
             is_lacking = body.fields is not None and body.fields.lacks(names[1:])
             return names[-1] in self._arrays or (has_shape and not is_lacking)
 
-        return Reading(TreeRules.of(body.format), is_declared, not has_parts)
+        return BodyFacts(TreeRules.of(body.format), is_declared, not has_parts)
 
     def _check_added_rows(self, text: str, place: Place, body: BodyState, *, template: bool) -> None:
         if not body.added_rows:

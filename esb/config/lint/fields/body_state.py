@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from esb.config.contracts.known_fields import KnownFields
 from esb.config.lint.fields.table_columns import AddedRow
-from esb.config.lint.fields.written_fields import Output
+from esb.config.lint.fields.written_fields import WrittenBody
 from esb.config.specs.components import StepSpec
 
 
@@ -34,7 +34,7 @@ class BodyState(Struct, frozen=True):
     has_only_rows: bool = False
     has_null_cells: bool = False
     added_rows: tuple[AddedRow, ...] = ()
-    output: Output = Output()
+    output: WrittenBody = WrittenBody()
 
     def is_like(self, other: BodyState) -> bool:
         """Whether two states have the same facts, apart from `added_rows` and `output`. A row of a table that is there

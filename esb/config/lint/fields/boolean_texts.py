@@ -13,7 +13,7 @@ from esb.config.contracts.folder import ContractFolder
 from esb.config.lint.component_files import DescribedPeer
 from esb.config.lint.fields.boolean_advice import boolean_warning
 from esb.config.lint.fields.known_fields import path_keys
-from esb.config.lint.fields.text_values import NO_TEXT, Origin, TextValue, ValueTracer, Variables, either_value
+from esb.config.lint.fields.text_values import NO_TEXT, TextOrigin, TextValue, ValueTracer, Variables, either_value
 from esb.config.lint.option_texts import expressions_in
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
@@ -27,7 +27,7 @@ from esb.config.ways import links_of_step, steps_of_config, with_linked_targets
 from esb.errors import Problem
 from esb.expressions.syntax.syntax_tree import field_text
 from esb.groups import group_pairs
-from esb.message.shapes.shape import Field, Shape
+from esb.message.shapes.shape import Shape, ShapeField
 from esb.message.trees.tree_path import TreePath
 from esb.message.trees.tree_rules import TreeRules
 from esb.plugin.option_types import RequestMap, RequestTemplate
@@ -304,7 +304,7 @@ def _after_read(read: StepSpec, state: _State) -> TextValue:
     has_texts = is_xml or not read.codec_traits.isdisjoint(("texts", "delimited"))
     if read.effect.shape or options.get("mode") == "jsonml" or not has_texts:
         return NO_TEXT
-    body = TextValue(Origin(has_rows="rows" in read.codec_traits))
+    body = TextValue(TextOrigin(has_rows="rows" in read.codec_traits))
     if is_xml and state.body.shape.is_xml_body:
         body = body.declared(state.body.shape, state.body.declared_by)
     above = ["rows"] if "rows" in read.codec_traits else []
@@ -314,12 +314,12 @@ def _after_read(read: StepSpec, state: _State) -> TextValue:
 
 
 def _as_response(document: TextValue, into: str) -> TextValue:
-    return document if document == NO_TEXT else replace(document, origin=Origin(into))
+    return document if document == NO_TEXT else replace(document, origin=TextOrigin(into))
 
 
 def _with_root(name: str, inner: Shape) -> Shape:
     """The shape of a document with one more element around it."""
-    fields = {name: Field(name, lambda: inner, least=1)}
+    fields = {name: ShapeField(name, lambda: inner, least=1)}
     return Shape(is_xml_body=True, fields=lambda: fields)
 
 

@@ -12,7 +12,7 @@ from esb.config.contracts.contract import field_path
 from esb.config.contracts.known_fields import KnownFields
 from esb.config.contracts.review import find_incompatibilities
 from esb.config.lint.fields.unknown_fields import FieldAccessChecker
-from esb.config.lint.fields.written_fields import Output, find_differences
+from esb.config.lint.fields.written_fields import WrittenBody, find_differences
 from esb.config.map_fields import Each
 from esb.config.marks import read_marks
 from esb.config.model import Config
@@ -37,7 +37,7 @@ class ContractFlow:
         self._fields = fields
         self._prefix = f'route "{route.name}"{_owner_suffix(route.owner)}: '
 
-    def check(self, to: RecipientSpec, known: KnownFields | None, output: Output) -> None:
+    def check(self, to: RecipientSpec, known: KnownFields | None, output: WrittenBody) -> None:
         """Reports fields that differ from the fields that the recipient accepts."""
         contract, recipient, owner = self._accepted_contract(to)
         wanted = self._fields.fields_of_contract(contract) if contract else None
@@ -56,7 +56,7 @@ class ContractFlow:
                 where,
             )
 
-    def check_step(self, step: StepSpec, known: KnownFields | None, output: Output) -> None:
+    def check_step(self, step: StepSpec, known: KnownFields | None, output: WrittenBody) -> None:
         """Warns of fields that a check within the route refuses. The check of `accepts` belongs to the recipient."""
         target = self._config.targets.get(str(step.place[1])) if step.place[0] == "target" else None
         if step.place[0] == "topic" or (target is not None and target.accepts and step is target.do[-1]):
@@ -66,7 +66,9 @@ class ContractFlow:
             where = f"{step.effect.contract}, which this step checks"
             self._report(place, known, output, replace(wanted, is_certain=False), where)
 
-    def _report(self, place: Place, known: KnownFields | None, output: Output, wanted: KnownFields, where: str) -> None:
+    def _report(
+        self, place: Place, known: KnownFields | None, output: WrittenBody, wanted: KnownFields, where: str
+    ) -> None:
         differences = find_differences(known, output, wanted, self._config.namespaces)
         for origin, path, kind, text, is_certain, hint in differences:
             if kind == "absent" and _has_gap(self._config, origin.removeprefix("map "), path):

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from esb.config.contracts.waivers import WAIVED_KEY
 from esb.config.lint.fields.fields_read import FieldPath, fields_read
-from esb.config.lint.fields.variables import Reading, route_readings
+from esb.config.lint.fields.variables import VariableUse, route_readings
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.expressions import ExpressionChecker
@@ -19,7 +19,7 @@ from esb.config.specs.routes import RouteSpec
 from esb.config.toml.diagnostics import Diagnostics, closest_name, suggest_name
 from esb.config.ways import steps_of, with_inner_steps
 from esb.errors import Problem
-from esb.expressions import Program
+from esb.expressions import ExpressionProgram
 from esb.expressions.syntax.syntax_tree import field_text
 from esb.message.source_names import SOURCE_KEY
 from esb.plugin.component import ANY_FIELD
@@ -87,7 +87,7 @@ class GivenFields:
         self._by_route: dict[str, Fields] = {}
 
     @cached_property
-    def readings(self) -> list[tuple[RouteSpec, Reading]]:
+    def readings(self) -> list[tuple[RouteSpec, VariableUse]]:
         """The steps of all routes, and their texts that mention `source`, `part`, `parent` or `var`, each with its
         route.
         """
@@ -126,7 +126,7 @@ class GivenFields:
         routes = self._config.routes.values()
         return frozenset(to.response for route in routes for to in route.recipients if to.response)
 
-    def warnings_of_step(self, step: StepSpec, programs: Sequence[Program]) -> Iterator[Problem]:
+    def warnings_of_step(self, step: StepSpec, programs: Sequence[ExpressionProgram]) -> Iterator[Problem]:
         """Yields W470 for the unknown fields in expressions that are known only when their step is opened."""
         for program in (program for program in programs if _MENTION.search(program.text)):
             for route in self._users[step.place].values():
@@ -134,7 +134,7 @@ class GivenFields:
                     problem = Problem("W470", message, hint, severity="warning")
                     yield self._config.locate((*step.place, step.component.name), problem, None)
 
-    def unknown_in(self, program: Program, route: RouteSpec, place: Place) -> Iterator[Unknown]:
+    def unknown_in(self, program: ExpressionProgram, route: RouteSpec, place: Place) -> Iterator[Unknown]:
         """The unknown fields of an expression. Where several routes share it and it can do without a field, one route
         that has the field is enough."""
         is_conditional = place[0] in ("steps", "decision") or (place[0] == "target" and "do" in place)

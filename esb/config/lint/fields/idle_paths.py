@@ -18,7 +18,7 @@ from esb.config.specs.access import AuthSpec
 from esb.config.specs.components import ComponentSpec, Place, StepSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.ways import steps_of_config
-from esb.expressions import Program
+from esb.expressions import ExpressionProgram
 from esb.expressions.syntax.syntax_tree import Call, Constant, ListLiteral, walk
 from esb.groups import group_pairs
 from esb.message.masking.masks import Mask
@@ -180,7 +180,7 @@ def _names_of(codec: ComponentSpec) -> FormatNames:
     )
 
 
-def _paths_of_parse_xml(program: Program) -> Iterator[str]:
+def _paths_of_parse_xml(program: ExpressionProgram) -> Iterator[str]:
     """The paths that are written as strings in the second argument of `parseXml`."""
     for node in walk(program.tree):
         match node:

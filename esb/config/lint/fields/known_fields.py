@@ -12,7 +12,7 @@ from esb.config.contracts.known_fields import KnownFields
 from esb.config.lint.fields.edited_paths import body_path
 from esb.config.specs.components import StepSpec
 from esb.errors import join_first
-from esb.message.shapes.shape import UNKNOWN_SHAPE, Field, Shape
+from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape, ShapeField
 
 MAX_NAMED_CODES: Final = 12
 
@@ -67,7 +67,7 @@ def with_field(shape: Shape, keys: Sequence[str], value: Shape, *, least: int = 
     """The same shape with one more field at a path."""
     if not keys or not shape.known:
         return value if not keys else UNKNOWN_SHAPE
-    old = shape.field(keys[0]) or Field(keys[0], lambda: Shape(closed=True) if shape.closed else UNKNOWN_SHAPE)
+    old = shape.field(keys[0]) or ShapeField(keys[0], lambda: Shape(closed=True) if shape.closed else UNKNOWN_SHAPE)
     inner = with_field(old.shape, keys[1:], value, least=least)
     fields = {**shape.fields(), keys[0]: replace(old, find_shape=lambda: inner, least=max(old.least, least))}
     return replace(shape, fields=lambda: fields)

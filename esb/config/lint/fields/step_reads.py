@@ -11,8 +11,8 @@ from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import each_of_step
 from esb.config.specs.components import StepSpec
-from esb.expressions import Environment, ExpressionProblems, Program
-from esb.expressions.body_reads import BODY, COMPUTED, Origin, Read, ReadCollector, Value, Variables
+from esb.expressions import Environment, ExpressionProblems, ExpressionProgram
+from esb.expressions.body_reads import BODY, COMPUTED, BodyOrigin, Read, ReadCollector, Value, Variables
 from esb.expressions.values import type_name
 from esb.message.trees.tree_path import TreePath, chooses_items
 from esb.plugin.members import StepMembers
@@ -37,7 +37,7 @@ def reads_of_step(
     if members.fields_read is not None:
         for text in members.fields_read():
             with suppress(ValueError):
-                collector.use_value(frozenset({Origin(TreePath.parse(text, ("body",)).keys)}))
+                collector.use_value(frozenset({BodyOrigin(TreePath.parse(text, ("body",)).keys)}))
     return collector.reads
 
 
@@ -77,10 +77,10 @@ class StepReads(ReadCollector):
         elif step.effect.map is not None:
             self.add_map(step.effect.map, BODY, {})
 
-    def add_programs(self, programs: Iterable[Program | str]) -> None:
+    def add_programs(self, programs: Iterable[ExpressionProgram | str]) -> None:
         """Adds the reads of expressions, or of the segments of a template."""
         for program in programs:
-            if isinstance(program, Program):
+            if isinstance(program, ExpressionProgram):
                 self.use(program.tree)
 
     def _follow_text(
@@ -100,8 +100,8 @@ class StepReads(ReadCollector):
             return COMPUTED
         path = TreePath.parse(text, ("body",), choices=True)
         for at, choice in path.choices:
-            self.use_value(frozenset({Origin((*path.keys[:at], *choice.field))}) if choice.field else COMPUTED)
-        return frozenset({Origin(path.keys[: path.choices[-1][0]])})
+            self.use_value(frozenset({BodyOrigin((*path.keys[:at], *choice.field))}) if choice.field else COMPUTED)
+        return frozenset({BodyOrigin(path.keys[: path.choices[-1][0]])})
 
     def add_map(self, name: str, variables: Variables, types: Mapping[str, str], within: tuple[str, ...] = ()) -> None:
         """Adds the reads of a map. `types` are those of its named values. A map within itself uses its whole item."""

@@ -25,7 +25,7 @@ from esb.expressions.syntax.syntax_tree import (
     Selector,
     Ternary,
 )
-from esb.message.shapes.shape import UNKNOWN_SHAPE, Field, Shape
+from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape, ShapeField
 from esb.message.shapes.walks import first_paths
 from esb.message.xml.element_text import TEXT_KEY, is_attribute
 
@@ -42,7 +42,7 @@ _RESULT_MACROS: Final = frozenset({"map", "transformList", "bind", "optMap", "op
 """Macros whose result consists of the values of their last argument."""
 
 
-class Origin(Struct, frozen=True):
+class TextOrigin(Struct, frozen=True):
     """The step that has made the strings: a read, or the request whose response is at the path `into`.
     `has_rows`: the read puts the rows of a table into the field `rows`."""
 
@@ -50,7 +50,7 @@ class Origin(Struct, frozen=True):
     has_rows: bool = False
 
 
-class Copy(NamedTuple):
+class CopiedValue(NamedTuple):
     """The expression that has copied a value. `path` is its text, if it is a path to one value."""
 
     place: Place
@@ -64,12 +64,12 @@ class TextValue(Struct, frozen=True):
     contract that has the `shape`. `path` leads to it in its document.
     """
 
-    origin: Origin | None = None
+    origin: TextOrigin | None = None
     shape: Shape = UNKNOWN_SHAPE
     declared_by: str = ""
-    path: tuple[Field, ...] = ()
+    path: tuple[ShapeField, ...] = ()
     fields: Mapping[str, TextValue] = {}
-    copy: Copy | None = None
+    copy: CopiedValue | None = None
 
     @property
     def is_boolean(self) -> bool:
@@ -83,7 +83,7 @@ class TextValue(Struct, frozen=True):
         return value
 
     def _field(self, name: str) -> TextValue:
-        copy = self.copy and Copy(self.copy.place, "")
+        copy = self.copy and CopiedValue(self.copy.place, "")
         if name in self.fields:
             inner = self.fields[name]
             return inner if inner.copy else replace(inner, copy=copy)
@@ -91,7 +91,7 @@ class TextValue(Struct, frozen=True):
             return NO_TEXT
         if name == TEXT_KEY:
             return replace(self, shape=Shape(type=self.shape.type), fields={}, copy=copy)
-        field = self.shape.field(name) or Field(name, lambda: UNKNOWN_SHAPE)
+        field = self.shape.field(name) or ShapeField(name, lambda: UNKNOWN_SHAPE)
         return TextValue(self.origin, field.shape, self.declared_by, (*self.path, field), copy=copy)
 
     def with_field(self, keys: Sequence[str], value: TextValue) -> TextValue:
@@ -209,7 +209,7 @@ def _copied(tree: Any, text: str, place: Place, variables: Variables) -> TextVal
     value = _value_of(tree, variables)
     if value == NO_TEXT or (isinstance(tree, Name) and tree.name == "body"):
         return value
-    return replace(value, copy=Copy(place, text.strip() if _is_single_path(tree) else ""))
+    return replace(value, copy=CopiedValue(place, text.strip() if _is_single_path(tree) else ""))
 
 
 def _value_of(node: Any, variables: Variables) -> TextValue:

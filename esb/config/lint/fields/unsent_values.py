@@ -29,7 +29,7 @@ _READS_ALL: Final = re.compile(r"(?<![\w.])(?:raw\b|xpath\b|outer\b|body\b(?!\s*
 _BODY_FIELD: Final = re.compile(r"body\.(\w+)(?:[.\[]|\Z)")
 
 
-class Use(NamedTuple):
+class FieldUse(NamedTuple):
     """The `fields` at the top of a body that are used on its way to the `targets`."""
 
     fields: frozenset[str] = frozenset()
@@ -43,7 +43,7 @@ class UnsentValues:
         self._config = config
         self._diagnostics = diagnostics
         self._expressions = expressions
-        self._uses_by_target: dict[str, Use | None] = {}
+        self._uses_by_target: dict[str, FieldUse | None] = {}
 
     def check(self) -> None:
         self._uses_by_target = {name: self._check_target(target) for name, target in self._config.targets.items()}
@@ -53,12 +53,12 @@ class UnsentValues:
                 if step.callees and step.component.trusted:
                     self._check_requests(step)
 
-    def _check_target(self, target: TargetSpec) -> Use | None:
+    def _check_target(self, target: TargetSpec) -> FieldUse | None:
         """Checks a target and its steps for unsent values, and returns which fields they use of the body that the
         target gets.
         """
         if target.batch is not None and not target.takes_body:
-            self._report((*target.place, "batch"), [], Use(targets=frozenset({target.name})))
+            self._report((*target.place, "batch"), [], FieldUse(targets=frozenset({target.name})))
         question = target.ask_first
         if question is not None and question.body is not None:
             self._check_content(question.body, (*target.place, "ask_first", "with"), [question.target])
@@ -79,10 +79,10 @@ class UnsentValues:
         if len(making) == 1 and making[0].effect.body == "written":
             self._report(making[0].place, [], use)
 
-    def _check_recipient(self, to: RecipientSpec) -> Use | None:
+    def _check_recipient(self, to: RecipientSpec) -> FieldUse | None:
         return self._check_steps(to.do, self._uses_by_target.get(to.name))
 
-    def _check_steps(self, steps: Sequence[StepSpec], use: Use | None) -> Use | None:
+    def _check_steps(self, steps: Sequence[StepSpec], use: FieldUse | None) -> FieldUse | None:
         """Checks the steps back to the last one that makes a new body. Returns the use of the body before them."""
         for step in reversed(steps):
             if use is None or not _is_plain(step):
@@ -131,32 +131,32 @@ class UnsentValues:
         if programs and content not in ("{body}", "{ {} }") and not any(content in text for text in own_texts):
             self._report(place, fields, use)
 
-    def _use_by_callee(self, name: str) -> Use | None:
+    def _use_by_callee(self, name: str) -> FieldUse | None:
         target = self._config.targets.get(name)
         if target is None:
             return None
         use = self._use_by_target(target)
         for step in reversed(target.do):
             if step.effect.body == "mapped" and step.condition is None:
-                use = Use(targets=frozenset({name}))
+                use = FieldUse(targets=frozenset({name}))
             use = self._use_before(step, use)
         return use
 
-    def _use_by_target(self, target: TargetSpec) -> Use | None:
+    def _use_by_target(self, target: TargetSpec) -> FieldUse | None:
         """Returns the fields that a target, its members and its question use of the body after the target's steps; None
         if any may be used.
         """
         config = self._config
-        uses: list[Use | None] = []
+        uses: list[FieldUse | None] = []
         for part in config.find_targets(with_linked_targets([target.name], config.targets)):
             fields = frozenset[str]() if part.members else part.taken_fields
             if fields is None or part.request_maps or part.batch is not None:
                 return None
-            uses.append(Use(fields, frozenset({target.name})))
+            uses.append(FieldUse(fields, frozenset({target.name})))
             uses.append(self._use_by_texts([part.order_by, *(text for text, _ in expressions_in(part))]))
         return _join(uses)
 
-    def _use_before(self, step: StepSpec, use: Use | None) -> Use | None:
+    def _use_before(self, step: StepSpec, use: FieldUse | None) -> FieldUse | None:
         effect = step.effect
         has_known_reads = effect.reads_only_options or effect.map is not None or effect.is_check
         if use is None or not (_is_plain(step) and has_known_reads) or effect.body == "read":
@@ -166,7 +166,7 @@ class UnsentValues:
         texts += [value.text for value in map_expressions(step.maps, self._config.maps)]
         return _join([use, self._use_by_texts(texts)])
 
-    def _use_by_texts(self, texts: Iterable[str | None]) -> Use | None:
+    def _use_by_texts(self, texts: Iterable[str | None]) -> FieldUse | None:
         collector = self._expressions.new_collector()
         for text in filter(None, texts):
             programs = self._expressions.parse_in_any_scope(text, isinstance(text, Template))
@@ -176,7 +176,7 @@ class UnsentValues:
         paths = [path for read in collector.reads for path in read.paths]
         if any(path[:1] in ((), (ANY_KEY,)) for path in paths):
             return None
-        return Use(frozenset(path[0] for path in paths))
+        return FieldUse(frozenset(path[0] for path in paths))
 
     def _fields_of_map(self, name: str | None) -> list[str]:
         """The fields of a map with a single use. A shared map may have fields for another target."""
@@ -193,7 +193,7 @@ class UnsentValues:
         uses.update(name for target in config.targets.values() for name in target.request_maps)
         return uses
 
-    def _report(self, place: Place, fields: Sequence[str], use: Use | None) -> None:
+    def _report(self, place: Place, fields: Sequence[str], use: FieldUse | None) -> None:
         """Reports the unused `fields`. If none are known, it reports a body of which nothing is used."""
         if use is None or not use.targets:
             return
@@ -212,10 +212,10 @@ def _is_plain(step: StepSpec) -> bool:
     return is_known and not step.component.stateful and not has_other_ways
 
 
-def _join(uses: Iterable[Use | None]) -> Use | None:
-    joined = Use()
+def _join(uses: Iterable[FieldUse | None]) -> FieldUse | None:
+    joined = FieldUse()
     for use in list(uses):  # the checks that make them must all run
         if use is None:
             return None
-        joined = Use(joined.fields | use.fields, joined.targets | use.targets)
+        joined = FieldUse(joined.fields | use.fields, joined.targets | use.targets)
     return joined

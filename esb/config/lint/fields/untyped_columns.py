@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from esb.config.lint.fields.variables import Reading, route_readings
+from esb.config.lint.fields.variables import VariableUse, route_readings
 from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
@@ -46,7 +46,11 @@ def check_untyped_columns(config: Config, diagnostics: Diagnostics, expressions:
 
 
 def _check_read(
-    read: StepSpec, later: Sequence[Reading], has_table: bool, diagnostics: Diagnostics, expressions: ExpressionChecker
+    read: StepSpec,
+    later: Sequence[VariableUse],
+    has_table: bool,
+    diagnostics: Diagnostics,
+    expressions: ExpressionChecker,
 ) -> None:
     """Reports W444 if the columns of a read lack a type, so that a later writer may take a code for a number.
 
@@ -116,7 +120,7 @@ def _misreads_thousands(write: StepSpec, mark: str) -> bool:
 
 def _check_lookups(
     write: StepSpec,
-    earlier: Sequence[Reading],
+    earlier: Sequence[VariableUse],
     config: Config,
     diagnostics: Diagnostics,
     expressions: ExpressionChecker,
@@ -138,7 +142,7 @@ def _check_lookups(
             diagnostics.warn(("lookup", name), "W444", message, hint)
 
 
-def _copies_of(readings: Sequence[Reading], expressions: ExpressionChecker) -> Iterator[str]:
+def _copies_of(readings: Sequence[VariableUse], expressions: ExpressionChecker) -> Iterator[str]:
     for text, place, _, is_template, _ in readings:
         is_sent = (place[0] == "map" and place[-1] != "each") or _NEVER_SENT.isdisjoint(place[2:])
         if isinstance(text, str) and is_sent and not isinstance(text, _TAKE_LETTERS):

@@ -18,7 +18,7 @@ from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, suggest_name
 from esb.config.ways import with_inner_steps
 from esb.errors import OptionError
-from esb.expressions import Program, TemplateProgram
+from esb.expressions import ExpressionProgram, TemplateProgram
 from esb.message.trees.tree_path import TreePath
 from esb.plugin.declarations.effects import UNKNOWN_EFFECT
 from esb.plugin.option_types import Template
@@ -30,7 +30,7 @@ _ANY: Final = "*"
 Names = frozenset[str]
 
 
-class Reading(NamedTuple):
+class VariableUse(NamedTuple):
     """A text of the configuration or a step, with the variables that may be set there."""
 
     subject: str | StepSpec
@@ -49,14 +49,14 @@ def check_variables(config: Config, diagnostics: Diagnostics, expressions: Expre
         if isinstance(text, str) and _ROOT in text:
             found = expressions.parse_template(text) if is_template else expressions.parse_expression(text, "item")
             parts = found.segments if isinstance(found, TemplateProgram) else (found,)
-            for error in _unset([part for part in parts if isinstance(part, Program)], known):
+            for error in _unset([part for part in parts if isinstance(part, ExpressionProgram)], known):
                 problem = error.problems[0]
                 message = f'route "{route.name}": {problem.message}'
                 offset = text.find(f"{_ROOT}.{error.option}")
                 diagnostics.add(place, problem.code, message, problem.hint, offset=None if offset < 0 else offset)
 
 
-def unset_in_step(config: Config, step: StepSpec, programs: Sequence[Program]) -> Iterator[OptionError]:
+def unset_in_step(config: Config, step: StepSpec, programs: Sequence[ExpressionProgram]) -> Iterator[OptionError]:
     """The errors for unset variables in expressions that are known only when their step is opened."""
     if not any(_ROOT in program.text for program in programs):
         return
@@ -66,7 +66,7 @@ def unset_in_step(config: Config, step: StepSpec, programs: Sequence[Program]) -
                 yield OptionError("", problem.message, problem.hint, code=problem.code)
 
 
-def _unset(programs: Sequence[Program], known: Names) -> Iterator[OptionError]:
+def _unset(programs: Sequence[ExpressionProgram], known: Names) -> Iterator[OptionError]:
     if _ANY in known:
         return
     paths = [path for program in programs for path in fields_read(program.tree, _ROOT) if not path.guarded]
@@ -79,7 +79,7 @@ def _unset(programs: Sequence[Program], known: Names) -> Iterator[OptionError]:
         yield OptionError(name, f"no step sets local.{name} before it is read", hint, code="E821")
 
 
-def route_readings(config: Config) -> Iterator[tuple[RouteSpec, Reading]]:
+def route_readings(config: Config) -> Iterator[tuple[RouteSpec, VariableUse]]:
     """Yields each step, expression and template of every route, with the `local` variables that may be set there. A
     route that gets responses begins with the variables of their requests.
     """
@@ -105,7 +105,7 @@ class _Flow:
         self.initial = initial
         self._entered: list[str] = []
         self._is_whole = False
-        self.readings: list[Reading] = []
+        self.readings: list[VariableUse] = []
         self.handed_on: list[tuple[str, Names]] = []
         self._read(route.once, (*route.place, "once"), initial, is_template=True)
         self._read(route.order_by, (*route.place, "order_by"), initial, is_template=True)
@@ -124,7 +124,7 @@ class _Flow:
 
     def _read(self, text: str | None, place: Place, known: Names, *, is_template: bool = False) -> None:
         if text is not None:
-            self.readings.append(Reading(text, place, known, is_template, self._is_whole))
+            self.readings.append(VariableUse(text, place, known, is_template, self._is_whole))
 
     def _follow(self, steps: Sequence[StepSpec], known: Names) -> Names:
         """The variables after these steps. A step that asks or repeats may read what it sets itself."""
@@ -143,7 +143,7 @@ class _Flow:
 
     def _read_step(self, step: StepSpec, known: Names) -> None:
         config = self._config
-        self.readings.append(Reading(step, step.place, known, is_whole=self._is_whole))
+        self.readings.append(VariableUse(step, step.place, known, is_whole=self._is_whole))
         for text, place in expressions_in(step):
             self._read(text, place, known, is_template=isinstance(text, Template))
         for value in (*expressions_of(each_of_step(step)), *map_expressions(step.maps, config.maps)):

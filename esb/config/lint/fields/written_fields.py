@@ -17,7 +17,7 @@ from esb.config.specs.components import StepSpec
 from esb.config.toml.diagnostics import closest_name
 from esb.expressions.syntax.syntax_tree import Call, Constant, Macro, Ternary
 from esb.message.bodies.comparison import format_json
-from esb.message.shapes.shape import UNKNOWN_SHAPE, Field, Shape
+from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape, ShapeField
 from esb.message.shapes.walks import Keys
 from esb.message.xml.xsd_content import local_name
 from esb.message.xml.xsd_particles import Particle
@@ -111,7 +111,7 @@ def _constants(node: Any) -> Iterator[Any]:
             yield from (value for part in (node.operand, *node.arguments) for value in _constants(part))
 
 
-class Output(Struct, frozen=True):
+class WrittenBody(Struct, frozen=True):
     """What the steps since the last map or read have changed in a body, for the comparison with a contract.
 
     It has the paths that steps have set, each with the shape of its value, the removed paths, the `root` of a write and
@@ -126,7 +126,7 @@ class Output(Struct, frozen=True):
     source: Shape = UNKNOWN_SHAPE
     gets_namespaces: bool = False
 
-    def after_step(self, step: StepSpec, results: ResultShapes, before: Shape) -> Output:
+    def after_step(self, step: StepSpec, results: ResultShapes, before: Shape) -> WrittenBody:
         """Returns the changes after one more step. `before` is the shape of the body in front of it."""
         effect = step.effect
         if effect.body == "written":
@@ -135,7 +135,7 @@ class Output(Struct, frozen=True):
             is_ordered = bool(options.get("order") and (namespaces or {}).get("default"))
             return replace(self, root=str(options.get("root") or ""), namespaces=namespaces, gets_namespaces=is_ordered)
         if effect.body != "same" or "body" in effect.edits:
-            return Output(source=before if effect.map else UNKNOWN_SHAPE)
+            return WrittenBody(source=before if effect.map else UNKNOWN_SHAPE)
         edited = set(map(path_keys, effect.edits)) - {()}
         sets = {path: value for path, value in self.sets.items() if not any(path[: len(e)] == e for e in edited)}
         texts = step.main_value if isinstance(step.main_value, dict) else {}
@@ -145,7 +145,7 @@ class Output(Struct, frozen=True):
             sets[path_keys(path)] = _only_constants(value)  # an element of XML keeps its attributes
         return replace(self, sets=sets, removed=self.removed | set(map(path_keys, effect.removes)))
 
-    def mends(self, path: Keys, kind: Kind) -> bool:
+    def corrects(self, path: Keys, kind: Kind) -> bool:
         """Whether a step behind the map has set this field, or removed it."""
         if kind == "absent":
             return any(_local(one[: len(path)]) == path for one in self.sets)
@@ -166,7 +166,7 @@ class ContractMismatch(NamedTuple):
 
 
 def find_differences(
-    body: KnownFields | None, output: Output, contract: KnownFields, prefixes: Mapping[str, str]
+    body: KnownFields | None, output: WrittenBody, contract: KnownFields, prefixes: Mapping[str, str]
 ) -> list[ContractMismatch]:
     """Compares the output of a map and of `set` steps with a contract. Returns the fields that are missing or not
     allowed, and the constants that are none of its codes.
@@ -183,7 +183,7 @@ def find_differences(
             origin, contract, {**prefixes, **(output.namespaces or {})} if is_new_xml else None, output.gets_namespaces
         )
         for one in comparison.differences(whole, contract.shape, (), {"body": output.source}, is_sure=origin != "set"):
-            if not output.mends(one.path[is_wrapped:], one.kind):
+            if not output.corrects(one.path[is_wrapped:], one.kind):
                 found.setdefault((one.path, one.text), one)
     return list(found.values())
 
@@ -195,7 +195,7 @@ def _local(keys: Keys) -> Keys:
 
 def _holding(path: Keys, value: Shape) -> Shape:
     """An object with a value at this path, and any other fields."""
-    return Shape(fields=lambda: {path[0]: Field(path[0], lambda: _holding(path[1:], value))}) if path else value
+    return Shape(fields=lambda: {path[0]: ShapeField(path[0], lambda: _holding(path[1:], value))}) if path else value
 
 
 def _is_in_choice(name: str, particle: Particle | None) -> bool:
@@ -256,7 +256,9 @@ class _Comparison:
                 is_certain = is_sure and field.least > 0
                 yield ContractMismatch(self._origin, (*above, name), "present", "is not allowed", is_certain, hint)
 
-    def _other_namespace(self, field: Field, declared: Field, owner: Shape, above: Keys) -> Iterator[ContractMismatch]:
+    def _other_namespace(
+        self, field: ShapeField, declared: ShapeField, owner: Shape, above: Keys
+    ) -> Iterator[ContractMismatch]:
         """Yields a mismatch if an XML element is written in another namespace than the contract has. Each namespace is
         reported once. A schema without one may have inherited it.
         """
@@ -282,7 +284,7 @@ class _Comparison:
         yield ContractMismatch(self._origin, (*above, declared.name), "present", text, False, hint)
 
     def _missing(
-        self, given: Shape, fields: Mapping[str, Field], wanted: Shape, above: Keys, *, is_sure: bool
+        self, given: Shape, fields: Mapping[str, ShapeField], wanted: Shape, above: Keys, *, is_sure: bool
     ) -> Iterator[ContractMismatch]:
         """Yields the required fields and choices that an object lacks or may lack. An object whose fields are all
         optional is left out with them.

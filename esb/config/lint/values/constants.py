@@ -8,7 +8,7 @@ from typing import Final
 
 from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
-from esb.expressions import Program
+from esb.expressions import ExpressionProgram
 from esb.expressions.syntax.syntax_tree import Constant
 from esb.message.config_format import ConfigFormat
 
@@ -22,14 +22,14 @@ def is_digits_and_signs(text: str) -> bool:
     return _DIGITS_AND_SIGNS.fullmatch(text) is not None
 
 
-def is_calculated_code(program: Program) -> bool:
+def is_calculated_code(program: ExpressionProgram) -> bool:
     """Whether an expression looks like a code or a date, such as `0100` or `9999-12-31`, but is evaluated as a
     number.
     """
     return bool(_as_number(program.text.strip(), program))
 
 
-def check_calculated(program: Program, place: Place, diagnostics: Diagnostics, format: ConfigFormat) -> None:
+def check_calculated(program: ExpressionProgram, place: Place, diagnostics: Diagnostics, format: ConfigFormat) -> None:
     """Reports an expression such as `9999-12-31` or `0100`, whose value is not what is written."""
     text = program.text.strip()
     if number := _as_number(text, program):
@@ -40,7 +40,7 @@ def check_calculated(program: Program, place: Place, diagnostics: Diagnostics, f
         diagnostics.report(place, "E430" if is_strict else "W430", message, hint)
 
 
-def _as_number(text: str, program: Program) -> str:
+def _as_number(text: str, program: ExpressionProgram) -> str:
     """For an expression that may be meant as a string, returns the spelling that can only mean a number. Returns ""
     when the text has no other meaning.
     """

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from esb.config.lint.values.constants import is_calculated_code
 from esb.errors import ExpressionError
-from esb.expressions import Finding, Program
+from esb.expressions import ExpressionFinding, ExpressionProgram
 from esb.expressions.checks.operator_types import is_cel_arithmetic, source_text
 from esb.expressions.selectors import has_fields_of_one_list, items_above
 from esb.expressions.syntax.syntax_tree import Call, Constant, Index, Macro, Name, Select, children, is_new
@@ -20,7 +20,7 @@ _ROUNDINGS: Final = ("int", "uint", "floor")
 _OF_NUMBERS: Final = frozenset((*CEL_FUNCTIONS, *_ROUNDINGS, "-_", "decimal", "double", "string", "round", "roundEven"))
 
 
-def lost_values(program: Program) -> list[Finding]:
+def lost_values(program: ExpressionProgram) -> list[ExpressionFinding]:
     """Returns warnings for the parts of an expression that silently lose a value, such as a division that drops its
     remainder. An expression such as `12/31/2026` is no calculation, and has a finding of its own.
     """
@@ -28,7 +28,7 @@ def lost_values(program: Program) -> list[Finding]:
     return list(_findings(program, program.tree)) if is_worth_a_walk and not is_calculated_code(program) else []
 
 
-def _findings(program: Program, node: Any, *, is_rounded: bool = False) -> Iterator[Finding]:
+def _findings(program: ExpressionProgram, node: Any, *, is_rounded: bool = False) -> Iterator[ExpressionFinding]:
     """Yields the warnings about lost values in one node of an expression and below it. `is_rounded` says that the call
     around the node asks for a whole number.
     """
@@ -39,13 +39,13 @@ def _findings(program: Program, node: Any, *, is_rounded: bool = False) -> Itera
                 exact = f"decimal({source_text(left, program.text)}) / {divisor}"
                 message = f"{source_text(node, program.text)} drops the remainder"
                 hint = f"write {exact}, or floor({exact}) for an integer"
-                yield Finding(node.start, node.end - node.start, "W441", message, hint, "warning")
+                yield ExpressionFinding(node.start, node.end - node.start, "W441", message, hint, "warning")
         case Macro(name="default", operand=Call() as calculation):
             fields = list(dict.fromkeys(_operand_fields(calculation, program.text)))
             if len(fields) > 1:
                 message = f"default() replaces the whole result when one of {', '.join(fields)} has no value"
                 hint = f"put it around one field, as in default({fields[-1]}, ...), or test with has()"
-                yield Finding(node.start, node.end - node.start, "W442", message, hint, "warning")
+                yield ExpressionFinding(node.start, node.end - node.start, "W442", message, hint, "warning")
         case Call(name="zip") if has_fields_of_one_list(node):
             yield _shifted_items(program, node.arguments[-1])
         case Index(operand=Call(name="dyn", arguments=(path,)), index=index):
@@ -55,12 +55,12 @@ def _findings(program: Program, node: Any, *, is_rounded: bool = False) -> Itera
         yield from _findings(program, part, is_rounded=isinstance(node, Call) and node.name in _ROUNDINGS)
 
 
-def _drops_remainder(program: Program, node: Call) -> bool:
+def _drops_remainder(program: ExpressionProgram, node: Call) -> bool:
     """Whether a division of literals has a remainder, or one of `int(x)` divides otherwise than that of fields."""
     if node.rules is not None:
         return is_new(node) and is_cel_arithmetic(node)
     with suppress(ExpressionError):
-        return bool(Program(program.text, replace(node, name="%"), program.functions, 10_000).evaluate({}))
+        return bool(ExpressionProgram(program.text, replace(node, name="%"), program.functions, 10_000).evaluate({}))
     return False
 
 
@@ -75,7 +75,7 @@ def _operand_fields(node: Any, text: str) -> Iterator[str]:
             yield field
 
 
-def _shifted_items(program: Program, path: Any) -> Finding:
+def _shifted_items(program: ExpressionProgram, path: Any) -> ExpressionFinding:
     message = f"{source_text(path, program.text)} leaves out the items that lack the field, so the next ones move up"
     hint = f"read the fields in one loop: {source_text(items_above(path), program.text)}.map(x, [x.a, x.b])"
-    return Finding(path.start, path.end - path.start, "W442", message, hint, "warning")
+    return ExpressionFinding(path.start, path.end - path.start, "W442", message, hint, "warning")

@@ -17,7 +17,7 @@ from esb.config.specs.components import Place
 from esb.config.specs.routes import RouteSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.ways import steps_of
-from esb.expressions import Program
+from esb.expressions import ExpressionProgram
 from esb.expressions.checks.operator_types import NUMERIC, is_cel_arithmetic, is_text_cast, meaning_of_plus, source_text
 from esb.expressions.checks.time_checks import days_among_results
 from esb.expressions.operators import ORDER_FUNCTIONS
@@ -70,7 +70,7 @@ def _day_in_format_2(node: Any) -> Advice:
     return Advice("W451", message, "formatDate(x, FORMAT) gives the same string in both formats", node.start)
 
 
-def doubts_about(program: Program, config: Config, bodies: Sequence[BodyState] = ()) -> Iterator[Advice]:
+def doubts_about(program: ExpressionProgram, config: Config, bodies: Sequence[BodyState] = ()) -> Iterator[Advice]:
     """Yields the errors and warnings for the ambiguous operators of one expression. `bodies` are all that it can see,
     as far as they are known.
     """

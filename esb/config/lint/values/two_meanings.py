@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from esb.config.lint.fields.edited_paths import Advice
 from esb.config.map_fields import Each, MapEntry, MapSpec, Place, expressions_of
-from esb.expressions import Program
+from esb.expressions import ExpressionProgram
 from esb.expressions.call_rules import depends_on_variable_name, index_findings
 from esb.expressions.environment import SHIPPED_FUNCTIONS
 from esb.expressions.generation.repetition_codegen import Names, compared_sizes, item_origin, loop_use, origin, spelling
@@ -20,10 +20,10 @@ from esb.message.trees.item_scope import ONE_ITEM
 from esb.message.trees.positions import is_position
 from esb.message.trees.tree_rules import TreeRules
 
-Parser = Callable[[str], Program | None]
+Parser = Callable[[str], ExpressionProgram | None]
 
 
-class Reading(NamedTuple):
+class BodyFacts(NamedTuple):
     """The facts about a body that settle a meaning. `is_declared` tells for a path whether `arrays` or a shape says
     how often it occurs. `has_root`: the first name of a path is the root element, which cannot repeat."""
 
@@ -32,7 +32,7 @@ class Reading(NamedTuple):
     has_root: bool
 
 
-def two_meanings(tree: Any, reading: Reading, known: Mapping[str, Names], *, is_list: bool) -> Iterator[Advice]:
+def two_meanings(tree: Any, reading: BodyFacts, known: Mapping[str, Names], *, is_list: bool) -> Iterator[Advice]:
     """Yields a warning or an error for each part of an expression that means one thing for a single value, and another
     when the field repeats.
 

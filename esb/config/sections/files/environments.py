@@ -12,7 +12,7 @@ from esb.config.file_paths import ENVIRONMENT_VARIABLE, overlay_path
 from esb.config.sections.files.overlay import ComponentNames, overlay_values
 from esb.config.specs.components import Place
 from esb.config.toml import keys
-from esb.config.toml.diagnostics import Diagnostics, Location, TomlFile, suggest_name
+from esb.config.toml.diagnostics import Diagnostics, TomlFile, ValueLocation, suggest_name
 from esb.errors import ConfigError, Problem
 
 _FIXED_NAMES: Final = frozenset(
@@ -53,7 +53,7 @@ class Overlay(Struct, frozen=True):
             merged,
             allowed,
             (),
-            lambda place: Location(self.source, place),
+            lambda place: ValueLocation(self.source, place),
             self.diagnostics.source_map,
             self.components,
         )

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from esb.config.specs.components import Place
-from esb.config.toml.diagnostics import Location, SourceMap
+from esb.config.toml.diagnostics import SourceMap, ValueLocation
 from esb.config.toml.keys import CONNECTION, struct_keys
 from esb.plugin.component import RESERVED_KEYS, YIELDING_KEYS, Component, Kind
 
@@ -18,7 +18,7 @@ def overlay_values(
     below: Mapping[str, Any],
     above: Mapping[str, Any],
     place: Place,
-    location_of: Callable[[Place], Location],
+    location_of: Callable[[Place], ValueLocation],
     source_map: SourceMap,
     components: ComponentNames,
 ) -> dict[str, Any]:

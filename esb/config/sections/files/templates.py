@@ -15,7 +15,7 @@ from esb.config.sections.option_values import leaves
 from esb.config.specs.components import Place
 from esb.config.specs.routes import TemplateSpec
 from esb.config.toml import structs as values
-from esb.config.toml.diagnostics import Diagnostics, Expansion, Location, suggest_name
+from esb.config.toml.diagnostics import Diagnostics, Expansion, ValueLocation, suggest_name
 from esb.config.toml.keys import TEMPLATE_KEYS
 from esb.config.toml.writer import format_key, format_value
 from esb.plugin.option_types import Duration, Size
@@ -202,7 +202,7 @@ def _placeholders(value: Any) -> Iterator[tuple[Place, str]]:
                 yield from ((path, gap[2]) for gap in _PLACEHOLDER.finditer(text) if not gap[1])
 
 
-def _written_places(value: Any, place: Place, location: Any) -> Iterator[tuple[Place, Location]]:
+def _written_places(value: Any, place: Place, location: Any) -> Iterator[tuple[Place, ValueLocation]]:
     """The location of each value."""
     yield place, location(place)
     if isinstance(value, Mapping):

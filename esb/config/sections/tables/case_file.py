@@ -24,7 +24,7 @@ from esb.config.sections.tables.lookups import check_columns
 from esb.config.sections.targets import read_recipients
 from esb.config.specs.components import Place
 from esb.config.tables.csv_cells import CellType, Mark
-from esb.config.tables.decision import Decision, Rule
+from esb.config.tables.decision import Decision, DecisionRule
 from esb.config.tables.misread_cells import CellReader
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import TomlFile, message_prefix, suggest_name
@@ -210,7 +210,7 @@ def name_conditions(cells: Iterable[str]) -> str:
     return ", ".join([cell.strip() or "*" for cell in cells])
 
 
-def _describe_rule(rule: Rule, compared: Iterable[str], cells: Sequence[str]) -> str:
+def _describe_rule(rule: DecisionRule, compared: Iterable[str], cells: Sequence[str]) -> str:
     columns = zip(compared, cells, rule.conditions, strict=True)
     return ", ".join([f"{text}: {cell}" for text, cell, test in columns if not test.is_empty]) or "any values"
 

@@ -19,7 +19,7 @@ from esb.config.sections.tables.lookups import check_columns
 from esb.config.specs.components import Place
 from esb.config.tables.column_reader import ColumnReader
 from esb.config.tables.csv_cells import CellType, Mark
-from esb.config.tables.decision import Condition, Decision, Rule
+from esb.config.tables.decision import Condition, Decision, DecisionRule
 from esb.config.tables.misread_cells import MISREAD_CODE, CellReader, MisreadCell
 from esb.config.tables.rule_checks import find_gaps, find_unreachable
 from esb.config.toml import structs as values
@@ -75,7 +75,9 @@ def read_decision(folder: Path, name: str, value: Mapping[str, Any], diagnostics
     return build_decision(name, file, rules, options)
 
 
-def read_rules(file: CsvFile, options: DecisionOptions, results: Sequence[str], *, lists_ranges: bool) -> list[Rule]:
+def read_rules(
+    file: CsvFile, options: DecisionOptions, results: Sequence[str], *, lists_ranges: bool
+) -> list[DecisionRule]:
     """One rule for each row, which gives the columns `results`. Wrong and misread cells are reported."""
     others = [column for column in file.columns if column not in results]
     reader = CellReader(file.parse_number, lists_ranges=lists_ranges)
@@ -102,7 +104,7 @@ def warn_about_misread(file: CsvFile, searches: Mapping[str, Callable[[str], Mis
         file.warn_of_cell(row, at, MISREAD_CODE, message)
 
 
-def build_decision(name: str, file: CsvFile, rules: Sequence[Rule], options: DecisionOptions) -> Decision:
+def build_decision(name: str, file: CsvFile, rules: Sequence[DecisionRule], options: DecisionOptions) -> Decision:
     """Builds a decision table from valid rules. Warns of equal keys, of rows that never match, and of gaps between
     ranges.
     """
@@ -137,7 +139,7 @@ def _build_rule(
     options: DecisionOptions,
     without: Sequence[str],
     parse: Callable[[str], Condition],
-) -> Rule:
+) -> DecisionRule:
     tests: list[Condition] = []
     for column in options.when:
         index = file.columns.index(column)
@@ -146,14 +148,16 @@ def _build_rule(
         except ValueError as error:
             file.report_fault(row, index, "E354", f"{column}: {error}")
     values_given = file.convert_row(row, options.types, without)
-    return Rule(tuple(tests), values_given, row.line, (options.delimiter or ",").join(row.cells), file.number_of(row))
+    return DecisionRule(
+        tuple(tests), values_given, row.line, (options.delimiter or ",").join(row.cells), file.number_of(row)
+    )
 
 
 def describe_unreachable(winner: int) -> str:
     return f"this row never matches: row {winner} matches the same messages first"
 
 
-def _warn_about_gaps(file: CsvFile, rules: Sequence[Rule], options: DecisionOptions) -> None:
+def _warn_about_gaps(file: CsvFile, rules: Sequence[DecisionRule], options: DecisionOptions) -> None:
     """Warns of rows that no message reaches, and of values between two rows that no row covers."""
     rows = {row.line: row for row in file.rows}
     if options.match == "first":

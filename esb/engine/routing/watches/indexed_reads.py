@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from esb.config.lint.fields.variables import Reading
+from esb.config.lint.fields.variables import VariableUse
 from esb.config.sections.option_values import leaves
 from esb.config.specs.components import StepSpec
 from esb.config.specs.routes import RouteSpec
@@ -27,7 +27,9 @@ _GUARD: Final = re.compile(rf"(?:^|(?<=[({{&|]))\s*(?:{_SIZE})\s*(?:>|==|!=)\s*0
 """Asks only whether a list is empty."""
 
 
-def find_reads(route: RouteSpec, index: int, readings: Sequence[Reading], templates: Iterable[str]) -> tuple[Path, ...]:
+def find_reads(
+    route: RouteSpec, index: int, readings: Sequence[VariableUse], templates: Iterable[str]
+) -> tuple[Path, ...]:
     """Finds the paths by which the route reads the response of the step with this index.
 
     There are none if the route may pass the response on. `templates` are the expressions in the files of its steps."""
@@ -45,7 +47,7 @@ def find_reads(route: RouteSpec, index: int, readings: Sequence[Reading], templa
     return tuple(paths) if has_index else ()
 
 
-def _until_removed(route: RouteSpec, index: int, into: Path, readings: Sequence[Reading]) -> Sequence[Reading]:
+def _until_removed(route: RouteSpec, index: int, into: Path, readings: Sequence[VariableUse]) -> Sequence[VariableUse]:
     """Returns the expressions and steps that can see a response in the body, up to the step that removes it. There are
     none if the body may leave the route before.
     """

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from esb.config.specs.components import Place
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, CompiledTarget, RecipientItem
-from esb.expressions import Program, TemplateProgram
+from esb.expressions import ExpressionProgram, TemplateProgram
 from esb.expressions.absent_fields import BodyUse, typed_reads
 from esb.expressions.body_reads import Read, ReadCollector
 from esb.expressions.key_template import KeyTemplate
@@ -129,13 +129,13 @@ def _only_decides(step: CompiledStep) -> bool:
     return step.kind == "pure" and (is_filter or bool(step.inner))
 
 
-def _reads_of(texts: Iterable[Program | TemplateProgram | KeyTemplate | None]) -> tuple[Read, ...]:
+def _reads_of(texts: Iterable[ExpressionProgram | TemplateProgram | KeyTemplate | None]) -> tuple[Read, ...]:
     """The fields of the body that these expressions and templates read."""
     collector = ReadCollector()
     for text in texts:
         if text is None:
             continue
-        segments = (text,) if isinstance(text, Program) else text.segments
+        segments = (text,) if isinstance(text, ExpressionProgram) else text.segments
         for program in segments:
             if not isinstance(program, str):
                 collector.use(program.tree)

@@ -11,7 +11,7 @@ import sqlite3
 from collections.abc import Mapping
 
 from esb.engine.store.outbox.idempotency.ledger import IS_KEY
-from esb.engine.store.outbox.rows import DELIVERY_CELLS, MAYBE_SENT_NOTE, RELEASED_NOTE, Draft
+from esb.engine.store.outbox.rows import DELIVERY_CELLS, MAYBE_SENT_NOTE, RELEASED_NOTE, PendingWrite
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
 
@@ -65,18 +65,18 @@ def reclaim(transaction: Transaction, target: str, holder: str | None, limit: in
     return transaction.db.execute(_RECLAIM, (transaction.now, note, target, holder, limit)).rowcount
 
 
-def mark_taken_over(transaction: Transaction, drafts: Mapping[int, Draft]) -> None:
+def mark_taken_over(transaction: Transaction, pending_writes: Mapping[int, PendingWrite]) -> None:
     """Marks new deliveries as possibly sent, where their message or its origin has the key of a lost node.
 
-    `drafts` are inserted already, and given by the row of the message that made them.
+    `pending_writes` are inserted already, and given by the row of the message that made them.
     """
     db = transaction.db
     if db.execute("SELECT 1 FROM keyring LIMIT 1").fetchone() is None:
         return
-    for (message,) in db.execute(_TAKEN_OVER, (json.dumps(list(drafts)),)).fetchall():
-        marked = [(MAYBE_SENT_NOTE, DELIVERY_CELLS.read(cells).id) for cells in drafts[message].deliveries]
+    for (message,) in db.execute(_TAKEN_OVER, (json.dumps(list(pending_writes)),)).fetchall():
+        marked = [(MAYBE_SENT_NOTE, DELIVERY_CELLS.read(cells).id) for cells in pending_writes[message].deliveries]
         db.executemany("UPDATE delivery SET maybe_sent = 1, note = ? WHERE id = ? AND state = 'due'", marked)
-        for row in drafts[message].rows:
+        for row in pending_writes[message].rows:
             row.maybe_sent = True
             row.maybe_received = True
 

@@ -26,7 +26,7 @@ class Departure(Struct, frozen=True):
     last_message: int
 
 
-class Claim(Struct, frozen=True):
+class HomeClaim(Struct, frozen=True):
     """A node's record of which node is the home (the owner) of one resource, and which were before."""
 
     holders: tuple[str, ...] = ()
@@ -47,9 +47,9 @@ class Claim(Struct, frozen=True):
         return self.holders[-1] if self.holders else None
 
 
-def read_claims(db: sqlite3.Connection) -> dict[str, Claim]:
+def read_claims(db: sqlite3.Connection) -> dict[str, HomeClaim]:
     """Returns this node's record of the home of each resource, by the name of the resource."""
-    return msgspec.json.decode(cursor_table.read(db, *_HOMES) or b"{}", type=dict[str, Claim])
+    return msgspec.json.decode(cursor_table.read(db, *_HOMES) or b"{}", type=dict[str, HomeClaim])
 
 
 def read_key_nodes(db: sqlite3.Connection) -> list[str]:
@@ -60,7 +60,7 @@ def read_key_nodes(db: sqlite3.Connection) -> list[str]:
     return (cursor_table.read(db, *_KEY_NODES) or b"").decode().split()
 
 
-def save_homes(db: sqlite3.Connection, claims: dict[str, Claim], key_nodes: Sequence[str]) -> None:
+def save_homes(db: sqlite3.Connection, claims: dict[str, HomeClaim], key_nodes: Sequence[str]) -> None:
     """Saves the records of all homes, and the nodes whose older idempotency keys count here."""
     cursor_table.save(db, *_HOMES, msgspec.json.encode(claims))
     cursor_table.save(db, *_KEY_NODES, " ".join(key_nodes).encode())

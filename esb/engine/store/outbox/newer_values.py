@@ -32,7 +32,7 @@ from esb.engine.store.outbox.outdated_marks import has_mark, was_overwritten
 from esb.engine.store.outbox.record_keys import RecordKeys, Write
 from esb.engine.store.outbox.rows import HELD_STATES, unpack_values
 from esb.engine.store.outbox.transaction import Transaction, iter_deliveries
-from esb.engine.store.outbox.value_index import NEWER, ValueIndex, Verdict
+from esb.engine.store.outbox.value_index import NEWER, ValueIndex, WriteVerdict
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.staged import inherited
@@ -215,8 +215,8 @@ class NewerValues:
         return doubted | {row: it for row, it in outdated.items() if not (it.is_weak and row in doubted)}
 
     def _clear_agreeing(
-        self, db: sqlite3.Connection, writes: Sequence[Write], verdicts: Sequence[Verdict]
-    ) -> list[Verdict]:
+        self, db: sqlite3.Connection, writes: Sequence[Write], verdicts: Sequence[WriteVerdict]
+    ) -> list[WriteVerdict]:
         """Returns the verdicts without the doubts about columns that have the same values in all later writes."""
         cleared = []
         for write, verdict in zip(writes, verdicts, strict=True):
@@ -471,11 +471,11 @@ def _unless_delivered(delivery: Any) -> tuple[int, ...]:
     return () if delivery.state == "delivered" else (delivery.id,)
 
 
-def _are_equal(verdicts: Sequence[Verdict]) -> bool:
+def _are_equal(verdicts: Sequence[WriteVerdict]) -> bool:
     return bool(verdicts) and all(verdict.is_equal for verdict in verdicts)
 
 
-def _as_correction(verdicts: Sequence[Verdict]) -> list[Verdict]:
+def _as_correction(verdicts: Sequence[WriteVerdict]) -> list[WriteVerdict]:
     """Returns the verdicts without `is_equal`, so that the correction of a delivered value counts as outdated even if
     it equals the newer value.
 
@@ -484,7 +484,7 @@ def _as_correction(verdicts: Sequence[Verdict]) -> list[Verdict]:
     return [verdict._replace(is_equal=False) for verdict in verdicts]
 
 
-def _sum_up(name: str, verdicts: Sequence[Verdict], *, is_held: bool) -> Outdated | None:
+def _sum_up(name: str, verdicts: Sequence[WriteVerdict], *, is_held: bool) -> Outdated | None:
     """Combines the verdicts on an item's writes into one finding, or None if no write may overwrite a newer value."""
     replaced = [verdict for verdict in verdicts if verdict.kind == "outdated"]
     certain = [verdict for verdict in replaced if not verdict.is_equal]

@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_NOT_IN_TURN, is_slip, uid_of_slip
-from esb.engine.store.outbox.rows import DELIVERY_CELLS, Draft, Row, fingerprint
+from esb.engine.store.outbox.rows import DELIVERY_CELLS, PendingWrite, Row, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Stored, StoredDelivery
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, padded_values, values_clause
@@ -143,18 +143,20 @@ def _line_ends(db: sqlite3.Connection, lines: Sequence[tuple[str, str | None]]) 
     return ends
 
 
-def assign_positions(db: sqlite3.Connection, drafts: Sequence[Draft]) -> None:
+def assign_positions(db: sqlite3.Connection, pending_writes: Sequence[PendingWrite]) -> None:
     """Gives the ordered deliveries of these drafts their positions in their lines.
 
     Each goes behind the deliveries on disk, and behind the earlier ones of the batch.
     """
-    drafts = [draft for draft in drafts if draft.is_ordered]
-    stored_ends = _line_ends(db, [(row[_TARGET], row[_KEY]) for draft in drafts for row in draft.deliveries])
+    pending_writes = [pending_write for pending_write in pending_writes if pending_write.is_ordered]
+    stored_ends = _line_ends(
+        db, [(row[_TARGET], row[_KEY]) for pending_write in pending_writes for row in pending_write.deliveries]
+    )
     batch_ends: dict[Line, tuple[int, int]] = {}
-    for draft in drafts:
+    for pending_write in pending_writes:
         followers: set[int] = set()
-        former_keys = dict(draft.former_order_keys or ())
-        for index, row in enumerate(draft.deliveries):
+        former_keys = dict(pending_write.former_order_keys or ())
+        for index, row in enumerate(pending_write.deliveries):
             if row[_KEY] is None or row[_STATE] not in ("due", "parked"):
                 continue
             former = former_keys.get(row[_ID])
@@ -169,11 +171,11 @@ def assign_positions(db: sqlite3.Connection, drafts: Sequence[Draft]) -> None:
             # Row numbers are given out before the transaction: one that commits late must not get an earlier position.
             seq = max(row[_ID], last + 1)
             batch_ends[line] = (max(state, IN_LINE), seq)
-            draft.deliveries[index] = _with_position(row, state, seq)
+            pending_write.deliveries[index] = _with_position(row, state, seq)
             if state:
                 followers.add(row[_ID])
         if followers:
-            _remove_waiting(draft, followers)
+            _remove_waiting(pending_write, followers)
 
 
 def _with_position(row: Row, line_state: int, seq: int) -> Row:
@@ -190,12 +192,14 @@ def _with_position(row: Row, line_state: int, seq: int) -> Row:
     return tuple(cells)
 
 
-def _remove_waiting(draft: Draft, followers: set[int]) -> None:
+def _remove_waiting(pending_write: PendingWrite, followers: set[int]) -> None:
     """Takes the deliveries that wait behind another out of those that the lanes get after the commit."""
-    draft.rows = [row for row in draft.rows if row.row not in followers]
-    if isinstance(draft.outcome, Stored):
-        before = draft.outcome
-        draft.outcome = Stored(uid=before.uid, state=before.state, message=before.message, deliveries=draft.rows)
+    pending_write.rows = [row for row in pending_write.rows if row.row not in followers]
+    if isinstance(pending_write.outcome, Stored):
+        before = pending_write.outcome
+        pending_write.outcome = Stored(
+            uid=before.uid, state=before.state, message=before.message, deliveries=pending_write.rows
+        )
 
 
 def leave_line(transaction: Transaction, row: int, target: str, key: str) -> list[StoredDelivery]:

@@ -12,11 +12,11 @@ from esb.config.earlier_groups import find_home_groups
 from esb.config.model import Config
 from esb.engine.store.outbox.accounting import PRUNED_PREFIX, hour_of
 from esb.engine.store.outbox.ages import Age, LateArrival
-from esb.engine.store.outbox.home_records import Claim, read_claims
+from esb.engine.store.outbox.home_records import HomeClaim, read_claims
 from esb.engine.store.outbox.moved_targets import with_moved
 from esb.engine.store.outbox.other_stores import OtherStore, find_age, list_other_stores, read_time
 from esb.engine.store.outbox.record_keys import RecordKeys, Write
-from esb.engine.store.outbox.value_index import NEWER, ValueIndex, Verdict, keys_of
+from esb.engine.store.outbox.value_index import NEWER, ValueIndex, WriteVerdict, keys_of
 from esb.engine.store.sqlite.selects import select_value
 from esb.errors import StoreError
 
@@ -29,7 +29,7 @@ _PRUNED_SINCE: Final = f"""SELECT 1 FROM account WHERE book = 'deliveries' AND n
 AND (hour >= :hour OR hour = :hour / 24 * 24) AND entry = '{PRUNED_PREFIX}delivered' LIMIT 1"""
 """Old entries are merged into the first hour of their day."""
 
-Findings = Iterable[tuple[Write, Verdict]]
+Findings = Iterable[tuple[Write, WriteVerdict]]
 
 
 class OtherValues:
@@ -44,19 +44,21 @@ class OtherValues:
         self._depth = depth
         self._indexes: dict[OtherStore, ValueIndex] | None = None
 
-    def judge(self, db: sqlite3.Connection, writes: Iterable[Write], known_until: float = 0.0) -> dict[Write, Verdict]:
+    def judge(
+        self, db: sqlite3.Connection, writes: Iterable[Write], known_until: float = 0.0
+    ) -> dict[Write, WriteVerdict]:
         """Returns a verdict for each write that another worker or node has, or may have, overtaken. Deliveries that
         have ended by `known_until` do not count.
         """
         keyed = list(filter(keys_of, writes))
         if not keyed:
             return {}
-        found: dict[Write, Verdict] = {}
+        found: dict[Write, WriteVerdict] = {}
         for write, verdict in (*self._ask_homes(db, keyed), *self._ask_stores(db, keyed, known_until)):
             found[write] = _choose_graver(found.get(write, NEWER), verdict)
         return found
 
-    def find_home_doubt(self, claims: Mapping[str, Claim], resource: str, row: int) -> str:
+    def find_home_doubt(self, claims: Mapping[str, HomeClaim], resource: str, row: int) -> str:
         """Says why another node may have later messages for a resource than the one in this row; "" if none has."""
         claim = claims.get(resource)
         if claim is None:
@@ -78,7 +80,7 @@ class OtherValues:
         for write in writes:
             doubt = self.find_home_doubt(claims, f"target {write.target}", write.age[0])
             if doubt:
-                yield write, Verdict("unknown", doubt=doubt)
+                yield write, WriteVerdict("unknown", doubt=doubt)
 
     def _ask_stores(self, db: sqlite3.Connection, writes: Sequence[Write], known_until: float) -> Findings:
         """Yields a verdict for each write that a value in another worker's store has, or may have, overtaken."""
@@ -93,7 +95,7 @@ class OtherValues:
                     later = _find_later(other, index, times, _EndedRows(other, known_until) if known_until else ())
                     found = [*later, *_find_pruned(other, self._records.config, times)]
             except StoreError:
-                found = [(write, Verdict("unknown", doubt=UNREADABLE)) for write in writes]
+                found = [(write, WriteVerdict("unknown", doubt=UNREADABLE)) for write in writes]
             for write, verdict in found:
                 yield write, _doubt_without_time(db, write, verdict)
 
@@ -109,7 +111,9 @@ class _EndedRows:
         return bool(select_value(self._db, "SELECT ended_at <= ? FROM delivery WHERE id = ?", (self._at, row)))
 
 
-def add_others(writes: Sequence[Write], own: Sequence[Verdict], others: Mapping[Write, Verdict]) -> list[Verdict]:
+def add_others(
+    writes: Sequence[Write], own: Sequence[WriteVerdict], others: Mapping[Write, WriteVerdict]
+) -> list[WriteVerdict]:
     """Merges the verdicts from the writes' own store with those of `OtherValues`, and returns the graver one for each
     write.
     """
@@ -118,7 +122,7 @@ def add_others(writes: Sequence[Write], own: Sequence[Verdict], others: Mapping[
     return [_choose_graver(verdict, others.get(write, NEWER)) for write, verdict in zip(writes, own, strict=True)]
 
 
-def _choose_graver(*verdicts: Verdict) -> Verdict:
+def _choose_graver(*verdicts: WriteVerdict) -> WriteVerdict:
     return max(verdicts, key=lambda it: (it.kind != "newer", not it.is_equal, it.kind == "outdated", not it.is_weak))
 
 
@@ -154,10 +158,10 @@ def _find_pruned(other: sqlite3.Connection, config: Config, times: Mapping[Write
 
     for write, at in times.items():
         if has_pruned(write.target, hour_of(at)):
-            yield write, Verdict("unknown", doubt=PRUNED)
+            yield write, WriteVerdict("unknown", doubt=PRUNED)
 
 
-def _doubt_without_time(db: sqlite3.Connection, write: Write, verdict: Verdict) -> Verdict:
+def _doubt_without_time(db: sqlite3.Connection, write: Write, verdict: WriteVerdict) -> WriteVerdict:
     """Weakens the verdict "outdated" to "unknown" if the write has the age of a pruned message, whose time is only
     estimated.
     """

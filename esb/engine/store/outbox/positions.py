@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 import msgspec
 
 from esb.engine.store.outbox.idempotency.body_comparison import has_other_body
-from esb.engine.store.outbox.rows import Draft
+from esb.engine.store.outbox.rows import PendingWrite
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance, Stored
 from esb.engine.store.sqlite import cursor_table
@@ -45,27 +45,27 @@ def delete_positions(transaction: Transaction, source: str, partitions: Collecti
     cursor_table.delete(transaction.db, source, *(_PREFIX + partition for partition in partitions))
 
 
-def save_positions(transaction: Transaction, drafts: Sequence[Draft]) -> None:
+def save_positions(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> None:
     """Saves the offsets of the stored messages as the positions of their sources.
 
     A duplicate only moves a position forwards. A new message also moves it back, because its partition has begun again.
     """
     offsets: dict[tuple[str, str], int] = {}
-    for draft in drafts:
-        acceptance = draft.acceptance
+    for pending_write in pending_writes:
+        acceptance = pending_write.acceptance
         if acceptance is None or acceptance.position is None:
             continue
         position = acceptance.position
-        if isinstance(draft.outcome, Stored) and position != SAVED_ELSEWHERE:
+        if isinstance(pending_write.outcome, Stored) and position != SAVED_ELSEWHERE:
             name = (acceptance.source, position.partition)
             if name not in offsets:
                 offsets[name] = _read_one(transaction.db, *name)
-            offsets[name] = max(position.offset, offsets[name]) if draft.outcome.duplicate else position.offset
+            offsets[name] = max(position.offset, offsets[name]) if pending_write.outcome.duplicate else position.offset
     for (source, partition), offset in offsets.items():
         cursor_table.save(transaction.db, source, _PREFIX + partition, b"%d" % offset)
 
 
-def without_repeats(transaction: Transaction, drafts: Sequence[Draft]) -> Sequence[Draft]:
+def without_repeats(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> Sequence[PendingWrite]:
     """Returns the drafts that are not stored already. The others get their outcome.
 
     A message with a position has no row in the ledger, and is recognised by its uid. Only messages up to the position
@@ -73,27 +73,27 @@ def without_repeats(transaction: Transaction, drafts: Sequence[Draft]) -> Sequen
     """
     saved: dict[tuple[str, str], int] = {}
     read_again: list[Acceptance] = []
-    for draft in drafts:
-        acceptance = draft.acceptance
+    for pending_write in pending_writes:
+        acceptance = pending_write.acceptance
         if acceptance is None or acceptance.position is None:
             continue
         if acceptance.key is not None:
-            return drafts  # it may be refused, and with it the repeats behind it
+            return pending_writes  # it may be refused, and with it the repeats behind it
         name = (acceptance.source, acceptance.position.partition)
         if name not in saved:
             saved[name] = _read_one(transaction.db, *name)
         if acceptance.position.offset <= saved[name]:
             read_again.append(acceptance)
     if not read_again:
-        return drafts
+        return pending_writes
     known = _find_under_former_uids(transaction.db, read_again)
     known |= find_stored(transaction.db, [acceptance.message.uid for acceptance in read_again])
-    fresh: list[Draft] = []
-    for draft in drafts:
-        if draft.acceptance is not None and draft.acceptance.message.uid in known:
-            draft.outcome = known[draft.acceptance.message.uid]
+    fresh: list[PendingWrite] = []
+    for pending_write in pending_writes:
+        if pending_write.acceptance is not None and pending_write.acceptance.message.uid in known:
+            pending_write.outcome = known[pending_write.acceptance.message.uid]
         else:
-            fresh.append(draft)
+            fresh.append(pending_write)
     return fresh
 
 

@@ -28,7 +28,7 @@ from esb.engine.store.outbox.rows import (
     HELD_STATES,
     MESSAGE_CELLS,
     DeliveryParams,
-    Draft,
+    PendingWrite,
     add_body,
     add_deliveries,
     add_messages,
@@ -45,7 +45,7 @@ from esb.engine.store.staged import inherited
 from esb.engine.store.staged.continuation import plan_again
 from esb.engine.store.staged.corrections import inherit_requests
 from esb.engine.store.staged.edited_bodies import add_edit, correct_message, delete_edit
-from esb.engine.store.staged.final_answers import Choice
+from esb.engine.store.staged.final_answers import WriteChoice
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.errors import StoreError
 from esb.message.csv.joined_rows import has_joined_rows, with_rows
@@ -75,7 +75,7 @@ _IS_UNSENT: Final = f"""SELECT 1 FROM delivery WHERE id = ? AND state IN ('due',
 AND round = 0"""
 
 
-class Output(Struct, frozen=True):
+class ReplacementContent(Struct, frozen=True):
     """The content that replaces a delivery in a replay."""
 
     body: NewBody
@@ -110,7 +110,7 @@ class Replay(Struct, frozen=True):
     """
 
     row: int
-    outputs: Sequence[Output] = ()
+    outputs: Sequence[ReplacementContent] = ()
     takes_key: bool = False
     """A new round gets the order key of its output."""
 
@@ -122,7 +122,7 @@ class Update(Struct, frozen=True):
     """
 
     row: int
-    outputs: Sequence[Output]
+    outputs: Sequence[ReplacementContent]
     may_be_dead: bool = False
 
 
@@ -133,7 +133,7 @@ class Add(Struct, frozen=True):
     """
 
     row: int
-    outputs: Sequence[Output] = ()
+    outputs: Sequence[ReplacementContent] = ()
     messages: Sequence[NewMessage] = ()
 
 
@@ -160,7 +160,7 @@ class PlanAgain(Struct, frozen=True):
     """The repair that plans a held message again, with the running configuration."""
 
     row: int
-    choice: Choice | None = None
+    choice: WriteChoice | None = None
     """Its writes are not repeated, unless this says so."""
     waived: str | None = None
     """A rule that is not applied to it. A message that did not break that rule is left alone."""
@@ -277,7 +277,7 @@ def _find_outdated(db: sqlite3.Connection, items: Sequence[Item], guard: NewerVa
     return {row for row, finding in guard.find(db, rows, replanned=replanned).items() if not finding.is_weak}
 
 
-def _moves(outputs: Sequence[Output]) -> bool:
+def _moves(outputs: Sequence[ReplacementContent]) -> bool:
     """Whether these outputs go to other targets."""
     return bool(outputs and outputs[0].target)
 
@@ -368,7 +368,9 @@ def _add_round(
     return FoundDelivery(*transaction.db.execute(_DELIVERY, (row,)).fetchone())
 
 
-def _update(transaction: Transaction, delivery: FoundDelivery, outputs: Sequence[Output], act: OperatorAction) -> str:
+def _update(
+    transaction: Transaction, delivery: FoundDelivery, outputs: Sequence[ReplacementContent], act: OperatorAction
+) -> str:
     """Gives a waiting delivery other outputs, unless it may have been sent."""
     if not select_value(transaction.db, _IS_UNSENT, (delivery.row,)):
         return ""
@@ -455,17 +457,19 @@ def _edit_message(transaction: Transaction, edit: Edit, act: OperatorAction) -> 
     return str(message.uid)
 
 
-def _replace_output(transaction: Transaction, number: int, output: Output) -> None:
+def _replace_output(transaction: Transaction, number: int, output: ReplacementContent) -> None:
     """Replaces the bytes and parameters of a delivery; the planned ones are kept beside them."""
-    draft = Draft(acceptance=None, future=None)
-    body_id = add_body(draft, output.body, transaction.numbers)
-    transaction.insert([draft])
+    pending_write = PendingWrite(acceptance=None, future=None)
+    body_id = add_body(pending_write, output.body, transaction.numbers)
+    transaction.insert([pending_write])
     params = None if output.params == DeliveryParams() else pack(output.params)
     transitions.replace_body(transaction, number, body_id, output.body.size)
     transaction.db.execute("UPDATE delivery SET params = ? WHERE id = ?", (params, number))
 
 
-def _redirect(transaction: Transaction, delivery: FoundDelivery, outputs: Sequence[Output], act: OperatorAction) -> str:
+def _redirect(
+    transaction: Transaction, delivery: FoundDelivery, outputs: Sequence[ReplacementContent], act: OperatorAction
+) -> str:
     """Sends a delivery's message to other targets instead, except targets that have it or will get it."""
     if delivery.state != "due":
         outputs = [replace(output, expires=None) for output in outputs]
@@ -518,21 +522,21 @@ def _add_made(transaction: Transaction, row: int, made: Sequence[NewMessage]) ->
     whole, root, state = db.execute("SELECT parent, root, state FROM message WHERE id = ?", (row,)).fetchone()
     first = made[0]
     parent = whole if first.made == "part" else row
-    draft = Draft(acceptance=None, future=None)
-    add_messages(draft, made, transaction.numbers, transaction.now, parent=parent, root=root or row)
-    for maker, reason in handovers.register_handovers(transaction, [draft]).items():
+    pending_write = PendingWrite(acceptance=None, future=None)
+    add_messages(pending_write, made, transaction.numbers, transaction.now, parent=parent, root=root or row)
+    for maker, reason in handovers.register_handovers(transaction, [pending_write]).items():
         db.execute("UPDATE message SET reason = ? WHERE id = ?", (reason, maker))
-    ordering.assign_positions(db, [draft])
-    transaction.insert([draft])
-    transaction.add_repaired(draft)
+    ordering.assign_positions(db, [pending_write])
+    transaction.insert([pending_write])
+    transaction.add_repaired(pending_write)
     if first.made == "part":
         joined_counts.count_copied(transaction, first.route, first.accepted_at, rows=len(made), state=state)
     uid, stage = MESSAGE_CELLS.positions("uid", "stage")
-    transaction.begun_stages.update(cells[stage] for cells in draft.messages if cells[stage])
-    return [cells[uid] for cells in draft.messages] or [first.uid]
+    transaction.begun_stages.update(cells[stage] for cells in pending_write.messages if cells[stage])
+    return [cells[uid] for cells in pending_write.messages] or [first.uid]
 
 
-def _add_outputs(transaction: Transaction, row: int, outputs: Sequence[Output]) -> list[Output]:
+def _add_outputs(transaction: Transaction, row: int, outputs: Sequence[ReplacementContent]) -> list[ReplacementContent]:
     """Gives a message these deliveries, unless it has them. Returns the added ones; the caller recounts the message."""
     # Each delivery of the message has an entry: its row if it was redirected and may be revived, else None.
     known = {(target, nr): revivable for target, nr, revivable in transaction.db.execute(_KNOWN, (row,)).fetchall()}
@@ -543,9 +547,9 @@ def _add_outputs(transaction: Transaction, row: int, outputs: Sequence[Output]) 
     outputs = [replace(output, due=max(output.due, transaction.now)) for output in outputs]
     new_deliveries = [_new_delivery(output) for output in outputs if (output.target, output.nr) not in known]
     (message,) = stored_messages(transaction.db, [row], lambda name: BodyFile(Path(), name))  # no body is read
-    draft = Draft(acceptance=None, future=None)
+    pending_write = PendingWrite(acceptance=None, future=None)
     add_deliveries(
-        draft,
+        pending_write,
         message,
         new_deliveries,
         row=row,
@@ -554,9 +558,9 @@ def _add_outputs(transaction: Transaction, row: int, outputs: Sequence[Output]) 
         numbers=transaction.numbers,
         now=transaction.now,
     )
-    ordering.assign_positions(transaction.db, [draft])
-    transaction.insert([draft], created={row: message.accepted_at})
-    transaction.add_repaired(draft)
+    ordering.assign_positions(transaction.db, [pending_write])
+    transaction.insert([pending_write], created={row: message.accepted_at})
+    transaction.add_repaired(pending_write)
     for output in outputs:
         earlier = known.get((output.target, output.nr))
         if earlier:
@@ -568,7 +572,7 @@ def _add_outputs(transaction: Transaction, row: int, outputs: Sequence[Output]) 
     return list(outputs)
 
 
-def _new_delivery(output: Output) -> NewDelivery:
+def _new_delivery(output: ReplacementContent) -> NewDelivery:
     return NewDelivery(
         target=output.target,
         nr=output.nr,

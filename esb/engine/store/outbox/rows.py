@@ -118,7 +118,7 @@ ReplyNotice = tuple[int, Answer | None, str]
 Without an answer the notice says that the planning of the message is over."""
 
 
-class Draft(Struct, eq=False):
+class PendingWrite(Struct, eq=False):
     """All rows of one acceptance, or of one chunk of parts, before they are written.
 
     The lists that most messages do not need are None until they have an entry.
@@ -157,17 +157,21 @@ class Draft(Struct, eq=False):
     """The future of an earlier draft. When that is not stored, this one is refused."""
 
 
-def draft_acceptance(acceptance: Acceptance, numbers: RowNumbers, now: float, future: asyncio.Future[Stored]) -> Draft:
+def prepare_acceptance(
+    acceptance: Acceptance, numbers: RowNumbers, now: float, future: asyncio.Future[Stored]
+) -> PendingWrite:
     """Builds the rows of an acceptance, with the outcome that it has if it is no repeat."""
-    draft = Draft(acceptance, future)
-    add_messages(draft, (acceptance.message,), numbers, now=now, sha256=acceptance.payload)
-    accepted = draft.messages[0]
-    draft.outcome = Stored(uid=accepted[_UID], state=accepted[_STATE], message=accepted[_ID], deliveries=draft.rows)
-    return draft
+    pending_write = PendingWrite(acceptance, future)
+    add_messages(pending_write, (acceptance.message,), numbers, now=now, sha256=acceptance.payload)
+    accepted = pending_write.messages[0]
+    pending_write.outcome = Stored(
+        uid=accepted[_UID], state=accepted[_STATE], message=accepted[_ID], deliveries=pending_write.rows
+    )
+    return pending_write
 
 
 def add_messages(
-    draft: Draft,
+    pending_write: PendingWrite,
     messages: Sequence[NewMessage],
     numbers: RowNumbers,
     now: float,
@@ -181,13 +185,20 @@ def add_messages(
     for message in messages:
         row = numbers.next_message()
         if message.turn is not None:
-            draft.turns = _extended(draft.turns, [(row, message.turn)])
+            pending_write.turns = _extended(pending_write.turns, [(row, message.turn)])
             message = message.before_turn()
         if message.kept is not None and message.stage:
-            draft.kept = _extended(draft.kept, [(row, message.kept)])
-        body_id = add_body(draft, message.body, numbers, sha256)
+            pending_write.kept = _extended(pending_write.kept, [(row, message.kept)])
+        body_id = add_body(pending_write, message.body, numbers, sha256)
         unfinished, worst = add_deliveries(
-            draft, message, message.deliveries, row=row, body=body_id, shared=message.body, numbers=numbers, now=now
+            pending_write,
+            message,
+            message.deliveries,
+            row=row,
+            body=body_id,
+            shared=message.body,
+            numbers=numbers,
+            now=now,
         )
         if message.stage:
             unfinished += 1
@@ -198,7 +209,7 @@ def add_messages(
         if message.source is not source:
             source = message.source
             packed_source = pack(message.source) if message.source else None
-        draft.messages.append(
+        pending_write.messages.append(
             (  # in the order of MESSAGE_CELLS
                 row,
                 message.uid,
@@ -228,19 +239,19 @@ def add_messages(
             )
         )
         if message.original is not None:
-            draft.originals += ((row, message.original),)
+            pending_write.originals += ((row, message.original),)
         if message.keys:
-            draft.business_keys = _extended(draft.business_keys, keyed_rows(message.keys, row))
+            pending_write.business_keys = _extended(pending_write.business_keys, keyed_rows(message.keys, row))
         if message.made == "source" and "name" in message.source:
             name = received_name(message.source)
             if name:
-                draft.file_names += ((row, fold_text(name)),)
+                pending_write.file_names += ((row, fold_text(name)),)
         if message.answer is not None or message.made in _REPLYING_ORIGINS:
-            draft.reply_notices = _extended(draft.reply_notices, [(row, message.answer, "")])
+            pending_write.reply_notices = _extended(pending_write.reply_notices, [(row, message.answer, "")])
         if message.once is not None:
-            draft.handover_keys = _extended(draft.handover_keys, [_handover_key(message, message.once)])
+            pending_write.handover_keys = _extended(pending_write.handover_keys, [_handover_key(message, message.once)])
         if message.made_messages:
-            add_messages(draft, message.made_messages, numbers, now, parent=row, root=root or row)
+            add_messages(pending_write, message.made_messages, numbers, now, parent=row, root=root or row)
 
 
 def _handover_key(message: NewMessage, key: str) -> HandoverKey:
@@ -265,19 +276,19 @@ def _extended(items: list[T] | None, more: list[T]) -> list[T]:
     return items
 
 
-def add_body(draft: Draft, body: NewBody, numbers: RowNumbers, sha256: bytes = b"") -> int:
+def add_body(pending_write: PendingWrite, body: NewBody, numbers: RowNumbers, sha256: bytes = b"") -> int:
     """Adds the row of a body and returns its number. A file's row has the number that names the file."""
     if body.file is not None:
         number = int(body.file)
-        draft.body_files = _extended(draft.body_files, [body.file])
+        pending_write.body_files = _extended(pending_write.body_files, [body.file])
     else:
         number = numbers.next_body()
-    draft.bodies.append((number, body.sha256 or sha256 or None, body.size, body.media, body.data, body.file))
+    pending_write.bodies.append((number, body.sha256 or sha256 or None, body.size, body.media, body.data, body.file))
     return number
 
 
 def add_deliveries(
-    draft: Draft,
+    pending_write: PendingWrite,
     message: Any,
     deliveries: Sequence[NewDelivery],
     row: int,
@@ -305,11 +316,11 @@ def add_deliveries(
             content = shared
             body_id = body
         elif is_only:
-            body_id = add_body(draft, content, numbers)
+            body_id = add_body(pending_write, content, numbers)
         elif id(content) in body_ids:
             body_id = body_ids[id(content)]
         else:
-            body_id = add_body(draft, content, numbers)
+            body_id = add_body(pending_write, content, numbers)
             body_ids[id(content)] = body_id
         planned_at = delivery.due - ahead_s
         due = planned_at if state == "due" and not delivery.target.startswith(ROUTE_PREFIX) else None
@@ -319,13 +330,15 @@ def add_deliveries(
         else:
             waiting += 1
         if key is not None:
-            draft.is_ordered = True
+            pending_write.is_ordered = True
             if delivery.former_order_key is not None:
-                draft.former_order_keys = _extended(draft.former_order_keys, [(number, delivery.former_order_key)])
+                pending_write.former_order_keys = _extended(
+                    pending_write.former_order_keys, [(number, delivery.former_order_key)]
+                )
         media = delivery.media if delivery.media and delivery.media != content.media else None
         has_params = delivery.values or delivery.headers is not None or media or delivery.head
         params = pack(DeliveryParams(delivery.values, delivery.headers, media, delivery.head)) if has_params else None
-        draft.deliveries.append(
+        pending_write.deliveries.append(
             (  # in the order of DELIVERY_CELLS
                 number,
                 row,
@@ -349,7 +362,7 @@ def add_deliveries(
         )
         if due is not None and due <= now:
             for_lane = due_delivery(number, row, message, new=delivery, body=content, body_id=body_id, is_only=is_only)
-            draft.rows.append(for_lane)
+            pending_write.rows.append(for_lane)
     return waiting, worst
 
 

@@ -21,7 +21,7 @@ from esb.engine.store.outbox.rows import (
     MAYBE_SENT_NOTE,
     MESSAGE_CELLS,
     RELEASED_NOTE,
-    Draft,
+    PendingWrite,
     ReplyNotice,
     Row,
     RowNumbers,
@@ -168,7 +168,7 @@ class Transaction:
         """Whether a time has passed. Nothing expires while the clock is unconfirmed."""
         return expires <= self.now and not self.clock_unconfirmed
 
-    def insert(self, drafts: Sequence[Draft], created: Mapping[int, float] = {}) -> None:
+    def insert(self, pending_writes: Sequence[PendingWrite], created: Mapping[int, float] = {}) -> None:
         """Inserts all rows of these drafts in bulk, and adds them to the accounting.
 
         `created` has the times of acceptance, by row, of messages that are on disk already and get deliveries.
@@ -178,19 +178,25 @@ class Transaction:
         deliveries: list[Row] = []
         file_names: list[Row] = []
         business_keys: list[Row] = []
-        for draft in drafts:
-            bodies += draft.bodies
-            messages += draft.messages
-            deliveries += draft.deliveries
-            self.originals += draft.originals
-            if draft.kept:
-                self.kept.update(draft.kept)
-            if draft.file_names or draft.business_keys or draft.body_files or draft.reply_notices or draft.turns:
-                self.new_turns += draft.turns or ()
-                file_names += draft.file_names
-                business_keys += draft.business_keys or ()
-                self.named_files += draft.body_files or ()
-                self.reply_notices += draft.reply_notices or ()
+        for pending_write in pending_writes:
+            bodies += pending_write.bodies
+            messages += pending_write.messages
+            deliveries += pending_write.deliveries
+            self.originals += pending_write.originals
+            if pending_write.kept:
+                self.kept.update(pending_write.kept)
+            if (
+                pending_write.file_names
+                or pending_write.business_keys
+                or pending_write.body_files
+                or pending_write.reply_notices
+                or pending_write.turns
+            ):
+                self.new_turns += pending_write.turns or ()
+                file_names += pending_write.file_names
+                business_keys += pending_write.business_keys or ()
+                self.named_files += pending_write.body_files or ()
+                self.reply_notices += pending_write.reply_notices or ()
         hours = {row: hour_of(accepted_at) for row, accepted_at in created.items()}
         self._count_messages(messages, hours)
         self._count_deliveries(deliveries, hours)
@@ -198,9 +204,11 @@ class Transaction:
         _FILE_NAME.insert(self.db, file_names)
         _KEYED.insert(self.db, business_keys)
 
-    def add_repaired(self, draft: Draft) -> None:
+    def add_repaired(self, pending_write: PendingWrite) -> None:
         """Registers the waiting deliveries of these new rows, to be checked for newer values before the commit."""
-        self.repaired += [row[_DELIVERY_ID] for row in draft.deliveries if row[_DELIVERY_STATE] in WAITING_STATES]
+        self.repaired += [
+            row[_DELIVERY_ID] for row in pending_write.deliveries if row[_DELIVERY_STATE] in WAITING_STATES
+        ]
 
     def _count_messages(self, messages: Sequence[Row], hours: dict[int, int]) -> None:
         """Adds messages to the accounting, and their hours to `hours`."""

@@ -40,7 +40,7 @@ later."""
 MAX_READ_OF_KEY: Final = 1000
 """Of more deliveries with one order key only the last ones are read. The others leave a doubt."""
 WATERMARKS: Final = "value index"
-"""The owner of each target's `Watermark` in the table `cursor`."""
+"""The owner of each target's `IndexWatermark` in the table `cursor`."""
 
 MAY_ARRIVE: Final = "(d.state IN ('due', 'forwarded', 'delivered') OR d.maybe_sent OR d.line IS NOT NULL)"
 """A held delivery in a line counts too: an old value would stand behind it."""
@@ -75,7 +75,7 @@ FROM delivery d WHERE id = ?"""
 _UNKNOWN_KEYS: Final = "later rows were sent, whose keys are not known"
 
 
-class Verdict(NamedTuple):
+class WriteVerdict(NamedTuple):
     """The result of checking one write: it is the newest of its record, it is outdated, or that is unknown."""
 
     kind: Literal["newer", "outdated", "unknown"]
@@ -91,10 +91,10 @@ class Verdict(NamedTuple):
     """The newest of the later writes has the same content. So this one is not needed, but overwrites nothing."""
 
 
-NEWER: Final = Verdict("newer")
+NEWER: Final = WriteVerdict("newer")
 
 
-class Entry(NamedTuple):
+class IndexedWrite(NamedTuple):
     """One write to a record, as the index of newest values stores it.
 
     All fields but `has_ended` are the ENTRY_CELLS.
@@ -119,7 +119,7 @@ class Entry(NamedTuple):
         return self.detail, self.line, self.fields, self.route
 
 
-class Watermark(NamedTuple):
+class IndexWatermark(NamedTuple):
     """Says how far the index of newest values covers a target. Its deliveries up to the row `last`, of the messages
     from the row `since`, are indexed or pending.
     """
@@ -129,7 +129,7 @@ class Watermark(NamedTuple):
     last: int = 0
 
     @classmethod
-    def read(cls, db: sqlite3.Connection, target: str) -> Watermark:
+    def read(cls, db: sqlite3.Connection, target: str) -> IndexWatermark:
         return cls(*json.loads(cursor_table.read(db, WATERMARKS, target) or b"[]"))
 
     def covers(self, stamp: int, since: int) -> bool:
@@ -168,7 +168,7 @@ def describe_target(db: sqlite3.Connection, records: RecordKeys, target: str) ->
 
 def read_entries(
     db: sqlite3.Connection, records: RecordKeys, states: dict[int, str], wanted: Collection[str] = ()
-) -> Iterator[tuple[str, Entry]]:
+) -> Iterator[tuple[str, IndexedWrite]]:
     """Yields the keys and entries of the deliveries with these rows and states, at least the `wanted` ones."""
     age_of = age_reader(db)
     for delivery in iter_deliveries(db, states):
@@ -176,7 +176,7 @@ def read_entries(
         has_ended = states[delivery.row] == "delivered"
         of_scopes = {}
         for write in records.of_delivery(db, delivery, age_of(delivery.message), wanted):
-            entry = Entry(
+            entry = IndexedWrite(
                 age=pack_age(write.age),
                 delivery=delivery.row,
                 name=name,
@@ -213,7 +213,9 @@ class ValueIndex:
         self._targets = {name: _TargetValues(records, name, depth) for name in records.targets}
         self._list_neighbours = cache(records.list_neighbours)
 
-    def judge(self, db: sqlite3.Connection, writes: Sequence[Write], ignored: Container[int] = ()) -> list[Verdict]:
+    def judge(
+        self, db: sqlite3.Connection, writes: Sequence[Write], ignored: Container[int] = ()
+    ) -> list[WriteVerdict]:
         """Returns a verdict for each write. The deliveries in the rows `ignored` do not count."""
         self.load(db, writes)
         return self.judge_loaded(db, writes, ignored)
@@ -227,10 +229,12 @@ class ValueIndex:
         for target, own in by_target.items():
             self._targets[target].load(db, own)
 
-    def judge_loaded(self, db: sqlite3.Connection, writes: Sequence[Write], ignored: Container[int]) -> list[Verdict]:
+    def judge_loaded(
+        self, db: sqlite3.Connection, writes: Sequence[Write], ignored: Container[int]
+    ) -> list[WriteVerdict]:
         return [self._judge_one(db, write, ignored) for write in writes]
 
-    def _judge_one(self, db: sqlite3.Connection, write: Write, ignored: Container[int]) -> Verdict:
+    def _judge_one(self, db: sqlite3.Connection, write: Write, ignored: Container[int]) -> WriteVerdict:
         verdict = self._targets[write.target].judge(db, write, ignored)
         if verdict is not NEWER and self._equals_newest(db, write, ignored):
             return verdict._replace(is_equal=True)
@@ -249,7 +253,7 @@ class ValueIndex:
         for key, entry in sorted(later, key=itemgetter(1), reverse=True):
             if entry.delivery in ignored or _compare(write, key, entry) == "none":
                 continue
-            fate = _read_fate(db, entry)
+            fate = _read_outcome(db, entry)
             if fate == "unsent":
                 continue
             is_equal = entry.content == write.content
@@ -284,9 +288,9 @@ class _TargetValues:
         self._target = target
         self._depth = depth
         self._parameters: dict[str, Any] = {}
-        self._stored: dict[str, list[Entry]] = {}
+        self._stored: dict[str, list[IndexedWrite]] = {}
         """The rows of `newest_value` for the last question by key, the oldest first."""
-        self._entries: dict[str, list[Entry]] = {}
+        self._entries: dict[str, list[IndexedWrite]] = {}
         """The same for the deliveries in `read_rows`."""
         self.read_rows: set[int] = set()
         self._upserts: dict[int, dict[str, Write]] = {}
@@ -301,7 +305,7 @@ class _TargetValues:
         self._version: object = None
         """The state of the store at the last search for deliveries that the index lacks."""
 
-    def judge(self, db: sqlite3.Connection, write: Write, ignored: Container[int]) -> Verdict:
+    def judge(self, db: sqlite3.Connection, write: Write, ignored: Container[int]) -> WriteVerdict:
         """Returns the verdict on one write: "outdated" if later writes leave nothing of it, "newer" if none can have
         touched its record, else "unknown".
         """
@@ -312,7 +316,7 @@ class _TargetValues:
             effect = "none" if entry.delivery in ignored else _compare(write, key, entry)
             if effect == "none":
                 continue
-            fate = _read_fate(db, entry)
+            fate = _read_outcome(db, entry)
             if fate == "unsent":
                 continue
             doubt = _UNKNOWN_KEYS if key == ANY_KEY else f"{entry.name} came later, and may be for the same record"
@@ -322,23 +326,23 @@ class _TargetValues:
                 left = left.difference(entry.fields.split("\n"))
                 has_arrived = has_arrived and fate == "arrived"
                 if effect == "all" or not left:
-                    return Verdict("outdated", entry.name, has_arrived=has_arrived)
+                    return WriteVerdict("outdated", entry.name, has_arrived=has_arrived)
                 doubt = f"{entry.name} came later, and has some of its columns"
             if verdict is NEWER or verdict.is_weak:
                 is_weak = key == ANY_KEY != write.key and (not entry.route or _is_in_other_line(write, entry))
-                verdict = Verdict("unknown", entry.name, doubt, is_weak=is_weak)
+                verdict = WriteVerdict("unknown", entry.name, doubt, is_weak=is_weak)
         if verdict is NEWER and write.key == ANY_KEY and self._depth:
             return self._judge_without_key(db, write.age, ignored)
         return verdict
 
-    def list_later(self, write: Write) -> Iterator[tuple[str, Entry]]:
+    def list_later(self, write: Write) -> Iterator[tuple[str, IndexedWrite]]:
         age = pack_age(write.age)
         for key in keys_of(write):
             for entries in (self._stored, self._entries):
                 for entry in takewhile(lambda it: it.age > age, reversed(entries.get(key, ()))):
                     yield key, entry
 
-    def read_upsert(self, db: sqlite3.Connection, entry: Entry) -> Write | None:
+    def read_upsert(self, db: sqlite3.Connection, entry: IndexedWrite) -> Write | None:
         """Returns the upsert that an entry stands for, if it has arrived and its body is still stored."""
         if not (entry.has_ended and entry.content):
             return None
@@ -348,7 +352,7 @@ class _TargetValues:
             self._upserts[entry.delivery] = {write.content: write for write in writes if write.row}
         return self._upserts[entry.delivery].get(entry.content)
 
-    def _judge_without_key(self, db: sqlite3.Connection, age: Age, ignored: Container[int]) -> Verdict:
+    def _judge_without_key(self, db: sqlite3.Connection, age: Age, ignored: Container[int]) -> WriteVerdict:
         replaces = self._records.targets[self._target].replaces
         parameters = {**self._parameters, "age": pack_age(age), "since": age[0], "replaces": replaces}
         name = select_value(db, _ANY_NEWEST, parameters)
@@ -359,7 +363,7 @@ class _TargetValues:
             if later is None:
                 return NEWER
             name = read_deliveries(db, [later])[0].id
-        return Verdict("unknown", name, _UNKNOWN_KEYS)
+        return WriteVerdict("unknown", name, _UNKNOWN_KEYS)
 
     def load(self, db: sqlite3.Connection, writes: Sequence[Write]) -> None:
         """Loads the later values for the keys of these writes. It reads the index last, because deliveries may move
@@ -379,7 +383,7 @@ class _TargetValues:
         parameters = {**self._parameters, "keys": _list_forms(db, by_digest), "age": pack_age(oldest)}
         self._stored = {}
         for key, *cells in db.execute(_NEWEST, parameters):
-            self._stored.setdefault(by_digest[key], []).append(Entry(*cells))
+            self._stored.setdefault(by_digest[key], []).append(IndexedWrite(*cells))
 
     def _read_key(self, db: sqlite3.Connection, key: str, rows: set[int], since: int) -> None:
         """Reads the last of these deliveries, which have one order key."""
@@ -413,7 +417,7 @@ class _TargetValues:
         if begins_anew:
             self._unread.clear()
             self._recent.clear()
-            mark = Watermark.read(db, self._target)
+            mark = IndexWatermark.read(db, self._target)
             self._last = mark.last
             is_shorter = last - mark.last <= last_message - since
             uses_mark = is_shorter and mark.covers(self._parameters["stamp"], since)
@@ -442,7 +446,7 @@ class _TargetValues:
             self._note(key, entry)
         self.read_rows.update(states)
 
-    def _note(self, key: str, entry: Entry) -> None:
+    def _note(self, key: str, entry: IndexedWrite) -> None:
         entries = self._entries.setdefault(key, [])
         at = bisect(entries, entry)
         if at and entry.has_ended and entries[at - 1].form == entry.form:
@@ -451,12 +455,12 @@ class _TargetValues:
             entries.insert(at, entry)
 
 
-def _read_fate(db: sqlite3.Connection, entry: Entry) -> str:
+def _read_outcome(db: sqlite3.Connection, entry: IndexedWrite) -> str:
     """Returns whether the write of an entry has reached its target: "arrived", "waiting", "unsent" or "unsure"."""
     return "arrived" if entry.has_ended else select_value(db, _FATE, (entry.delivery,)) or "unsent"
 
 
-def _compare(write: Write, key: str, later: Entry) -> Literal["all", "columns", "maybe", "none"]:
+def _compare(write: Write, key: str, later: IndexedWrite) -> Literal["all", "columns", "maybe", "none"]:
     """Returns how much of a write is overwritten by a later entry, which was found under one of its keys."""
     if key == ANY_KEY:
         return "maybe"
@@ -469,7 +473,7 @@ def _compare(write: Write, key: str, later: Entry) -> Literal["all", "columns", 
     return "none" if _is_in_other_line(write, later) else "maybe"
 
 
-def _is_in_other_line(write: Write, later: Entry) -> bool:
+def _is_in_other_line(write: Write, later: IndexedWrite) -> bool:
     return bool(write.line) and later.line not in ("", digest(write.line))
 
 

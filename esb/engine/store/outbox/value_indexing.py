@@ -29,8 +29,8 @@ from esb.engine.store.outbox.value_index import (
     MAY_ARRIVE,
     NAMES_RECORD,
     WATERMARKS,
-    Entry,
-    Watermark,
+    IndexedWrite,
+    IndexWatermark,
     describe_target,
     digest,
     digest_words,
@@ -95,7 +95,7 @@ class _Page(NamedTuple):
     small: list[int]
     large: dict[int, int]
     """The row of each one's message."""
-    entries: list[tuple[str, Entry]]
+    entries: list[tuple[str, IndexedWrite]]
 
 
 class IndexFilling:
@@ -125,7 +125,7 @@ class IndexFilling:
         since = min(write.age[0] for write in writes)
         self._wanted = {key for write in writes for key in keys_of(write)}
         parameters = {**await self._query(describe_target, self._records, target), "since": since}
-        mark: Watermark = await self._query(_move_watermark, target, parameters["stamp"], since)
+        mark: IndexWatermark = await self._query(_move_watermark, target, parameters["stamp"], since)
         last: int = await self._query(last_row)
         for after in range(mark.last - LATE_ROWS, last, PAGE_ROWS):
             reached = mark._replace(last=min(after + PAGE_ROWS, last))
@@ -176,15 +176,15 @@ class IndexFilling:
         return True
 
 
-def _move_watermark(db: sqlite3.Connection, target: str, stamp: int, since: int) -> Watermark:
-    mark = Watermark.read(db, target)
+def _move_watermark(db: sqlite3.Connection, target: str, stamp: int, since: int) -> IndexWatermark:
+    mark = IndexWatermark.read(db, target)
     if (mark.stamp, mark.since) == (stamp, since):
         return mark
     first = select_value(db, "SELECT min(+id) FROM delivery WHERE message >= ?", (since,)) or last_row(db)
-    return Watermark(stamp, since, last=max(first, mark.last) if mark.covers(stamp, since) else first)
+    return IndexWatermark(stamp, since, last=max(first, mark.last) if mark.covers(stamp, since) else first)
 
 
-def _enlist(transaction: Transaction, parameters: Mapping[str, object], target: str, mark: Watermark) -> None:
+def _enlist(transaction: Transaction, parameters: Mapping[str, object], target: str, mark: IndexWatermark) -> None:
     statement = _ENLIST.format("d.id > :after AND d.id <= :last AND +d.message >= :since")
     transaction.db.execute(statement, {**parameters, "last": mark.last, "since": mark.since})
     cursor_table.save(transaction.db, WATERMARKS, target, json.dumps(mark).encode())
@@ -192,11 +192,11 @@ def _enlist(transaction: Transaction, parameters: Mapping[str, object], target: 
 
 def _read_newest(
     db: sqlite3.Connection, records: RecordKeys, states: dict[int, str], wanted: Collection[str] = ()
-) -> list[tuple[str, Entry]]:
+) -> list[tuple[str, IndexedWrite]]:
     """Returns the newest index entry for each key and form in these deliveries. A delivery that only may have arrived
     proves nothing, so its entry has no detail or content.
     """
-    newest: dict[tuple[str, ...], tuple[str, Entry]] = {}
+    newest: dict[tuple[str, ...], tuple[str, IndexedWrite]] = {}
     for key, read in read_entries(db, records, states, wanted):
         entry = read if read.has_ended else read._replace(detail="", content="")
         form = (key, *entry.form)
@@ -204,7 +204,7 @@ def _read_newest(
     return list(newest.values())
 
 
-def _save(db: sqlite3.Connection, target: str, entries: Sequence[tuple[str, Entry]]) -> None:
+def _save(db: sqlite3.Connection, target: str, entries: Sequence[tuple[str, IndexedWrite]]) -> None:
     """Saves entries in place of the older ones. The index is not unique, since a rotation gives a key two forms."""
     last = select_value(db, "SELECT coalesce(max(id), 0) FROM newest_value")
     _SAVE.insert(db, [(target, digest(key), *entry[:-1]) for key, entry in entries])
@@ -333,7 +333,7 @@ def _blur(transaction: Transaction, condition: str, rows: Collection[int]) -> No
 
 
 def _save_without_key(db: sqlite3.Connection, target: str, age: bytes, delivery: int, name: str) -> None:
-    entry = Entry(age, delivery, name, detail="", line="", fields="", route="")
+    entry = IndexedWrite(age, delivery, name, detail="", line="", fields="", route="")
     _save(db, target, [(ANY_KEY, entry)])
 
 

@@ -61,7 +61,7 @@ async def _connect(file: Path | str, **options: Any) -> aiosqlite.Connection:
         raise
 
 
-class Connection:
+class WritingConnection:
     """The writing connection. It keeps the file locked from `open` to `close`, also when `reopen` fails."""
 
     def __init__(self, file: Path, *, durable: bool, cipher: Cipher = NO_CIPHER) -> None:

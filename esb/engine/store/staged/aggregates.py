@@ -21,9 +21,9 @@ from esb.engine.store.records import NewMessage, StoredDelivery
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
-from esb.engine.store.staged.continuation import commit_progress, draft_parts
+from esb.engine.store.staged.continuation import commit_progress, prepare_parts
 from esb.engine.store.staged.open_messages import read_staged
-from esb.engine.store.staged.stages import OpenMessage, Progress
+from esb.engine.store.staged.stages import OpenMessage, StageProgress
 from esb.message.causes import Cause
 from esb.message.delivery_marks import RELEASED_KEY
 
@@ -94,7 +94,7 @@ class AggregationCommit(Struct, frozen=True, kw_only=True):
     `removed_items` deleted.
     """
 
-    progress: Sequence[Progress] = ()
+    progress: Sequence[StageProgress] = ()
     made: Sequence[tuple[int, NewMessage]] = ()
     groups: Sequence[AggregationGroup] = ()
     emptied: Sequence[AggregationGroup] = ()
@@ -154,7 +154,7 @@ def commit(transaction: Transaction, change: AggregationCommit) -> list[StoredDe
 def _add_message(transaction: Transaction, parent: int, new: NewMessage) -> list[StoredDelivery]:
     """Inserts a message made of others, with its deliveries and the messages it hands on."""
     found = select_value(transaction.db, "SELECT root FROM message WHERE id = ?", (parent,))
-    chunk = draft_parts([new], parent, found, transaction.numbers, transaction.now)
+    chunk = prepare_parts([new], parent, found, transaction.numbers, transaction.now)
     handovers.register_handovers(transaction, [chunk])
     ordering.assign_positions(transaction.db, [chunk])
     transaction.insert([chunk])

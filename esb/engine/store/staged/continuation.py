@@ -27,7 +27,7 @@ from esb.engine.store.outbox.rows import (
     HAS_RECIPIENTS,
     HELD_STATES,
     STATE_BY_SEVERITY,
-    Draft,
+    PendingWrite,
     RowNumbers,
     add_deliveries,
     add_messages,
@@ -43,7 +43,7 @@ from esb.engine.store.records import DECIDED_BY_KEY, NewBody, NewDelivery, NewMe
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.engine.store.staged import awaited_parts, faulty_files, final_answers, inherited, part_keys, released_keys
-from esb.engine.store.staged.stages import OpenMessage, Progress
+from esb.engine.store.staged.stages import OpenMessage, StageProgress
 from esb.errors import StoreError, counted
 from esb.message.csv.joined_rows import UNSTORED_KEY
 from esb.message.delivery_marks import RELEASED_KEY
@@ -80,21 +80,23 @@ class Chunk(NamedTuple):
     END_SEVERITY of its ended deliveries.
     """
 
-    progress: Progress
+    progress: StageProgress
     parent: Parent
-    draft: Draft
+    pending_write: PendingWrite
     left: int
     worst: int
 
 
-def draft_parts(made: Sequence[NewMessage], parent: int, root: int | None, numbers: RowNumbers, now: float) -> Draft:
+def prepare_parts(
+    made: Sequence[NewMessage], parent: int, root: int | None, numbers: RowNumbers, now: float
+) -> PendingWrite:
     """Builds the rows of new messages, such as a chunk of parts, as children of the message in the row `parent`."""
-    chunk = Draft(None, None)
+    chunk = PendingWrite(None, None)
     add_messages(chunk, made, numbers, now, parent=parent, root=root or parent)
     return chunk
 
 
-def draft_ahead(progress: Progress, numbers: RowNumbers, now: float) -> dict[int, Draft]:
+def prepare_ahead(progress: StageProgress, numbers: RowNumbers, now: float) -> dict[int, PendingWrite]:
     """Builds the rows of a chunk of parts before its transaction, and returns them by the row of the split message.
 
     That saves time in the store's thread, for which a split waits. The result is empty if the store may still change
@@ -103,17 +105,17 @@ def draft_ahead(progress: Progress, numbers: RowNumbers, now: float) -> dict[int
     message = progress.message
     if message.made != "source" or Stage.parse(message.stage).kind != "split" or progress.has_part_keys:
         return {}
-    return {message.row: draft_parts(progress.made, message.row, None, numbers, now)}
+    return {message.row: prepare_parts(progress.made, message.row, None, numbers, now)}
 
 
 def commit_progress(
-    transaction: Transaction, changes: Sequence[Progress], drafted: dict[int, Draft] | None = None
+    transaction: Transaction, changes: Sequence[StageProgress], prepared: dict[int, PendingWrite] | None = None
 ) -> list[StoredDelivery]:
     """Writes the progress of each message: its new parts and deliveries together with its position and state. Returns
     the deliveries that are due.
 
-    Rows that were built ahead are removed from `drafted`, because a transaction that is repeated needs new ones. Raises
-    StoreError when a message is at another position, so that no part is made twice.
+    Rows that were built ahead are removed from `prepared`, because a transaction that is repeated needs new ones.
+    Raises StoreError when a message is at another position, so that no part is made twice.
     """
     found = transaction.db.execute(_PARENTS, (_ids([progress.message.row for progress in changes]),))
     parents = {row: Parent(*cells) for row, *cells in marking_damage(found)}
@@ -126,18 +128,20 @@ def commit_progress(
     chunks = []
     for item in changes:
         row = item.message.row
-        draft = drafted.pop(row, None) if drafted else None
-        chunks.append(_chunk(transaction, item, parents.get(row), request_states.get(row, []), draft, row in served))
-    drafts = [chunk.draft for chunk in chunks]
-    notes = handovers.register_handovers(transaction, drafts)
-    ordering.assign_positions(transaction.db, drafts)
+        pending_write = prepared.pop(row, None) if prepared else None
+        chunks.append(
+            _chunk(transaction, item, parents.get(row), request_states.get(row, []), pending_write, row in served)
+        )
+    pending_writes = [chunk.pending_write for chunk in chunks]
+    notes = handovers.register_handovers(transaction, pending_writes)
+    ordering.assign_positions(transaction.db, pending_writes)
     for chunk in chunks:
         if RELEASED_KEY in chunk.progress.message.source:
-            transaction.add_repaired(chunk.draft)
+            transaction.add_repaired(chunk.pending_write)
         if chunk.progress.next_index:
-            inherited.mark_inherited(transaction.db, chunk.progress.message.row, chunk.draft)
-    transaction.insert(drafts, {progress.message.row: progress.message.accepted_at for progress in changes})
-    handed_over.mark_taken_over(transaction, {chunk.progress.message.row: chunk.draft for chunk in chunks})
+            inherited.mark_inherited(transaction.db, chunk.progress.message.row, chunk.pending_write)
+    transaction.insert(pending_writes, {progress.message.row: progress.message.accepted_at for progress in changes})
+    handed_over.mark_taken_over(transaction, {chunk.progress.message.row: chunk.pending_write for chunk in chunks})
     transaction.db.executemany(_UPDATE, [_message_cells(transaction, chunk, notes) for chunk in chunks])
     transaction.advanced += parents
     transaction.new_turns += [(it.progress.message.row, it.progress.turn) for it in chunks if it.progress.turn]
@@ -157,15 +161,15 @@ def commit_progress(
             faulty_files.add_late_fault(transaction, progress.message.row)
         if progress.state == "dropped" or Stage.parse(progress.message.stage).kind == "release":
             awaited_parts.wake_group(transaction, progress.message.row)
-    return [row for draft in drafts for row in draft.rows]
+    return [row for pending_write in pending_writes for row in pending_write.rows]
 
 
 def _chunk(
     transaction: Transaction,
-    progress: Progress,
+    progress: StageProgress,
     parent: Parent | None,
     before: list[str],
-    draft: Draft | None,
+    pending_write: PendingWrite | None,
     has_recipients: bool,
 ) -> Chunk:
     """Checks one message's progress against its stored state, applies idempotency keys, and builds its new rows.
@@ -189,18 +193,27 @@ def _chunk(
         or (has_recipients and progress.stage != message.stage)
     ):
         progress, before = _skip_planned(transaction.db, progress)
-    draft = draft or draft_parts(progress.made, message.row, parent.root, transaction.numbers, transaction.now)
+    pending_write = pending_write or prepare_parts(
+        progress.made, message.row, parent.root, transaction.numbers, transaction.now
+    )
     left = sum(1 for name in before if name in WAITING_STATES) + (1 if progress.stage or progress.stays_open else 0)
     worst = gravest = max((END_SEVERITY[name] for name in before if name in END_SEVERITY), default=0)
     if progress.deliveries:
         shared = NewBody(data=parent.data, file=parent.file, size=parent.size, media=parent.media)
         waiting, worst = add_deliveries(
-            draft, message, progress.deliveries, message.row, parent.body, shared, transaction.numbers, transaction.now
+            pending_write,
+            message,
+            progress.deliveries,
+            message.row,
+            parent.body,
+            shared,
+            transaction.numbers,
+            transaction.now,
         )
         left, worst = left + waiting, max(worst, gravest)
         alone = len(progress.deliveries) == 1 and not progress.stage and not before
-        _mark_only_delivery(draft, message.row, alone=alone)
-    return Chunk(progress, parent, draft, left, worst)
+        _mark_only_delivery(pending_write, message.row, alone=alone)
+    return Chunk(progress, parent, pending_write, left, worst)
 
 
 def _message_cells(transaction: Transaction, chunk: Chunk, notes: Mapping[int, str]) -> tuple[Any, ...]:
@@ -227,7 +240,7 @@ def _message_cells(transaction: Transaction, chunk: Chunk, notes: Mapping[int, s
     return progress.stage, after, reason, made, trace, left, worst, mark, closed, *facts, message.row
 
 
-def _next_trace(progress: Progress, parent: Parent) -> bytes | None:
+def _next_trace(progress: StageProgress, parent: Parent) -> bytes | None:
     """Returns the decision log to store with a message's progress. It counts the rows that are not stored, also across
     a release, because later nothing else tells them from pruned ones.
     """
@@ -243,7 +256,7 @@ def _next_trace(progress: Progress, parent: Parent) -> bytes | None:
     return pack({**unpack_values(trace), UNSTORED_KEY: (delivered, duplicates)}) if delivered or duplicates else trace
 
 
-def _save_new_plan(db: sqlite3.Connection, progress: Progress) -> None:
+def _save_new_plan(db: sqlite3.Connection, progress: StageProgress) -> None:
     """Saves the business keys of a message that is planned again, and the configuration that its stage belongs to."""
     row = progress.message.row
     if progress.stage and progress.config_hash:
@@ -258,7 +271,7 @@ def _save_new_plan(db: sqlite3.Connection, progress: Progress) -> None:
         db.execute("UPDATE message SET keys = ? WHERE id = ?", (pack(progress.keys), row))
 
 
-def _skip_planned(db: sqlite3.Connection, progress: Progress) -> tuple[Progress, list[str]]:
+def _skip_planned(db: sqlite3.Connection, progress: StageProgress) -> tuple[StageProgress, list[str]]:
     """Removes from a new plan the deliveries and messages that the message has made before. Returns the remaining
     progress, and the states of its earlier deliveries.
 
@@ -297,7 +310,7 @@ def _after_refusals(new: NewDelivery, rows: Sequence[tuple[str, int, str]]) -> N
     return replace(new, nr=new.nr + len(earlier)) if set(earlier) == {"superseded"} else new
 
 
-def _check_position(progress: Progress, parent: Parent) -> None:
+def _check_position(progress: StageProgress, parent: Parent) -> None:
     message = progress.message
     parts = [new.made for new in progress.made].count("part") + len(progress.delivered) + progress.joined_rows
     is_elsewhere = parts and progress.next_index - parts != parent.parts
@@ -306,7 +319,7 @@ def _check_position(progress: Progress, parent: Parent) -> None:
         raise StoreError(f"message {message.uid} is in another state: {place}")
 
 
-def _mark_only_delivery(chunk: Draft, row: int, *, alone: bool) -> None:
+def _mark_only_delivery(chunk: PendingWrite, row: int, *, alone: bool) -> None:
     """Sets `is_only` on the new deliveries of a message. `alone` comes from the new plan, because the message as it was
     read is outdated.
     """
@@ -315,7 +328,7 @@ def _mark_only_delivery(chunk: Draft, row: int, *, alone: bool) -> None:
             delivery.is_only = alone and delivery.order_key is None
 
 
-def plan_again(transaction: Transaction, row: int, choice: final_answers.Choice | None = None) -> None:
+def plan_again(transaction: Transaction, row: int, choice: final_answers.WriteChoice | None = None) -> None:
     """Resets a message that ended in planning, so that it is planned anew. Its writes are not repeated."""
     final_answers.keep_earlier_requests(transaction.db, row, choice)
     released_keys.allow_held_repeat(transaction, row)

@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, REQUESTS_PER_STEP
-from esb.engine.store.outbox.rows import Draft, add_deliveries, pack, read_params
+from esb.engine.store.outbox.rows import PendingWrite, add_deliveries, pack, read_params
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewBody, NewDelivery, Settlement, StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
@@ -60,15 +60,15 @@ def _add_follow_ups(
     """Adds deliveries with the age of a list and its place in the line, so that none deletes a row of a later list."""
     db = transaction.db
     now = transaction.now
-    draft = Draft(None, None)
+    pending_write = PendingWrite(None, None)
     (message,) = stored_messages(db, [whole.message], partial(file_of, db))
-    add_deliveries(draft, message, made, whole.message, 0, NewBody(), transaction.numbers, now)
-    transaction.insert([draft], {whole.message: message.accepted_at})
+    add_deliveries(pending_write, message, made, whole.message, 0, NewBody(), transaction.numbers, now)
+    transaction.insert([pending_write], {whole.message: message.accepted_at})
     seq, line = db.execute("SELECT seq, line FROM delivery WHERE id = ?", (whole.row,)).fetchone()
     due = now if line is None else None
-    db.executemany(_PLACE, [(due, seq, line, row.row) for row in draft.rows])
+    db.executemany(_PLACE, [(due, seq, line, row.row) for row in pending_write.rows])
     db.execute("UPDATE message SET open = open + ? WHERE id = ?", (len(made), whole.message))
-    return transaction.read_deliveries([row.row for row in draft.rows])
+    return transaction.read_deliveries([row.row for row in pending_write.rows])
 
 
 def _follow_up(whole: StoredDelivery, nr: int, body: bytes, indexes: Sequence[int]) -> NewDelivery:

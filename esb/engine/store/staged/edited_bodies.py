@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from esb.engine.store.outbox.rows import Draft, add_body
+from esb.engine.store.outbox.rows import PendingWrite, add_body
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewBody
 from esb.engine.store.sqlite.selects import select_value
@@ -22,9 +22,9 @@ def correct_message(transaction: Transaction, row: int, body: NewBody) -> None:
 
 def add_edit(transaction: Transaction, body: NewBody) -> int:
     """Inserts an edited body, and returns its row."""
-    draft = Draft(None, None)
-    place = add_body(draft, body, transaction.numbers)
-    transaction.insert([draft])
+    pending_write = PendingWrite(None, None)
+    place = add_body(pending_write, body, transaction.numbers)
+    transaction.insert([pending_write])
     return place
 
 

@@ -17,7 +17,7 @@ from typing import Final
 from esb.engine.store.outbox.ages import Age, LateArrival, age_reader, inherit_age, save_age
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.other_stores import OtherStore, find_age, list_other_stores, read_time
-from esb.engine.store.outbox.rows import Draft, unpack_values
+from esb.engine.store.outbox.rows import PendingWrite, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Acceptance, NewMessage, StoredDelivery
 from esb.engine.store.sqlite.selects import select_value
@@ -40,27 +40,31 @@ def has_passed_guard(db: sqlite3.Connection, uids: Sequence[str]) -> bool:
     return any(row is not None and not select_value(db, _UNSENT, (row,)) for row in rows)
 
 
-def guard_accepted(transaction: Transaction, drafts: Sequence[Draft], new_guard: Callable[[], NewerValues]) -> None:
+def guard_accepted(
+    transaction: Transaction, pending_writes: Sequence[PendingWrite], new_guard: Callable[[], NewerValues]
+) -> None:
     """Saves the ages of the older messages among these inserted drafts, and holds back outdated deliveries."""
-    older = {it: it.acceptance for it in drafts if it.acceptance and _may_be_older(it.acceptance)}
+    older = {it: it.acceptance for it in pending_writes if it.acceptance and _may_be_older(it.acceptance)}
     if not older:
         return
     guard = new_guard()
     if not guard.targets:
         return
     list_others = cache(partial(list_other_stores, transaction.db, guard.records.config))
-    for draft, acceptance in older.items():
+    for pending_write, acceptance in older.items():
         message = acceptance.message
         if acceptance.as_of is None:
             _save_event_age(transaction, message, list_others)
         else:
             _save_late_age(transaction, message.uid, acceptance.as_of)
         if RELEASED_KEY in message.source:
-            transaction.add_repaired(draft)
+            transaction.add_repaired(pending_write)
     if transaction.repaired:
         guard.targets = guard.exact_targets
-        due = guard.hold_outdated(transaction, [row for draft in drafts for row in draft.rows])
-        transaction.after_commit.append(lambda: _replace_due(drafts, {delivery.row: delivery for delivery in due}))
+        due = guard.hold_outdated(transaction, [row for pending_write in pending_writes for row in pending_write.rows])
+        transaction.after_commit.append(
+            lambda: _replace_due(pending_writes, {delivery.row: delivery for delivery in due})
+        )
 
 
 def _may_be_older(acceptance: Acceptance) -> bool:
@@ -120,10 +124,10 @@ def _read_event_age(db: sqlite3.Connection, source: Mapping[str, object]) -> Age
     return None if row is None else age_reader(db)(row)
 
 
-def _replace_due(drafts: Sequence[Draft], due: dict[int, StoredDelivery]) -> None:
+def _replace_due(pending_writes: Sequence[PendingWrite], due: dict[int, StoredDelivery]) -> None:
     """Replaces the deliveries that the drafts pass to their lanes by those that are still `due`. The last draft gets
     those that a held one had blocked.
     """
-    for draft in drafts:
-        draft.rows[:] = [due.pop(delivery.row) for delivery in draft.rows if delivery.row in due]
-    drafts[-1].rows.extend(due.values())
+    for pending_write in pending_writes:
+        pending_write.rows[:] = [due.pop(delivery.row) for delivery in pending_write.rows if delivery.row in due]
+    pending_writes[-1].rows.extend(due.values())

@@ -12,7 +12,7 @@ from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.staged.part_keys import change_held
-from esb.engine.store.staged.stages import Progress
+from esb.engine.store.staged.stages import StageProgress
 from esb.plugin.remote_steps import ROUTE_PREFIX, UNDO_PREFIX
 
 _FAILED: Final = f"""SELECT c.id, c.reason, d.error FROM message c JOIN delivery d
@@ -24,7 +24,7 @@ _REFUSED: Final = f"""SELECT id, error FROM delivery
 WHERE message = ? AND {IS_TO_RECIPIENT} AND state = 'dead' AND NOT maybe_sent AND NOT crashes"""
 
 
-def supersede_failures(transaction: Transaction, progress: Progress) -> list[StoredDelivery]:
+def supersede_failures(transaction: Transaction, progress: StageProgress) -> list[StoredDelivery]:
     """Ends the called messages and dead letters whose failure has become the reason of their held caller. Returns the
     deliveries that these had blocked.
 

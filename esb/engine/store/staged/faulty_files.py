@@ -29,7 +29,7 @@ from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.engine.store.staged import inherited, unreturned_rows
 from esb.engine.store.staged.corrections import has_pruned_writes, has_written
 from esb.engine.store.staged.part_keys import change_held, supersede_refused
-from esb.engine.store.staged.stages import Progress, SplitFile
+from esb.engine.store.staged.stages import SplitFile, StageProgress
 from esb.message.causes import Cause
 from esb.message.csv.joined_rows import DeliveryRows, name_part
 from esb.message.source_names import receiving_source
@@ -173,7 +173,7 @@ def _entry_name(name: str) -> str:
     return f"faulty:{name}"
 
 
-def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> None:
+def save_file(transaction: Transaction, progress: StageProgress, file: SplitFile) -> None:
     """Marks the bad rows that this file corrects, and remembers the file if it has faults itself."""
     db = transaction.db
     message = progress.message

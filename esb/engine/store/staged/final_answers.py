@@ -43,7 +43,7 @@ AND ({_HAS_BEGUN} OR {_MAY_BEGIN})"""
 _KEEP: Final = "INSERT INTO answer (message, step, target, about, data, kept) VALUES (?, ?, ?, ?, ?, '')"
 
 
-class Choice(Struct, frozen=True):
+class WriteChoice(Struct, frozen=True):
     """An operator's choice whether a release repeats the writes of a message. `writes` are the ids of those that it is
     for, and None stands for all.
     """
@@ -66,17 +66,17 @@ class EarlierRequest(Answer, frozen=True, kw_only=True):
     id: str = ""
     nr: int = 0
     called: int | None = None
-    choice: Choice | None = None
+    choice: WriteChoice | None = None
     sent_by: int | None = None
     is_from_group: bool = False
     """The reply has come from a group, which cannot be made again. So even a "not found" is final."""
 
-    def with_choice(self, choice: Choice | None) -> EarlierRequest:
+    def with_choice(self, choice: WriteChoice | None) -> EarlierRequest:
         """Returns a copy with the operator's choice if that covers this request. A call of a route keeps the whole
         choice, with the ids of other writes, for its message in the called route.
         """
         if choice is not None and self.called is None:
-            choice = Choice(choice.name) if choice.covers(self.id) else None
+            choice = WriteChoice(choice.name) if choice.covers(self.id) else None
         return replace(self, choice=choice)
 
 
@@ -188,7 +188,7 @@ def _with_called(db: sqlite3.Connection, message: int, item: EarlierRequest) -> 
     return replace(item, called=row, unsure=state == "open" and not item.done, is_from_group=is_from_group)
 
 
-def keep_earlier_requests(db: sqlite3.Connection, message: int, choice: Choice | None) -> None:
+def keep_earlier_requests(db: sqlite3.Connection, message: int, choice: WriteChoice | None) -> None:
     """Converts the answers of a released message into records of its earlier requests, with the operator's choice, so
     that its writes are not repeated.
     """

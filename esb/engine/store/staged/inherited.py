@@ -11,7 +11,7 @@ from functools import cache, partial
 from typing import Final
 
 from esb.engine.store.encryption.statements import opened
-from esb.engine.store.outbox.rows import MESSAGE_CELLS, Draft
+from esb.engine.store.outbox.rows import MESSAGE_CELLS, PendingWrite
 from esb.message.delivery_marks import VARIABLES_KEY
 
 _OF_PARENT: Final = "(SELECT whole.{} FROM message whole WHERE whole.id = m.parent)"
@@ -32,7 +32,7 @@ _STORED: Final = "SELECT headers, table_hash, source FROM message WHERE id = ? A
 _MADE, _HEADERS, _HASH, _SOURCE = MESSAGE_CELLS.positions("made", "headers", "table_hash", "source")
 
 
-def mark_inherited(db: sqlite3.Connection, parent: int, chunk: Draft) -> None:
+def mark_inherited(db: sqlite3.Connection, parent: int, chunk: PendingWrite) -> None:
     """Replaces the headers, source fields and configuration hash in new parts by marks, where they equal those of the
     parent. Parts of a part get none, so that marks form no chain.
     """

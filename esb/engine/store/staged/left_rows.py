@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from esb.engine.store.outbox import joined_counts
 from esb.engine.store.outbox.rows import (
     MAYBE_SENT_NOTE,
-    Draft,
+    PendingWrite,
     add_messages,
     pack,
     read_params,
@@ -51,11 +51,11 @@ def take_out(transaction: Transaction, item: Settlement) -> tuple[Settlement, li
     except (StoreError, OSError) as error:
         reason = f"{item.note}, but they cannot be read: {describe(error)}"
         return replace(item, state="parked", reason=reason, maybe_sent=True), []
-    draft = Draft(None, None)
-    add_messages(draft, messages, transaction.numbers, transaction.now, parent=part.parent, root=part.root)
-    transaction.insert([draft])
+    pending_write = PendingWrite(None, None)
+    add_messages(pending_write, messages, transaction.numbers, transaction.now, parent=part.parent, root=part.root)
+    transaction.insert([pending_write])
     due = transaction.now if part.line is None else None
-    for row, may_have_arrived in zip(draft.rows, left.values(), strict=True):
+    for row, may_have_arrived in zip(pending_write.rows, left.values(), strict=True):
         db.execute(_PLACE, (due, part.seq, part.line, MAYBE_SENT_NOTE if may_have_arrived else "", row.row))
     rows = DeliveryRows.of(stored.values)
     assert rows is not None
@@ -65,7 +65,7 @@ def take_out(transaction: Transaction, item: Settlement) -> tuple[Settlement, li
     joined_counts.count_made(transaction, part.route, part.accepted_at, -len(left))
     if len(gone) == len(rows.index_steps):
         item = replace(item, state="superseded", reason="all rows failed, and each is now a delivery of its own")
-    return item, [] if due is None else transaction.read_deliveries([row.row for row in draft.rows])
+    return item, [] if due is None else transaction.read_deliveries([row.row for row in pending_write.rows])
 
 
 def _messages_of(db: sqlite3.Connection, stored: StoredDelivery, keys: BusinessKeys) -> Iterator[NewMessage]:

@@ -17,7 +17,6 @@ from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.ages import inherit_age
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, Stage
 from esb.engine.store.outbox.handed_over import KEY_PENDING
-from esb.engine.store.outbox.idempotency.draft_edits import DUPLICATE_STATES
 from esb.engine.store.outbox.idempotency.ledger import (
     IS_KEY,
     ScopedKey,
@@ -27,6 +26,7 @@ from esb.engine.store.outbox.idempotency.ledger import (
     save_key,
     stored_payload,
 )
+from esb.engine.store.outbox.idempotency.pending_edits import DUPLICATE_STATES
 from esb.engine.store.outbox.idempotency.source_ids import SOURCE_ID_LIFETIME_S
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, HAS_RECIPIENTS, HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
@@ -35,7 +35,7 @@ from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
 from esb.engine.store.staged.corrections import has_pruned_writes, mark_pruned_writes
 from esb.engine.store.staged.final_answers import HAS_FAILED
-from esb.engine.store.staged.stages import Progress
+from esb.engine.store.staged.stages import StageProgress
 from esb.message.causes import Cause
 from esb.message.ids import derived_uid
 from esb.message.values.value_rules import SharedKey
@@ -85,7 +85,7 @@ class Holder(NamedTuple):
         return self.is_unsent or self.is_refused
 
 
-def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
+def apply_part_keys(transaction: Transaction, progress: StageProgress) -> StageProgress:
     """Saves the keys and ages of new or released parts. Returns the progress without the deliveries of repeats."""
     message = progress.message
     for uid, row in progress.corrected.items():
@@ -104,12 +104,12 @@ def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
     return progress
 
 
-def find_repeated(db: sqlite3.Connection, progress: Progress, now: float) -> dict[str, int]:
+def find_repeated(db: sqlite3.Connection, progress: StageProgress, now: float) -> dict[str, int]:
     """Finds the new parts whose idempotency keys belong to failed parts, and maps the id of each to the row of the
     failed one.
 
-    The result is for `Progress.corrected`. Filtered parts do not count. Outside a file, a part is included only if it
-    passes now with the same values.
+    The result is for `StageProgress.corrected`. Filtered parts do not count. Outside a file, a part is included only if
+    it passes now with the same values.
     """
     scope = _scope_of(progress)
     is_file = bool(file_name(progress.message.source))
@@ -126,7 +126,7 @@ def find_repeated(db: sqlite3.Connection, progress: Progress, now: float) -> dic
     return repeated
 
 
-def _scope_of(progress: Progress) -> str:
+def _scope_of(progress: StageProgress) -> str:
     return part_key_scope(progress.message.route, progress.message.caller)
 
 
@@ -135,7 +135,7 @@ def part_key_scope(route: str, caller: str) -> str:
     return key_scope(f"{route}/part", caller)
 
 
-def follow_broken_split(transaction: Transaction, progress: Progress) -> None:
+def follow_broken_split(transaction: Transaction, progress: StageProgress) -> None:
     """Frees the idempotency keys of parts that are not gathered because their split broke off, and takes them again
     when the split continues.
     """
@@ -155,7 +155,7 @@ class PartKeys:
     conflicts.
     """
 
-    def __init__(self, transaction: Transaction, progress: Progress) -> None:
+    def __init__(self, transaction: Transaction, progress: StageProgress) -> None:
         self._transaction = transaction
         self._progress = progress
         self._scope = _scope_of(progress)
@@ -204,7 +204,7 @@ class PartKeys:
             return None
         return new.ended(*self._end_repeat(key, new.uid, holder))
 
-    def apply_to_released(self, key: PartKey) -> Progress:
+    def apply_to_released(self, key: PartKey) -> StageProgress:
         """Checks and saves the key of a released part, and returns its progress. The key may have changed, or may
         belong to another part by now.
         """
@@ -217,7 +217,7 @@ class PartKeys:
             if self._find((self._scope, key.key)) is None:
                 self._take(key, uid, None)
             return progress
-        unplanned = Progress(message=progress.message, keys=progress.keys)
+        unplanned = StageProgress(message=progress.message, keys=progress.keys)
         holder = self._find((self._scope, key.key))
         if holder is not None and holder.row and (holder.has_failed or holder.payload != key.payload):
             self._transaction.originals.append((progress.message.row, Original(holder.row)))

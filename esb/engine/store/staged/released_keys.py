@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from esb.engine.store.encryption.key_names import stored_name
 from esb.engine.store.outbox.handed_over import KEY_PENDING
 from esb.engine.store.outbox.idempotency.body_comparison import is_same_json, stored_body
-from esb.engine.store.outbox.idempotency.draft_edits import DUPLICATE_STATES
 from esb.engine.store.outbox.idempotency.ledger import find_entry, key_scope, save_key
+from esb.engine.store.outbox.idempotency.pending_edits import DUPLICATE_STATES
 from esb.engine.store.outbox.idempotency.registration import with_stored_spelling
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, marking_damage
 from esb.engine.store.outbox.transaction import Transaction
@@ -21,7 +21,7 @@ from esb.engine.store.records import Original
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import find_row
 from esb.engine.store.staged.part_keys import HELD_SCOPE, UNSENT_STATES, mark_held
-from esb.engine.store.staged.stages import KeyClaim, KeyHolder, OpenMessage, Progress
+from esb.engine.store.staged.stages import KeyClaim, KeyHolder, OpenMessage, StageProgress
 from esb.message.causes import derive_facts
 
 _HAS_PASSED_KEY: Final = f"""SELECT 1 FROM message m WHERE id = ?
@@ -70,12 +70,12 @@ def claim_key(transaction: Transaction, claim: KeyClaim) -> KeyHolder | None:
     return KeyHolder(found.message, found.state, is_same)
 
 
-def apply_claim(transaction: Transaction, progress: Progress, claim: KeyClaim) -> Progress:
+def apply_claim(transaction: Transaction, progress: StageProgress, claim: KeyClaim) -> StageProgress:
     """Claims the idempotency key of a released message, and returns its progress: its plan, its end as a repeat, or the
     wait for the other nodes.
     """
     claim = replace(claim, may_repeat=may_repeat(transaction, progress.message))
-    unplanned = Progress(message=progress.message, keys=progress.keys, trace=progress.trace)
+    unplanned = StageProgress(message=progress.message, keys=progress.keys, trace=progress.trace)
     if holder := progress.key_holder or claim_key(transaction, claim):
         return _end_repeat(transaction, unplanned, claim, holder)
     if progress.shares_keys and not (claim.may_repeat or _is_owned_by_node(transaction, claim)):
@@ -88,7 +88,7 @@ def _is_owned_by_node(transaction: Transaction, claim: KeyClaim) -> bool:
     return bool(select_value(transaction.db, _OWNING_NODE, (*name, transaction.now)) == transaction.node)
 
 
-def _end_repeat(transaction: Transaction, progress: Progress, claim: KeyClaim, holder: KeyHolder) -> Progress:
+def _end_repeat(transaction: Transaction, progress: StageProgress, claim: KeyClaim, holder: KeyHolder) -> StageProgress:
     if holder.has_same_body:
         is_last_copy = holder.state in ("dropped", "expired")
         state = "unmatched" if is_last_copy else DUPLICATE_STATES.get(claim.duplicate, "dropped")

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from esb.engine.store.outbox.facts import PLAN_AGAIN
-from esb.engine.store.outbox.rows import Draft, add_messages, unpack_response
+from esb.engine.store.outbox.rows import PendingWrite, add_messages, unpack_response
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewBody, NewMessage, Settlement, StoredDelivery
 from esb.engine.store.staged import inherited
@@ -37,9 +37,9 @@ def pass_on(transaction: Transaction, item: Settlement, state: str) -> None:
 def add_successor(transaction: Transaction, row: StoredDelivery, new: NewMessage) -> None:
     """Inserts a message that the outcome of a delivery has made, as a child of that delivery's message."""
     root, caller, config_hash = transaction.db.execute(_REQUESTER, (row.message,)).fetchone()
-    draft, new = Draft(None, None), msgspec.structs.replace(new, caller=caller, config_hash=config_hash)
-    add_messages(draft, (new,), transaction.numbers, transaction.now, parent=row.message, root=root)
-    transaction.insert([draft])
+    pending_write, new = PendingWrite(None, None), msgspec.structs.replace(new, caller=caller, config_hash=config_hash)
+    add_messages(pending_write, (new,), transaction.numbers, transaction.now, parent=row.message, root=root)
+    transaction.insert([pending_write])
     transaction.has_new_responses = True
 
 

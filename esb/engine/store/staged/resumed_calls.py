@@ -14,7 +14,7 @@ from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged import inherited
 from esb.engine.store.staged.continuation import plan_again
 from esb.engine.store.staged.edited_bodies import correct_message
-from esb.engine.store.staged.final_answers import SENDER_STEP, Choice
+from esb.engine.store.staged.final_answers import SENDER_STEP, WriteChoice
 from esb.engine.store.staged.passed_work import has_joined_group, is_spent
 from esb.message.delivery_marks import release_marks, without_release
 from esb.plugin.remote_steps import ROUTE_PREFIX
@@ -41,7 +41,7 @@ class ResumedCall(NamedTuple):
     row: int
     nr: int
     is_changed: bool
-    choice: Choice | None
+    choice: WriteChoice | None
     not_found_at: str | None
 
 

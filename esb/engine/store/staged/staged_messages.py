@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from esb.clock import Clock
 from esb.engine.store.body_rows import BodyRows, has_large_bodies
 from esb.engine.store.outbox.newer_values import NewerValues
-from esb.engine.store.outbox.rows import Draft, RowNumbers, pack, unpack_values
+from esb.engine.store.outbox.rows import PendingWrite, RowNumbers, pack, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
 from esb.engine.store.records import NewMessage, StoredDelivery
@@ -27,10 +27,10 @@ from esb.engine.store.staged import (
     unreturned_rows,
 )
 from esb.engine.store.staged.aggregates import AggregationCommit
-from esb.engine.store.staged.continuation import commit_progress, draft_ahead
+from esb.engine.store.staged.continuation import commit_progress, prepare_ahead
 from esb.engine.store.staged.failed_calls import supersede_failures
 from esb.engine.store.staged.open_messages import message_with_answers, open_messages, rejected_parts
-from esb.engine.store.staged.stages import OpenMessage, Progress, SplitFile
+from esb.engine.store.staged.stages import OpenMessage, SplitFile, StageProgress
 from esb.engine.store.writer import Writer
 from esb.message.csv.joined_rows import ORIGINALS_KEY
 from esb.message.delivery_marks import RELEASED_KEY, ROWS_KEY, UNATTENDED_KEY, without_release
@@ -93,13 +93,13 @@ class StagedMessages:
         """Commits the digests of a file whose rows were refused after its split."""
         await self._writer.enqueue_transaction(lambda it: faulty_files.save_digests(it, origin, uid, rows))
 
-    async def save_progress(self, progress: Progress) -> list[StoredDelivery]:
+    async def save_progress(self, progress: StageProgress) -> list[StoredDelivery]:
         """Commits one chunk of a message's planning as a whole; returns the deliveries that are due. Raises
         StoreError."""
         ready = await self._mark_repeated(await self._prepare_progress(progress))
-        drafted = draft_ahead(ready, self._numbers, self._clock.now())
+        prepared = prepare_ahead(ready, self._numbers, self._clock.now())
         due = await self._commit(
-            lambda transaction: commit_progress(transaction, [ready], drafted),
+            lambda transaction: commit_progress(transaction, [ready], prepared),
             [(ready.message.row, ready.message.source)],
         )
         if progress.joined_rows:  # a part of many rows is sent from memory, so its file need not be read back
@@ -108,7 +108,7 @@ class StagedMessages:
                 row.content = contents.get(row.body_file or "", row.content)
         return due
 
-    async def _prepare_progress(self, progress: Progress) -> Progress:
+    async def _prepare_progress(self, progress: StageProgress) -> StageProgress:
         """Returns the progress with its large bodies written to files."""
         if any(
             len(item.body.data or b"") > MAX_INLINE_BYTES or item.made == "tap" or has_large_bodies(item)
@@ -162,9 +162,9 @@ class StagedMessages:
         """The targets at which a corrected row is held back for a newer value."""
         return self.new_guard().exact_targets if self.new_guard else ()
 
-    async def find_repeated(self, chunk: Progress) -> dict[str, int]:
+    async def find_repeated(self, chunk: StageProgress) -> dict[str, int]:
         """Maps each part of a chunk whose idempotency key belongs to a failed part to the row of that part, for
-        `Progress.corrected`. The result is empty unless a target overwrites, because only then do ages matter.
+        `StageProgress.corrected`. The result is empty unless a target overwrites, because only then do ages matter.
         """
         if not chunk.has_part_keys or self.new_guard is None or not self.new_guard().targets:
             return {}
@@ -178,14 +178,14 @@ class StagedMessages:
         guard.targets = [name for name in guard.targets if name in targets]
         return bool(guard.targets) and await self._readers.read(guard.has_later, message)
 
-    def guard_accepted(self, transaction: Transaction, drafts: Sequence[Draft]) -> None:
+    def guard_accepted(self, transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> None:
         """Holds back the outdated deliveries of subscribers' messages and late messages, among those that were just
         accepted.
         """
         if self.new_guard is not None:
-            event_ages.guard_accepted(transaction, drafts, self.new_guard)
+            event_ages.guard_accepted(transaction, pending_writes, self.new_guard)
 
-    async def _mark_repeated(self, chunk: Progress) -> Progress:
+    async def _mark_repeated(self, chunk: StageProgress) -> StageProgress:
         """Marks a chunk that repeats or corrects a failed part, so that it is checked for newer values like a release.
 
         Such a part keeps its old age, and the later values of its key are not sent again, because they are duplicates.

@@ -155,7 +155,7 @@ class KeyHolder(Struct, frozen=True):
     has_same_body: bool
 
 
-class Progress(Struct, frozen=True, kw_only=True):
+class StageProgress(Struct, frozen=True, kw_only=True):
     """The result of one piece of planning on a stored message, to be committed: its new parts or deliveries, and its
     next stage or state.
     """

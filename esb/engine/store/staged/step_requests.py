@@ -30,7 +30,7 @@ from esb.engine.store.staged.sequential_requests import (
     SequenceState,
     failure_of,
 )
-from esb.engine.store.staged.stages import Progress
+from esb.engine.store.staged.stages import StageProgress
 from esb.message.delivery_marks import UNREADABLE_KEY
 from esb.plugin.remote_steps import UNDO_PREFIX, Answer
 
@@ -100,7 +100,7 @@ class RequestTurn(Struct, frozen=True):
     of routes that are resumed in the place of new messages, by the uids of these.
     """
 
-    progress: Progress
+    progress: StageProgress
     answers: Mapping[str, Answer] = {}
     requests: Mapping[str, bytes] = {}
     labels: Mapping[str, str] = {}
@@ -305,7 +305,7 @@ def commit_turns(transaction: Transaction, turns: Sequence[RequestTurn]) -> list
     return [*promoted, *commit_progress(transaction, changes)]
 
 
-def _resume_calls(transaction: Transaction, turn: RequestTurn, promoted: list[StoredDelivery]) -> Progress:
+def _resume_calls(transaction: Transaction, turn: RequestTurn, promoted: list[StoredDelivery]) -> StageProgress:
     """Resumes the earlier calls of routes that this turn names, and returns its progress without the new messages that
     they replace. Appends the deliveries that become due to `promoted`.
     """

@@ -41,7 +41,7 @@ _LAST = "SELECT coalesce((SELECT seq FROM sqlite_sequence WHERE name = 'event'),
 _BEFORE = f"SELECT coalesce((SELECT min(seq) - 1 FROM event WHERE at >= ?), ({_LAST}))"
 
 
-class Event(Struct, frozen=True, kw_only=True):
+class TopicEvent(Struct, frozen=True, kw_only=True):
     """One event as it was published. `body` is a file when it is large."""
 
     seq: int
@@ -174,7 +174,7 @@ def read_topics(db: sqlite3.Connection) -> list[str]:
 
 def read_next_events(
     db: sqlite3.Connection, state: SubscriptionState, bodies: Callable[[str], BodyFile]
-) -> list[Event]:
+) -> list[TopicEvent]:
     """The next events of a subscription, in the order of their commits. `bodies` gives the files of large ones.
     Raises BodyDamaged when the next one is damaged."""
     pending = [
@@ -182,7 +182,7 @@ def read_next_events(
         for topic in read_topics(db)
         if topic_matches(state.pattern, topic)
     ]
-    made: list[Event] = []
+    made: list[TopicEvent] = []
     bytes_read = 0
     for seq, message, topic in heapq.merge(*pending):
         if len(made) == PAGE_EVENTS or bytes_read >= PAGE_BYTES:
@@ -200,18 +200,18 @@ def read_next_events(
     return made
 
 
-def read_event(db: sqlite3.Connection, seq: int, bodies: Callable[[str], BodyFile]) -> Event | None:
+def read_event(db: sqlite3.Connection, seq: int, bodies: Callable[[str], BodyFile]) -> TopicEvent | None:
     """The event of this number; None when it is no longer kept."""
     topic, message = db.execute("SELECT topic, message FROM event WHERE seq = ?", (seq,)).fetchone() or ("", None)
     row = _OF_EVENT.read(db.execute(_EVENT, (message,)).fetchone())
     return None if row is None else _to_event(seq, topic, row, bodies)
 
 
-def _to_event(seq: int, topic: str, row: Any, bodies: Callable[[str], BodyFile]) -> Event:
+def _to_event(seq: int, topic: str, row: Any, bodies: Callable[[str], BodyFile]) -> TopicEvent:
     if row.file is not None:
         with suppress(OSError):  # the reader of the event meets that error too
             bodies(row.file).check(row.sha256)
-    return Event(
+    return TopicEvent(
         seq=seq,
         uid=row.uid,
         topic=topic,

@@ -15,7 +15,7 @@ from esb.config.specs.components import ReplySpec
 from esb.engine.peers import Disconnected
 from esb.engine.store.records import SenderStatus
 from esb.features.cluster.forwarded_messages import AcceptResult, ForwardedMessage
-from esb.features.cluster.rabbitmq.interfaces import ControlMessage, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.interfaces import ControlMessage, FrameRejected, Unconfirmed
 from esb.features.cluster.rabbitmq.wire_format import decode_versioned
 from esb.features.cluster.store.deposits import Ticket
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 VERSION: Final = 1
 MEDIA_TYPE: Final = "application/vnd.esb.inbox+msgpack"
-PUBLISH_ERRORS: Final = (Disconnected, Rejected, Unconfirmed)
+PUBLISH_ERRORS: Final = (Disconnected, FrameRejected, Unconfirmed)
 ANSWER_TIMEOUT_S = 5.0
 """Seconds after which a node that does not answer counts as away."""
 

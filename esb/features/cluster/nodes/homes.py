@@ -22,7 +22,7 @@ from esb.config.route_groups import RouteGroup
 from esb.engine.peers import Disconnected
 from esb.engine.slots import Setup
 from esb.engine.store.outbox import transitions
-from esb.engine.store.outbox.home_records import Claim, Departure, read_claims, read_key_nodes, save_homes
+from esb.engine.store.outbox.home_records import Departure, HomeClaim, read_claims, read_key_nodes, save_homes
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.other_values import HOME_MOVED
 from esb.engine.store.outbox.transaction import Transaction
@@ -64,7 +64,7 @@ class Homes:
         self._topology = topology
         self._membership = membership
         self._members = membership.member_list
-        self._claims: dict[str, Claim] = {}
+        self._claims: dict[str, HomeClaim] = {}
         self._own_stores = {setup.store.node}
         self._key_nodes: list[str] = []
         self._seen: object = None
@@ -80,7 +80,7 @@ class Homes:
 
     def find_homes(self, group: RouteGroup) -> dict[str, list[str]]:
         """The resources of a group by the id of their home. Forgotten nodes are left out."""
-        by_home = group_by(group.resources, lambda resource: self._claims.get(resource, Claim()).home)
+        by_home = group_by(group.resources, lambda resource: self._claims.get(resource, HomeClaim()).home)
         return {
             home: resources
             for home, resources in by_home.items()
@@ -202,9 +202,9 @@ class Homes:
         self._checked_at = loop.time()
         self._notify()
 
-    async def _read_claim(self, resource: str) -> Claim:
+    async def _read_claim(self, resource: str) -> HomeClaim:
         """Reads the chain of a resource. The saved locks are declared again, because the broker may have lost them."""
-        claim = self._claims.get(resource, Claim())
+        claim = self._claims.get(resource, HomeClaim())
         lock_name = partial(self._topology.home_lock_name, resource)
         holders = [await self._lock(resource, step, holder) for step, holder in enumerate(claim.holders)]
         while await self._broker.permanent_locks.is_held(lock_name(len(holders))):
@@ -213,7 +213,7 @@ class Homes:
 
     async def _settle(self, group: RouteGroup, resource: str) -> None:
         """Gives a resource the home that it should have. If another node is faster, its choice stands."""
-        claim = self._claims.get(resource, Claim())
+        claim = self._claims.get(resource, HomeClaim())
         if (wanted := self._choose(group, claim)) not in (None, claim.home):
             holder = await self._lock(resource, len(claim.holders), wanted or "")
             claim = replace(claim, holders=(*claim.holders, holder))
@@ -225,7 +225,7 @@ class Homes:
             claim = replace(claim, name=name, obeyed=group.node or "" if group.node in (None, name) else claim.obeyed)
         await self._save({resource: claim})
 
-    def _choose(self, group: RouteGroup, claim: Claim) -> str | None:
+    def _choose(self, group: RouteGroup, claim: HomeClaim) -> str | None:
         """The node that should be the home of a resource; None while this node cannot tell."""
         first_worker = self._store.node if self._workers.number == 1 else None
         homes = self.find_homes(group)
@@ -249,7 +249,7 @@ class Homes:
         name = self._topology.home_lock_name(resource, step)
         return (await self._broker.permanent_locks.acquire(name, prefix + node)).removeprefix(prefix)
 
-    async def _save(self, claims: dict[str, Claim]) -> None:
+    async def _save(self, claims: dict[str, HomeClaim]) -> None:
         """Commits changed claims, and then lets them take effect."""
         key_nodes = sorted(self._members.members) if self.groups else []
         claims = {resource: replace(it, is_elsewhere=self._is_elsewhere(it)) for resource, it in claims.items()}
@@ -258,7 +258,7 @@ class Homes:
         left = [resource for resource, claim in claims.items() if self._has_left(resource, claim)]
         arrived = [resource for resource, claim in claims.items() if self._has_arrived(resource, claim)]
 
-        def save(transaction: Transaction) -> dict[str, Claim]:
+        def save(transaction: Transaction) -> dict[str, HomeClaim]:
             departure = Departure(transaction.now, last_message_row(transaction.db))
             saved = self._claims | claims | {it: replace(claims[it], departure=departure) for it in left}
             saved |= {it: replace(saved[it], arrival=departure.last_message) for it in arrived}
@@ -270,15 +270,15 @@ class Homes:
         for home in {claim.home for claim in claims.values() if claim.home} - self._own_stores:
             self._members.add_missing(home)
 
-    def _is_elsewhere(self, claim: Claim) -> bool:
+    def _is_elsewhere(self, claim: HomeClaim) -> bool:
         return claim.home is not None and not self._is_own(claim.home)
 
-    def _has_arrived(self, resource: str, claim: Claim) -> bool:
-        return self._is_elsewhere(self._claims.get(resource, Claim())) and not claim.is_elsewhere
+    def _has_arrived(self, resource: str, claim: HomeClaim) -> bool:
+        return self._is_elsewhere(self._claims.get(resource, HomeClaim())) and not claim.is_elsewhere
 
-    def _has_left(self, resource: str, claim: Claim) -> bool:
+    def _has_left(self, resource: str, claim: HomeClaim) -> bool:
         """Whether another machine has been the home since this one, also if the home has come back."""
-        before = self._claims.get(resource, Claim())
+        before = self._claims.get(resource, HomeClaim())
         return self._is_own(before.home) and not all(map(self._is_own, claim.holders[len(before.holders) - 1 :]))
 
     def _report_health(self) -> None:

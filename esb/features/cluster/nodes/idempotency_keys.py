@@ -22,7 +22,7 @@ from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
 from esb.features.cluster.nodes.lost_keys import LostKeys
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
-from esb.features.cluster.rabbitmq.interfaces import Broker, ReceivedFrame, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.interfaces import Broker, FrameRejected, ReceivedFrame, Unconfirmed
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue
 from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES, MAX_METADATA_BYTES
 from esb.features.cluster.store import cluster_keys
@@ -113,7 +113,7 @@ class IdempotencyKeys:
         for queue, keys in frames.items():
             try:
                 await self._broker.publish(queue, self._frames.seal(_encode(keys)), MEDIA_TYPE)
-            except (Rejected, Unconfirmed, Disconnected) as error:
+            except (FrameRejected, Unconfirmed, Disconnected) as error:
                 log.info("%d idempotency keys are requested again: %s", len(keys), error)
         self._requested |= dict.fromkeys(requested, now)
         return len(pending) == MAX_REQUESTED_KEYS or len(requested) < len(pending)

@@ -17,7 +17,7 @@ from esb.engine.store.staged import aggregates
 from esb.engine.store.staged.aggregates import GroupKey
 from esb.engine.store.store import Store
 from esb.errors import StoreError, describe
-from esb.features.cluster.nodes.member_list import Member
+from esb.features.cluster.nodes.member_list import GroupMember
 from esb.features.cluster.nodes.membership import Membership
 from esb.features.cluster.owner_targets import LOCK_POLL_S, PARTITION_COUNT, order_key
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
@@ -271,7 +271,7 @@ class KeyPartitions:
         reason = "; ".join(self._describe_absent(item) for item in waiting.values())
         self._health("keys", "degraded" if reason else "up", reason)
 
-    def _describe_absent(self, member: Member) -> str:
+    def _describe_absent(self, member: GroupMember) -> str:
         count = list(self.owners.values()).count(member.id)
         name = self._membership.member_list.display_name(member)
         return (

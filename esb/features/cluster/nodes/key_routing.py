@@ -19,7 +19,7 @@ from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.aggregation_state import Arrival
 from esb.engine.store.outbox.facts import Stage
-from esb.engine.store.outbox.rows import MESSAGE_CELLS, Draft, add_messages, pack
+from esb.engine.store.outbox.rows import MESSAGE_CELLS, PendingWrite, add_messages, pack
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageOrigin, NewDelivery, NewMessage, StoredDelivery
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
@@ -51,7 +51,7 @@ def accept_message(transaction: Transaction, new: NewMessage, answers: Mapping[i
     if stored is not None:
         (sha256,) = stored
         return sha256 in (None, new.body.sha256)
-    chunk = Draft(None, None)
+    chunk = PendingWrite(None, None)
     add_messages(chunk, [new], transaction.numbers, transaction.now)
     row = MESSAGE_CELLS.read(chunk.messages[0]).id
     transaction.insert([chunk])

@@ -17,7 +17,7 @@ SCOPE: Final = "restore"
 """The scope of the notices of restored nodes. An older node passes them on, and does not act on them."""
 
 
-class Gap(Struct, frozen=True):
+class LostPeriod(Struct, frozen=True):
     """The period whose messages a restored node lacks."""
 
     node: str
@@ -48,7 +48,7 @@ class LostKeys:
         name = f"{node} {generation}"
         if self._members.active_notice(SCOPE, name) is None:
             # A generation is the time of its restore, in whole seconds.
-            gap = Gap(node, copied_at, min(self._started, generation + 1))
+            gap = LostPeriod(node, copied_at, min(self._started, generation + 1))
             self._membership.announce(SCOPE, name, msgspec.json.encode(gap).decode(), "restore")
 
     def is_lost(self, key: ClusterKey) -> bool:
@@ -57,7 +57,9 @@ class LostKeys:
             return True
         route = key.scope.split(":")[1].removesuffix("/part")
         accepted_at = key.expires - self._lifetimes.get(route, 0.0)
-        gaps = (msgspec.json.decode(item.reason, type=Gap) for item in self._members.notices if item.scope == SCOPE)
+        gaps = (
+            msgspec.json.decode(item.reason, type=LostPeriod) for item in self._members.notices if item.scope == SCOPE
+        )
         return any(gap.node == key.node and gap.since <= accepted_at < gap.until for gap in gaps)
 
     @property

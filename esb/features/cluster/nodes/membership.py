@@ -18,9 +18,9 @@ from esb.engine.peers import (
     MAX_BODY_BYTES,
     WORK_TIMEOUT_S,
     Disconnected,
+    GroupNotice,
     MissingNode,
     NodeReplies,
-    Notice,
     RequestHandler,
     refuse_request,
 )
@@ -29,10 +29,10 @@ from esb.engine.store.outbox import handed_over
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.store import Store
 from esb.errors import DecodeError, EsbError, StoreError, describe
-from esb.features.cluster.nodes.member_list import Member, MemberList, MemberState
+from esb.features.cluster.nodes.member_list import GroupMember, MemberList, MemberState
 from esb.features.cluster.nodes.pause_notices import PAUSE_PREFIXES, read_operator_pauses, read_rereading_pauses
 from esb.features.cluster.nodes.store_mark import StoreSuperseded
-from esb.features.cluster.rabbitmq.control_messages import VERSION, News, Reply, Request, decode, encode
+from esb.features.cluster.rabbitmq.control_messages import VERSION, NodeHeartbeat, NodeReply, Request, decode, encode
 from esb.features.cluster.rabbitmq.interfaces import ControlChannel, ControlMessage
 from esb.features.cluster.store.losses import save_losses
 from esb.message.causes import Cause
@@ -67,7 +67,7 @@ class PendingRequest(Struct, eq=False):
     replies: dict[str, tuple[int, bytes]] = {}
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
-    def add_reply(self, reply: Reply) -> None:
+    def add_reply(self, reply: NodeReply) -> None:
         if reply.status:
             self.replies[reply.node] = (reply.status, reply.body)
             self.working.discard(reply.node)
@@ -95,11 +95,11 @@ class Membership:
 
     def __init__(
         self,
-        local: Member,
+        local: GroupMember,
         control_channel: ControlChannel,
         store: Store,
         clock: Clock,
-        apply_notice: Callable[[Notice], None],
+        apply_notice: Callable[[GroupNotice], None],
         retired_ids: Collection[str] = (),
     ) -> None:
         self.member_list = MemberList(local)
@@ -107,7 +107,7 @@ class Membership:
         self.local_name = local.name
         self.handle_request: RequestHandler = refuse_request
         self.message_handlers: dict[str, Callable[[bytes], Awaitable[None]]] = {}
-        self.notice_handlers: dict[str, Callable[[Notice], None]] = {}
+        self.notice_handlers: dict[str, Callable[[GroupNotice], None]] = {}
         self.is_loaded = asyncio.Event()
         self._control_channel = control_channel
         self._store = store
@@ -116,7 +116,7 @@ class Membership:
         self._retired_ids = retired_ids
         self._pending_requests: dict[str, PendingRequest] = {}
         self._confirmations: dict[str, asyncio.Event] = {}
-        self._new_notices: list[Notice] = []
+        self._new_notices: list[GroupNotice] = []
         self._has_notices = asyncio.Event()
         self._is_new = False
         self._news_due = asyncio.Event()
@@ -171,7 +171,7 @@ class Membership:
     def name_of(self, node: str) -> str:
         return self.member_list.name_of(node)
 
-    def active_notice(self, scope: str, name: str) -> Notice | None:
+    def active_notice(self, scope: str, name: str) -> GroupNotice | None:
         return self.member_list.active_notice(scope, name)
 
     def is_resumed(self, scope: str, name: str) -> bool:
@@ -182,7 +182,7 @@ class Membership:
         """Whether the control channel is connected."""
         return self._control_channel.connected
 
-    def state_of(self, member: Member) -> MemberState:
+    def state_of(self, member: GroupMember) -> MemberState:
         """The state of a node, as far as this node knows it."""
         is_receiving = (
             self._control_channel.connected
@@ -191,7 +191,7 @@ class Membership:
         return self.member_list.state_of(member, self._clock.now(), self._connected_at if is_receiving else None)
 
     @property
-    def silent_members(self) -> list[Member]:
+    def silent_members(self) -> list[GroupMember]:
         """Nodes that send no heartbeats and did not announce their shutdown."""
         return [item for item in self.member_list.members.values() if self.state_of(item) == "silent"]
 
@@ -226,9 +226,11 @@ class Membership:
             if loop.time() - self._saved_at > SAVE_INTERVAL_S:
                 self._save()
 
-    def _make_news(self, *, stopped: bool = False, requests_news: bool = False, notices: Sequence[Notice] = ()) -> News:
+    def _make_news(
+        self, *, stopped: bool = False, requests_news: bool = False, notices: Sequence[GroupNotice] = ()
+    ) -> NodeHeartbeat:
         me = self.member_list.local
-        return News(
+        return NodeHeartbeat(
             VERSION, me.id, me.name, me.machine_id, me.config_hash, stopped, requests_news, notices, me.shared_hash
         )
 
@@ -236,7 +238,7 @@ class Membership:
         """Sends a message to all nodes. A node that is away does not receive it later. Raises Disconnected."""
         await self._control_channel.broadcast(kind, body, seconds=NEWS_INTERVAL_S)
 
-    async def _send_news(self, news: News) -> None:
+    async def _send_news(self, news: NodeHeartbeat) -> None:
         about = _ALL_NOTICES if news.requests_news else ""
         try:
             await self._control_channel.broadcast("news", encode(news), seconds=NEWS_INTERVAL_S, about=about)
@@ -277,11 +279,13 @@ class Membership:
         try:
             match message.kind:
                 case "news":
-                    await self._on_news(decode(News, message.body), message)
+                    await self._on_news(decode(NodeHeartbeat, message.body), message)
                 case "question":
                     await self._on_request(decode(Request, message.body), message)
                 case "answer" if message.about in self._pending_requests:
-                    await self._on_reply(self._pending_requests[message.about], decode(Reply, message.body), message)
+                    await self._on_reply(
+                        self._pending_requests[message.about], decode(NodeReply, message.body), message
+                    )
                 case "go" if message.about in self._confirmations:
                     self._confirmations[message.about].set()
                 case kind if kind in self.message_handlers:
@@ -289,7 +293,7 @@ class Membership:
         except DecodeError as error:
             log.info("an unreadable message came from another node: %s", error)
 
-    async def _on_news(self, news: News, message: ControlMessage) -> None:
+    async def _on_news(self, news: NodeHeartbeat, message: ControlMessage) -> None:
         if news.node == self.local_id:
             self._echo_at = asyncio.get_running_loop().time()
             return
@@ -307,7 +311,7 @@ class Membership:
         if news.requests_news:
             await self._reply_with_notices(message)
 
-    def _take_notice(self, notice: Notice) -> bool:
+    def _take_notice(self, notice: GroupNotice) -> bool:
         """Records a notice of another node, and returns whether to act on it. Only a new member acts on the pause of a
         route that would read everything again, because the others see that for themselves.
         """
@@ -316,7 +320,7 @@ class Membership:
         return self.member_list.apply_notice(notice)
 
     async def _reply_with_notices(self, message: ControlMessage) -> None:
-        rereading: list[Notice] = []
+        rereading: list[GroupNotice] = []
         with suppress(StoreError):  # the other notices must still arrive
             rereading = await self._store.read(read_rereading_pauses)
         news = self._make_news(notices=[*self.member_list.notices, *rereading])
@@ -324,7 +328,7 @@ class Membership:
 
     # Actions that apply to all nodes
 
-    def _publish_notice(self, notice: Notice) -> None:
+    def _publish_notice(self, notice: GroupNotice) -> None:
         """Records an action of this node, and sends it to the others."""
         latest = self.member_list.with_latest_time(notice)
         self.member_list.apply_notice(latest)
@@ -338,21 +342,21 @@ class Membership:
         """Stores a pause and broadcasts it."""
         if scope in PAUSE_PREFIXES:
             subject = PAUSE_PREFIXES[scope] + name
-            self._publish_notice(Notice(scope, subject, self._clock.now(), True, reason, until, by, cause))
+            self._publish_notice(GroupNotice(scope, subject, self._clock.now(), True, reason, until, by, cause))
         return self._store.pauses.set_pause(scope, name, reason=reason, until=until, by=by, cause=cause)
 
     def clear_pause(self, scope: str, name: str, *, by: str = "") -> asyncio.Future[None]:
         """Deletes a pause and broadcasts that. An expired pause needs no broadcast: it ends at every node by itself."""
         if scope in PAUSE_PREFIXES and by != BY_TIME:
-            self._publish_notice(Notice(scope, PAUSE_PREFIXES[scope] + name, self._clock.now(), False, by=by))
+            self._publish_notice(GroupNotice(scope, PAUSE_PREFIXES[scope] + name, self._clock.now(), False, by=by))
         return self._store.pauses.clear_pause(scope, name, by=by)
 
     def announce(self, scope: str, name: str, reason: str, by: str, *, on: bool = True) -> None:
         """Broadcasts that an action for all nodes begins (`on`) or ends. Absent nodes receive it when they
         reconnect."""
-        self._publish_notice(Notice(scope, name, self._clock.now(), on, reason, None, by))
+        self._publish_notice(GroupNotice(scope, name, self._clock.now(), on, reason, None, by))
 
-    async def forget(self, member: Member, by: str, loss: str) -> None:
+    async def forget(self, member: GroupMember, by: str, loss: str) -> None:
         """Removes a node that will not come back from the group. `loss` is the JSON of what is lost with it."""
         self.announce("node", member.id, loss, by)
         await self._save()
@@ -397,14 +401,14 @@ class Membership:
             del self._pending_requests[number]
         return pending.replies
 
-    def _missing(self, others: Sequence[Member], replies: Mapping[str, object]) -> Sequence[MissingNode]:
+    def _missing(self, others: Sequence[GroupMember], replies: Mapping[str, object]) -> Sequence[MissingNode]:
         return [
             MissingNode(self.member_list.display_name(item), "stopped" if item.stopped else "silent", item.last_seen_at)
             for item in others
             if item.id not in replies
         ]
 
-    async def _on_reply(self, pending: PendingRequest, reply: Reply, message: ControlMessage) -> None:
+    async def _on_reply(self, pending: PendingRequest, reply: NodeReply, message: ControlMessage) -> None:
         pending.add_reply(reply)
         if pending.changes_state and not reply.status:
             await self._control_channel.reply(message, "go", b"", seconds=REPLY_TIMEOUT_S)
@@ -415,7 +419,7 @@ class Membership:
         confirmed = self._confirmations[message.about] = asyncio.Event()
         try:
             await self._control_channel.reply(
-                message, "answer", encode(Reply(VERSION, self.local_id, 0)), seconds=REPLY_TIMEOUT_S
+                message, "answer", encode(NodeReply(VERSION, self.local_id, 0)), seconds=REPLY_TIMEOUT_S
             )
             return await wait_for_event(confirmed, REPLY_TIMEOUT_S)
         finally:
@@ -434,13 +438,13 @@ class Membership:
             done, _ = await asyncio.wait([work], timeout=PROGRESS_DELAY_S)
             if not done:
                 await self._control_channel.reply(
-                    message, "answer", encode(Reply(VERSION, me.id, 0)), seconds=REPLY_TIMEOUT_S
+                    message, "answer", encode(NodeReply(VERSION, me.id, 0)), seconds=REPLY_TIMEOUT_S
                 )
             status, body = await work
         finally:
             work.cancel()
         await self._control_channel.reply(
-            message, "answer", encode(Reply(VERSION, me.id, status, body)), seconds=REPLY_TIMEOUT_S
+            message, "answer", encode(NodeReply(VERSION, me.id, status, body)), seconds=REPLY_TIMEOUT_S
         )
 
 

@@ -30,7 +30,7 @@ from esb.features.cluster.nodes.local_deliveries import LocalDeliveries, take_lo
 from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
 from esb.features.cluster.nodes.write_retry import write_until_done
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
-from esb.features.cluster.rabbitmq.interfaces import Broker, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.interfaces import Broker, FrameRejected, Unconfirmed
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue
 from esb.features.cluster.rabbitmq.wire_format import (
     DELIVERIES,
@@ -327,7 +327,7 @@ class Publisher:
                 self._frames.encode_deliveries(self._store.node, self._target, frame.deliveries),
                 DELIVERIES,
             )
-        except (Rejected, Unconfirmed, Disconnected, StoreError) as error:
+        except (FrameRejected, Unconfirmed, Disconnected, StoreError) as error:
             log.info(
                 "a frame of %d deliveries for %s is sent again: %s",
                 len(frame.rows),

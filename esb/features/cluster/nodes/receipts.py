@@ -21,7 +21,7 @@ from esb.engine.store.records import SettlementResult
 from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
-from esb.features.cluster.rabbitmq.interfaces import Broker, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.interfaces import Broker, FrameRejected, Unconfirmed
 from esb.features.cluster.rabbitmq.topology import Topology
 from esb.features.cluster.rabbitmq.wire_format import (
     MAX_ANSWER_BYTES,
@@ -179,9 +179,9 @@ class Receipts:
             frame = self.frames.encode_receipts(self._store.node, node, receipts)
             try:
                 await self._broker.publish(queue, frame, RECEIPTS)
-            except (Rejected, Unconfirmed, Disconnected) as error:
+            except (FrameRejected, Unconfirmed, Disconnected) as error:
                 log.info("receipts for node %s are sent again: %s", node, error)
-                if isinstance(error, Rejected):
+                if isinstance(error, FrameRejected):
                     # A node that never comes back must not delay the frames of others.
                     return [_notify_sent(bundle) for bundle in bundles]
                 return bundles

@@ -39,7 +39,7 @@ from esb.features.cluster.nodes.plugin_ids import RecentBodies, SeedingAccept
 from esb.features.cluster.nodes.read_ids import ReadIds, SkippingAccept
 from esb.features.cluster.nodes.shared_register import Misnamed, SharedRegister
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
-from esb.features.cluster.rabbitmq.interfaces import Broker, MarkBroker, MarkUnavailable, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.interfaces import Broker, FrameRejected, MarkBroker, MarkUnavailable, Unconfirmed
 from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES
 from esb.plugin.sources import Share
 
@@ -53,10 +53,10 @@ READ_ATTEMPTS: Final = 3
 """Attempts to read the broker's position before a source begins with its own."""
 RELEASE_TIMEOUT_S: Final = 5.0
 """Seconds that the end of a source waits for the confirm of its last position."""
-_FAILURES: Final = (MarkUnavailable, Rejected, Unconfirmed, Disconnected, EsbError, OSError)
+_FAILURES: Final = (MarkUnavailable, FrameRejected, Unconfirmed, Disconnected, EsbError, OSError)
 
 
-class Version(Struct, frozen=True):
+class PositionVersion(Struct, frozen=True):
     """The version of a source's position. `number` rises with each change.
 
     `readers` has, for each store that has moved the position, the last number that it gave. `id_suffix` ends each
@@ -68,19 +68,19 @@ class Version(Struct, frozen=True):
     readers: dict[str, int] = {}
     id_suffix: str = ""
 
-    def follows(self, other: Version) -> bool:
+    def follows(self, other: PositionVersion) -> bool:
         """Whether each move that led to the other position has led to this one too."""
         return all(self.readers.get(store, 0) >= number for store, number in other.readers.items())
 
 
-class Position(Struct, frozen=True):
+class BrokerPosition(Struct, frozen=True):
     """The reading position of a source, as it is kept at the broker. `kind` is the name of the source's component, and
     `ids` has the digests of `ReadIds`. The `problems` move too, because only the process that runs a source can end
     them.
     """
 
     kind: str = ""
-    version: Version = Version()
+    version: PositionVersion = PositionVersion()
     checkpoint: bytes | None = None
     offsets: dict[str, int] = {}
     reset: bytes | None = None
@@ -198,7 +198,7 @@ class SharedPosition:
         self._frames = FrameCipher(store.cipher)
         self._has_ended = asyncio.Event()
         self._is_compared = False
-        self._sent: Position | None = None
+        self._sent: BrokerPosition | None = None
         self._send_again_at = 0.0
 
     @asynccontextmanager
@@ -232,7 +232,7 @@ class SharedPosition:
             except _FAILURES as error:
                 self._warn(f"S722 the next node may repeat its last messages: {describe(error)}")
 
-    async def _take(self, found: Position) -> bytes:
+    async def _take(self, found: BrokerPosition) -> bytes:
         """Continues with the position that has the higher number, unless this store has lost messages of it. Returns
         the ids of the found position, if the source continues there."""
         saved = (await self._read_store()).version
@@ -256,7 +256,7 @@ class SharedPosition:
         self.bodies.update(found.bodies)
         return found.ids if continues else b""
 
-    async def _adopt(self, found: Position, own: Position) -> None:
+    async def _adopt(self, found: BrokerPosition, own: BrokerPosition) -> None:
         """Saves the position found at the broker as this store's own."""
         version = found.version
         if (
@@ -302,12 +302,12 @@ class SharedPosition:
         if own.version.number and (own != self._sent or now >= self._send_again_at):
             body = self._frames.seal(msgspec.msgpack.encode(own))
             if len(body) > MAX_ANSWER_BYTES:  # the broker would close the channel of the deliveries
-                raise Rejected(f"it has more than {MAX_ANSWER_BYTES >> 20} MiB")
+                raise FrameRejected(f"it has more than {MAX_ANSWER_BYTES >> 20} MiB")
             await self._broker.publish_position(self._source, body)
             self._sent = own
             self._send_again_at = now + REPEAT_INTERVALS * INTERVAL_S
 
-    async def _number_change(self) -> Position:
+    async def _number_change(self) -> BrokerPosition:
         """The position in the store, with a new number if it has changed."""
         count = self.ids.stored_count
         own = await self._read_store()
@@ -318,14 +318,14 @@ class SharedPosition:
         self._numbered_count = count
         return replace(own, version=version)
 
-    def _advance(self, version: Version) -> Version:
+    def _advance(self, version: PositionVersion) -> PositionVersion:
         number = version.number + 1
         return replace(version, number=number, readers={**version.readers, self._store.node: number})
 
-    async def _save_version(self, version: Version) -> None:
+    async def _save_version(self, version: PositionVersion) -> None:
         await self._services.save_checkpoint(f"version.{self._source}", msgspec.msgpack.encode(version))
 
-    async def _read_store(self) -> Position:
+    async def _read_store(self) -> BrokerPosition:
         read = self._services.checkpoint
         source = self._source
         component = self._state.spec.component
@@ -334,23 +334,27 @@ class SharedPosition:
         offsets = await self._store.sources.positions(source)
         if offsets or (checkpoint and component.lag):  # with workers this opens every store
             offsets = await self._services.positions(source)
-        saved = msgspec.msgpack.decode(version, type=Version) if version else Version()
+        saved = msgspec.msgpack.decode(version, type=PositionVersion) if version else PositionVersion()
         problems = [item for item in await self._store.read(read_problems) if item.source == source]
-        return Position(
+        return BrokerPosition(
             component.name, saved, checkpoint, dict(offsets), await read(source, "reset"), problems=problems
         )
 
-    async def _read_broker(self) -> Position:
+    async def _read_broker(self) -> BrokerPosition:
         """Reads the source's position from the broker. It has the number 0 if there is none. Raises MarkUnavailable or
         Misnamed.
         """
         await self._register.confirm(self._state.route.name)
         data = await self._broker.read_mark(self._source)
         try:
-            return Position() if data is None else msgspec.msgpack.decode(self._frames.open(data).data, type=Position)
+            return (
+                BrokerPosition()
+                if data is None
+                else msgspec.msgpack.decode(self._frames.open(data).data, type=BrokerPosition)
+            )
         except (msgspec.DecodeError, UnicodeDecodeError):
             self._warn("S722 its position at the broker is damaged or has an unknown key, so messages may be repeated")
-            return Position()
+            return BrokerPosition()
 
     def _warn(self, text: str) -> None:
         log.warning("%s: %s", self._source, text, extra={"component": self._source})

@@ -17,7 +17,7 @@ from esb.engine.register.name_matching import find_misnamed
 from esb.errors import EsbError
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.connect import parse_server
-from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.interfaces import FrameRejected, MarkUnavailable, Unconfirmed
 from esb.features.cluster.rabbitmq.mark_queue import read_mark
 from esb.features.cluster.rabbitmq.topology import Topology
 from esb.redaction import Secrets
@@ -103,7 +103,7 @@ class SharedRegister(GroupRegister):
             self._has_news.clear()
             try:
                 await self._send()
-            except (MarkUnavailable, Rejected, Unconfirmed, Disconnected):
+            except (MarkUnavailable, FrameRejected, Unconfirmed, Disconnected):
                 self._has_news.set()
                 await asyncio.sleep(RETRY_DELAY_S)
 

@@ -22,9 +22,9 @@ from esb.engine.peers import Disconnected
 from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError, describe
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
-from esb.features.cluster.rabbitmq.interfaces import MarkBroker, MarkUnavailable, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.interfaces import FrameRejected, MarkBroker, MarkUnavailable, Unconfirmed
 from esb.features.cluster.store import marks
-from esb.features.cluster.store.marks import Mark
+from esb.features.cluster.store.marks import StoreVersion
 
 log = logging.getLogger("esb.cluster")
 
@@ -51,7 +51,7 @@ class StoreMark:
         self._broker = broker
         self._on_restored = on_restored
         self._frames = FrameCipher(store.cipher)
-        self._own: Mark | None = None
+        self._own: StoreVersion | None = None
         """The last mark of this process; None before its first check."""
         self._confirmed = 0
         self._marked_commits: int | None = None
@@ -61,11 +61,11 @@ class StoreMark:
         self._check_at = 0.0
         self._lock = asyncio.Lock()
 
-    async def read(self, node: str) -> Mark | None:
+    async def read(self, node: str) -> StoreVersion | None:
         """The mark of a node at the broker; None when it has none. Raises MarkUnavailable."""
         data = await self._broker.read_mark(node)
         try:
-            return None if data is None else msgspec.msgpack.decode(self._frames.open(data).data, type=Mark)
+            return None if data is None else msgspec.msgpack.decode(self._frames.open(data).data, type=StoreVersion)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             log.warning("the mark of node %s cannot be read and is ignored: %s", node, error)
             return None
@@ -100,13 +100,13 @@ class StoreMark:
             self._may_write = has_lock
             self._marked_commits = None
 
-    async def _check_first(self, found: Mark | None) -> None:
+    async def _check_first(self, found: StoreVersion | None) -> None:
         store = self._store
         generation = self._store.start.generation
         saved = await store.query(marks.read_mark)
         verdict = marks.judge_at_start(saved, found, generation)
         number = max(item.number if item else 0 for item in (saved, found))
-        own = Mark(marks.VERSION, number, uuid4().hex, saved.time if saved else 0.0, generation)
+        own = StoreVersion(marks.VERSION, number, uuid4().hex, saved.time if saved else 0.0, generation)
         if verdict == "old":
             assert found is not None
             with suppress(EsbError):  # then the next start finds the old number again
@@ -143,7 +143,7 @@ class StoreMark:
                     self._confirmed = mark.number
                     self._was_rejected = False
                     self.problem = ""
-            except Rejected as error:
+            except FrameRejected as error:
                 if self._was_rejected:
                     self._report(str(error))
                 self._may_write = False
@@ -151,7 +151,7 @@ class StoreMark:
             except EsbError as error:
                 log.warning("the mark of the store cannot be saved now: %s", describe(error))
 
-    async def _raise_number(self, own: Mark) -> None:
+    async def _raise_number(self, own: StoreVersion) -> None:
         mark = replace(own, number=own.number + 1, time=self._store.clock.now())
         await self._store.write(partial(marks.save_mark, mark=mark))
         self._own = mark

@@ -17,7 +17,7 @@ from esb.config.sections.topics import is_shared, is_shared_unasked
 from esb.engine.running_config import RunningConfig
 from esb.engine.staged.topic_subscriptions import SubscriptionReader, Subscriptions
 from esb.engine.store.sqlite.body_file import BodyFile
-from esb.engine.store.staged.topic_events import Event, SubscriptionSpec, read_event
+from esb.engine.store.staged.topic_events import SubscriptionSpec, TopicEvent, read_event
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
 from esb.errors import EsbError, StoreError, describe
@@ -120,7 +120,7 @@ class TopicBridge(Struct, frozen=True):
             self.health("topics", "degraded", f"{reason}: events for other buses wait in the store")
             await asyncio.sleep(RETRY_DELAY_S)
 
-    def _select_shared(self, events: Sequence[Event]) -> list[Event]:
+    def _select_shared(self, events: Sequence[TopicEvent]) -> list[TopicEvent]:
         return [event for event in events if self.is_shared(event.topic)]
 
     async def _retry_refused(self) -> None:
@@ -193,7 +193,7 @@ class TopicBridge(Struct, frozen=True):
             raise EsbError(self.server.without_password(describe(error))) from error
 
 
-async def _publish(exchange: TopicExchange, events: Sequence[Event]) -> dict[int, str]:
+async def _publish(exchange: TopicExchange, events: Sequence[TopicEvent]) -> dict[int, str]:
     """Publishes events. Returns the numbers of the events that are too large, with the reasons."""
     refused = {
         event.uid: f"it has more than {MAX_EVENT_BYTES} bytes, the limit of esb"
@@ -208,7 +208,7 @@ async def _publish(exchange: TopicExchange, events: Sequence[Event]) -> dict[int
     }
 
 
-async def _to_broker_event(event: Event) -> BrokerEvent:
+async def _to_broker_event(event: TopicEvent) -> BrokerEvent:
     body = await asyncio.to_thread(event.body.read) if isinstance(event.body, BodyFile) else event.body
     return BrokerEvent(
         id=event.uid,

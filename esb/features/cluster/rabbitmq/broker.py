@@ -40,9 +40,9 @@ from esb.features.cluster.rabbitmq.connect import (
 from esb.features.cluster.rabbitmq.consumers import Consumers
 from esb.features.cluster.rabbitmq.interfaces import (
     FrameHandler,
+    FrameRejected,
     LostQueuesHandler,
     ReceivedFrame,
-    Rejected,
     SizeRefused,
     Unconfirmed,
 )
@@ -285,9 +285,9 @@ class RabbitMQBroker:
 
     async def publish(self, queue: str, body: bytes, media_type: str) -> None:
         if queue in self._queues.refused:
-            raise Rejected(f"queue {queue} cannot be used: {self._queues.refused[queue]}")
+            raise FrameRejected(f"queue {queue} cannot be used: {self._queues.refused[queue]}")
         if queue in self._queues.unchecked:
-            raise Rejected(f"queue {queue} is being created")
+            raise FrameRejected(f"queue {queue} is being created")
         if not self._up.is_set():
             raise Disconnected("not connected")
         await self._send(queue, body, media_type)
@@ -303,9 +303,9 @@ class RabbitMQBroker:
             await self._wait_for_confirm(channel.default_exchange.publish(message, routing_key=queue, mandatory=True))
         except aiormq.exceptions.PublishError as error:
             self._changed.set()
-            raise Rejected(f"no queue {queue}") from error
+            raise FrameRejected(f"no queue {queue}") from error
         except aiormq.exceptions.DeliveryError as error:
-            raise Rejected(f"queue {queue} accepts nothing") from error
+            raise FrameRejected(f"queue {queue} accepts nothing") from error
         except TimeoutError as error:
             raise Unconfirmed(f"no confirm within {CONFIRM_TIMEOUT_S:.0f} s") from error
         except asyncio.CancelledError as error:
@@ -353,7 +353,7 @@ class RabbitMQBroker:
         queue = self._topology.mark_queue(source)
         try:
             await self._send(queue, body, MARK_MEDIA_TYPE)
-        except Rejected:  # declared only now, because many sources never have a position
+        except FrameRejected:  # declared only now, because many sources never have a position
             await read_mark(self._server, self._next_host, queue, may_declare=True)
             await self._send(queue, body, MARK_MEDIA_TYPE)
 

@@ -1,4 +1,4 @@
-"""The control messages between the nodes of a group, version 1: heartbeats (`News`), requests and replies.
+"""The control messages between the nodes of a group, version 1: heartbeats (`NodeHeartbeat`), requests and replies.
 
 They are MessagePack arrays, as in `wire_format`: a later version adds fields at the end. The content of a reply is
 JSON, as the admin API returns it.
@@ -12,13 +12,13 @@ from typing import TypeVar
 import msgspec
 from msgspec import Struct
 
-from esb.engine.peers import Notice
+from esb.engine.peers import GroupNotice
 from esb.features.cluster.rabbitmq.wire_format import decode_versioned
 
 VERSION = 1
 
 
-class News(Struct, frozen=True, array_like=True):
+class NodeHeartbeat(Struct, frozen=True, array_like=True):
     """The heartbeat of a node."""
 
     version: int
@@ -32,7 +32,7 @@ class News(Struct, frozen=True, array_like=True):
     """Set in the last message before a shutdown."""
     requests_news: bool = False
     """Asks the other nodes to send their heartbeats and notices."""
-    notices: Sequence[Notice] = ()
+    notices: Sequence[GroupNotice] = ()
     """New notices; all known ones when the node has just connected."""
     shared_hash: str = ""
     """The hash of the configuration without the node's own addresses and data folder."""
@@ -50,7 +50,7 @@ class Request(Struct, frozen=True, array_like=True):
     content: bytes
 
 
-class Reply(Struct, frozen=True, array_like=True):
+class NodeReply(Struct, frozen=True, array_like=True):
     """The reply of one node: the status and the JSON of its admin API. Status 0 means that the node is still working on
     it."""
 
@@ -60,7 +60,7 @@ class Reply(Struct, frozen=True, array_like=True):
     body: bytes = b""
 
 
-S = TypeVar("S", News, Request, Reply)
+S = TypeVar("S", NodeHeartbeat, Request, NodeReply)
 
 encode = msgspec.msgpack.Encoder().encode
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from esb.errors import StoreCorrupt
 from esb.features.cluster.rabbitmq import control_messages, wire_format
-from esb.features.cluster.rabbitmq.control_messages import News
+from esb.features.cluster.rabbitmq.control_messages import NodeHeartbeat
 from esb.features.cluster.rabbitmq.wire_format import DeliveryFrame, DeliveryReceipt, ReceiptFrame, WireDelivery
 from esb.keys import Key, Keys
 from esb.message.cipher import BYTES_MARK, BYTES_PREFIX, NO_CIPHER, Cipher, KeyedCipher
@@ -31,7 +31,7 @@ RECOVERY_S: Final = 30.0
 UNREADABLE_REASON: Final = "another node has encrypted the reason with a key that this node lacks"
 
 
-class Envelope(Struct, frozen=True, array_like=True):
+class EncryptedFrame(Struct, frozen=True, array_like=True):
     """An encrypted frame (`sealed`), with a plain `outline` that has nothing of a message's content."""
 
     outline: bytes
@@ -47,7 +47,7 @@ class OpenedFrame(Struct, frozen=True):
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(Envelope).decode
+_decode = msgspec.msgpack.Decoder(EncryptedFrame).decode
 
 
 class FrameCipher:
@@ -103,7 +103,7 @@ class FrameCipher:
             return data
         if kind != "news":
             return _seal(self._cipher, data, b"")
-        news = control_messages.decode(News, data)
+        news = control_messages.decode(NodeHeartbeat, data)
         return _seal(self._cipher, data, control_messages.encode(replace(news, notices=())))
 
     def seal_with(self, data: bytes, outline: bytes) -> bytes:
@@ -143,7 +143,7 @@ def _cipher_with(key: Key) -> Cipher:
 
 
 def _seal(cipher: Cipher, frame: bytes, outline: bytes) -> bytes:
-    return MARK + _encode(Envelope(outline, cipher.seal(frame)))
+    return MARK + _encode(EncryptedFrame(outline, cipher.seal(frame)))
 
 
 def _delivery_outline(item: WireDelivery) -> WireDelivery:

@@ -9,7 +9,7 @@ from typing import Protocol
 from msgspec import Struct
 
 
-class Rejected(Exception):
+class FrameRejected(Exception):
     """The broker refused a frame because its queue is missing or full. Its deliveries are sent again."""
 
 

@@ -56,7 +56,7 @@ class Deposit(Struct, frozen=True, kw_only=True):
     at: float
 
 
-class Loss(Struct, frozen=True, kw_only=True):
+class LostMessages(Struct, frozen=True, kw_only=True):
     """The lost messages of a route, and the period in which they were accepted."""
 
     route: str
@@ -137,10 +137,10 @@ def mark_lost(transaction: Transaction, deposits: Mapping[str, Deposit]) -> list
     return list(lost.values())
 
 
-def read_losses(db: sqlite3.Connection) -> list[Loss]:
+def read_losses(db: sqlite3.Connection) -> list[LostMessages]:
     """The losses that nobody has acknowledged."""
     saved = cursor_table.read_unnamed(db, RECORDS_PREFIX + _NOTICE_PREFIX)
-    return [decode(value, type=Loss) for value in saved.values()]
+    return [decode(value, type=LostMessages) for value in saved.values()]
 
 
 def read_stored_status(db: sqlite3.Connection, uid: str) -> SenderStatus | None:
@@ -199,15 +199,15 @@ def _read(db: sqlite3.Connection, owner: str, uid: str) -> Deposit | None:
     return None if saved is None else decode(saved, type=Deposit)
 
 
-def _read_loss(db: sqlite3.Connection, owner: str) -> Loss | None:
+def _read_loss(db: sqlite3.Connection, owner: str) -> LostMessages | None:
     saved = cursor_table.read(db, owner)
-    return None if saved is None else decode(saved, type=Loss)
+    return None if saved is None else decode(saved, type=LostMessages)
 
 
 def _add_to_loss(db: sqlite3.Connection, uid: str, deposit: Deposit) -> None:
     owner = _owner_of_lost(deposit.route)
     at = deposit.at
-    loss = _read_loss(db, owner) or Loss(route=deposit.route, count=0, first_at=at, last_at=at)
+    loss = _read_loss(db, owner) or LostMessages(route=deposit.route, count=0, first_at=at, last_at=at)
     larger = replace(loss, count=loss.count + 1, first_at=min(loss.first_at, at), last_at=max(loss.last_at, at))
     cursor_table.save(db, owner, uid, encode(deposit))
     cursor_table.save(db, owner, "", encode(larger))

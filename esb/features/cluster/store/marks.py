@@ -34,7 +34,7 @@ Verdict = Literal["sound", "restored", "old", "replaced"]
 a copy and does not know. "replaced": another process has gone on with a copy of it."""
 
 
-class Count(Struct, frozen=True, array_like=True):
+class ItemCount(Struct, frozen=True, array_like=True):
     """The number of items of one kind. `name` is their target or route."""
 
     kind: str
@@ -42,7 +42,7 @@ class Count(Struct, frozen=True, array_like=True):
     count: int
 
 
-class Mark(Struct, frozen=True, array_like=True):
+class StoreVersion(Struct, frozen=True, array_like=True):
     """The version of a store, as it is kept at the broker. `number` rises while the store works.
 
     `run` is random for each process, and `generation` rises with each restore. `counts` is None where they are not
@@ -54,11 +54,11 @@ class Mark(Struct, frozen=True, array_like=True):
     run: str
     time: float
     generation: int
-    counts: Sequence[Count] | None = None
+    counts: Sequence[ItemCount] | None = None
     journal_records: int = 0
 
 
-def judge_at_start(saved: Mark | None, found: Mark | None, generation: int) -> Verdict:
+def judge_at_start(saved: StoreVersion | None, found: StoreVersion | None, generation: int) -> Verdict:
     """Compares the store's mark with the first one that a process has `found` at the broker."""
     last = found or saved
     if last is not None and generation > last.generation:
@@ -66,7 +66,7 @@ def judge_at_start(saved: Mark | None, found: Mark | None, generation: int) -> V
     return "old" if found is not None and found.number > (saved.number if saved else 0) else "sound"
 
 
-def judge_later(own: Mark, confirmed: int, found: Mark | None) -> Verdict:
+def judge_later(own: StoreVersion, confirmed: int, found: StoreVersion | None) -> Verdict:
     """Compares the last mark of a running process, and the last number that the broker has `confirmed`, with the
     broker's mark. The clone of a running machine has the same `run`."""
     if found is None:
@@ -74,18 +74,18 @@ def judge_later(own: Mark, confirmed: int, found: Mark | None) -> Verdict:
     return "replaced" if found.number > (own.number if found.run == own.run else confirmed) else "sound"
 
 
-def read_mark(db: sqlite3.Connection) -> Mark | None:
+def read_mark(db: sqlite3.Connection) -> StoreVersion | None:
     """The last mark of this store, without counts; None when it has none."""
     data = cursor_table.read(db, *_KEY)
-    return None if data is None else msgspec.msgpack.decode(data, type=Mark)
+    return None if data is None else msgspec.msgpack.decode(data, type=StoreVersion)
 
 
-def save_mark(transaction: Transaction, mark: Mark) -> None:
+def save_mark(transaction: Transaction, mark: StoreVersion) -> None:
     """Saves a mark in place of the one before."""
     cursor_table.save(transaction.db, *_KEY, msgspec.msgpack.encode(replace(mark, counts=None)))
 
 
-def save_as_copy(transaction: Transaction, mark: Mark) -> None:
+def save_as_copy(transaction: Transaction, mark: StoreVersion) -> None:
     """Saves a mark, and makes the next start that of a restore. A copy from before the first mark is dated by its
     last message."""
     at = mark.time or select_value(transaction.db, "SELECT accepted_at FROM message ORDER BY id DESC LIMIT 1")
@@ -93,7 +93,7 @@ def save_as_copy(transaction: Transaction, mark: Mark) -> None:
     save_mark(transaction, mark)
 
 
-def with_counts(db: sqlite3.Connection, mark: Mark) -> Mark:
+def with_counts(db: sqlite3.Connection, mark: StoreVersion) -> StoreVersion:
     """The mark with the present counts of the store."""
-    counts = [Count(kind, name, count) for kind, name, count in db.execute(_COUNTS) if count > 0]
+    counts = [ItemCount(kind, name, count) for kind, name, count in db.execute(_COUNTS) if count > 0]
     return replace(mark, counts=counts, journal_records=select_value(db, "SELECT count(*) FROM action"))

@@ -34,7 +34,7 @@ _NOUNS: Final = {"programs": "the program", "python": "the Python code", "secret
 _CODE_SUFFIXES: Final = (".toml", ".py", ".pyc", ".pth", ".so")
 
 
-class Claim(Struct, frozen=True):
+class GuardedName(Struct, frozen=True):
     """One file, program, Python code or secret that a configuration uses, and that a draft needs permission for.
 
     A path in `name` has its links resolved. `user` is the kind of component or section that names it, and `use` stands
@@ -48,15 +48,15 @@ class Claim(Struct, frozen=True):
     place: Place
 
 
-def list_claims(outline: Outline) -> Iterator[Claim]:
+def list_claims(outline: Outline) -> Iterator[GuardedName]:
     """Yields all files, programs, Python code and secrets that the components and sections of a text use."""
     for spec in outline.components:
         yield from _of_component(outline, spec)
     for place in outline.unreadable:
         part = section_of(outline.values, str(place[0])).get(str(place[1]))
-        yield Claim("python", "of a component that this machine lacks", "", repr(part), place)
+        yield GuardedName("python", "of a component that this machine lacks", "", repr(part), place)
     for name, reference in section_of(outline.values, "secrets").items():
-        yield Claim("secrets", name, "", str(reference), ("secrets", name))
+        yield GuardedName("secrets", name, "", str(reference), ("secrets", name))
     for place, reach in _of_sections(outline):
         yield from _to_claims(outline, reach, str(place[0]), "", place)
     lookups = section_of(outline.values, "lookup")
@@ -83,7 +83,7 @@ def _list_postgres_files(url: str) -> list[str]:
     return [str(Path(value).absolute()) for key, value in parse_qsl(query) if key in _POSTGRES_FILES]
 
 
-def _of_component(outline: Outline, spec: ComponentSpec) -> Iterator[Claim]:
+def _of_component(outline: Outline, spec: ComponentSpec) -> Iterator[GuardedName]:
     """Yields the claims of one component: its declared reach, and its certificate files."""
     component = spec.component
     user = f"{component.kind} {component.name}"
@@ -123,17 +123,19 @@ def _of_sections(outline: Outline) -> Iterator[tuple[Place, Reach]]:
                 yield place, Reach(writes=[value.removeprefix("unix:")])
 
 
-def _to_claims(outline: Outline, reach: Reach, user: str, use: str, place: Place, start: Place = ()) -> Iterator[Claim]:
+def _to_claims(
+    outline: Outline, reach: Reach, user: str, use: str, place: Place, start: Place = ()
+) -> Iterator[GuardedName]:
     """Turns a reach into claims. Relative paths are resolved from the folder of the file that contains `start`."""
     folder = outline.source_map.folder(start or (("esb",) if place[0] in ("listener", "notify") else place))
 
     def resolve(name: str) -> str:
         return os.path.realpath(folder / name.replace("\0", ""))
 
-    yield from (Claim("reads", resolve(name), user, use, place) for name in reach.reads if name is not None)
-    yield from (Claim("writes", resolve(name), user, use, place) for name in reach.writes if name is not None)
-    yield from (Claim("programs", str(name), user, use, place) for name in reach.programs)
-    yield from (Claim("python", name, user, use, place) for name in reach.python)
+    yield from (GuardedName("reads", resolve(name), user, use, place) for name in reach.reads if name is not None)
+    yield from (GuardedName("writes", resolve(name), user, use, place) for name in reach.writes if name is not None)
+    yield from (GuardedName("programs", str(name), user, use, place) for name in reach.programs)
+    yield from (GuardedName("python", name, user, use, place) for name in reach.python)
 
 
 def guard_draft(file: Path, registry: Registry, on_disk: Mapping[str, str], draft: Mapping[str, str]) -> None:
@@ -222,14 +224,14 @@ class Allowance:
             if plain or parts[1:]:
                 yield self._resolve(Path(*plain))
 
-    def _list_scripts(self, disk: Outline, claim: Claim) -> Iterator[Path]:
+    def _list_scripts(self, disk: Outline, claim: GuardedName) -> Iterator[Path]:
         """The files that a program's arguments name, with their folders."""
         for word in re.findall(r"[\w./-]+", claim.name):
             path = self._resolve(disk.source_map.folder(claim.place).absolute() / word)
             if os.path.isfile(path):  # noqa: PTH113  Path.is_file raises for a long word
                 yield path if path.parent == self._folder else path.parent
 
-    def find_problem(self, claim: Claim) -> Problem | None:
+    def find_problem(self, claim: GuardedName) -> Problem | None:
         """Returns the reason why a draft may not make this claim, or None if the claim is allowed."""
         if (claim.kind, claim.name, claim.user, claim.use) in self._same:
             return None

@@ -55,7 +55,7 @@ _CONTROLS: Final = bytes([*range(9), *range(14, 26)])
 """No text has these. HL7 and EDI use the other control characters as separators."""
 
 
-class Result(Flag):
+class ContentMatch(Flag):
     """The result of searching content for a value. Its flags can be combined."""
 
     NOTHING = 0
@@ -122,9 +122,9 @@ class ContentSearch:
         return any(form.startswith(heads) and form in narrow for form in self._tokens)
 
     def is_in_cell(self, data: bytes) -> bool:
-        return Result.FOUND in self.search_cell(data)
+        return ContentMatch.FOUND in self.search_cell(data)
 
-    def search_cell(self, data: bytes) -> Result:
+    def search_cell(self, data: bytes) -> ContentMatch:
         """Searches a cell of the store. MessagePack is decoded: its lengths look like letters beside a word."""
         if data.startswith(_ZLIB):
             with suppress(zlib.error):
@@ -135,19 +135,19 @@ class ContentSearch:
             leaves = [data]
         return self.search_all(leaves)
 
-    def search_all(self, contents: Iterable[bytes]) -> Result:
-        result = Result.NOTHING
+    def search_all(self, contents: Iterable[bytes]) -> ContentMatch:
+        result = ContentMatch.NOTHING
         for data in contents:
-            if Result.FOUND in (result := result | self.search(iter((data,)))):
+            if ContentMatch.FOUND in (result := result | self.search(iter((data,)))):
                 break
         return result
 
-    def search(self, pieces: Iterator[bytes]) -> Result:
+    def search(self, pieces: Iterator[bytes]) -> ContentMatch:
         """Searches a body or a file, and all that is packed in it. Raises the errors of `pieces`."""
         self._unpacked_bytes = 0
         return self._search(pieces, 0)
 
-    def _search(self, pieces: Iterator[bytes], depth: int) -> Result:
+    def _search(self, pieces: Iterator[bytes], depth: int) -> ContentMatch:
         first = next(pieces, b"")
         if depth == MAX_DEPTH or not first.startswith((_GZIP, _ZIP, *_ZLIB)):
             return self._search_plain(first, pieces)
@@ -157,18 +157,18 @@ class ContentSearch:
             content = Decompressor("gzip" if first.startswith(_GZIP) else "deflate").unpack(chain([first], pieces))
             return self._search(self._limited(content), depth + 1)
         except _UNPACK_ERRORS:
-            return Result.FOUND if self.is_in(first) else Result.UNREADABLE
+            return ContentMatch.FOUND if self.is_in(first) else ContentMatch.UNREADABLE
 
-    def _search_plain(self, piece: bytes, pieces: Iterator[bytes]) -> Result:
-        result = Result.NOTHING
+    def _search_plain(self, piece: bytes, pieces: Iterator[bytes]) -> ContentMatch:
+        result = ContentMatch.NOTHING
         columns = self._find_columns(piece)
         while not (self.is_in(piece) or self._is_in_columns(piece, columns)):
             if is_binary(piece):
-                result = Result.UNREADABLE
+                result = ContentMatch.UNREADABLE
             if not (following := next(pieces, b"")):
                 return result
             piece = piece[-OVERLAP_BYTES:] + following
-        return Result.FOUND
+        return ContentMatch.FOUND
 
     def _find_columns(self, beginning: bytes) -> set[int]:
         """The places of the labels in the header of a table."""
@@ -179,18 +179,18 @@ class ContentSearch:
         lines = next(self._texts(piece)).splitlines() if columns else ()
         return any(at in columns and cell in self._forms for line in lines for at, cell in enumerate(_split_line(line)))
 
-    def _search_archive(self, first: bytes, pieces: Iterator[bytes], depth: int) -> Result:
+    def _search_archive(self, first: bytes, pieces: Iterator[bytes], depth: int) -> ContentMatch:
         file = BytesIO()
-        result = Result.NOTHING
+        result = ContentMatch.NOTHING
         for piece in chain([first], pieces):
             if file.write(piece) and file.tell() > MAX_ARCHIVE_BYTES:
-                return Result.UNREADABLE
+                return ContentMatch.UNREADABLE
         with zipfile.ZipFile(file) as archive:
             for item in archive.infolist():
                 with archive.open(item) as member:
                     result |= self._search(self._limited(pieces_of(member)), depth)
-                if Result.FOUND in result or self.is_in(item.filename.encode()):
-                    return Result.FOUND
+                if ContentMatch.FOUND in result or self.is_in(item.filename.encode()):
+                    return ContentMatch.FOUND
         return result
 
     def _limited(self, pieces: Iterator[bytes]) -> Iterator[bytes]:

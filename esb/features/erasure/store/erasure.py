@@ -28,7 +28,7 @@ from esb.engine.store.outbox.value_indexing import erase_key_parts, erase_values
 from esb.engine.store.staged import inherited
 from esb.errors import EsbError
 from esb.features.erasure.store import batch_responses, holds, mentions, traces
-from esb.features.erasure.store.family import Family, FamilySearch, Member, Sources
+from esb.features.erasure.store.family import Family, FamilySearch, RelatedMessage, Sources
 from esb.features.erasure.store.subject import ERASED, Subject
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 
@@ -132,13 +132,13 @@ class Copies(Struct, frozen=True):
         return {*self.mentions, *(message for _, message in self.responses)}
 
 
-class Plan(Struct, frozen=True):
+class ErasureScope(Struct, frozen=True):
     """The messages that an erasure concerns: those that can be erased now, and the reason of each that stays.
     `copies` can be erased now, `waiting_copies` later."""
 
     family: Family
-    erased: dict[int, Member]
-    waiting: dict[int, tuple[Member, str]]
+    erased: dict[int, RelatedMessage]
+    waiting: dict[int, tuple[RelatedMessage, str]]
     copies: Copies = Copies()
     waiting_copies: Copies = Copies()
 
@@ -161,7 +161,7 @@ class Effects(Struct, kw_only=True):
     received: Counter[str] = msgspec.field(default_factory=Counter)
     queued: Counter[str] = msgspec.field(default_factory=Counter)
     due: set[int] = set()
-    asking: list[Member] = []
+    asking: list[RelatedMessage] = []
 
 
 class Unfinished(Struct, frozen=True):
@@ -192,7 +192,7 @@ def _is_same(subject: Subject, other: Subject | None) -> bool:
     return other is not None and other.name == subject.name and other.value in subject.spellings
 
 
-def plan_erasure(db: sqlite3.Connection, sources: Sources, subject: Subject, links: Collection[str]) -> Plan:
+def plan_erasure(db: sqlite3.Connection, sources: Sources, subject: Subject, links: Collection[str]) -> ErasureScope:
     """Finds the messages of a subject, and decides which can be erased now. It includes those that earlier erasures
     wait for.
     """
@@ -206,12 +206,12 @@ def plan_erasure(db: sqlite3.Connection, sources: Sources, subject: Subject, lin
     return _decide(db, sources, subject, search.finish(), [item.copies for item in earlier])
 
 
-def plan_rest(db: sqlite3.Connection, sources: Sources, item: Unfinished) -> Plan:
+def plan_rest(db: sqlite3.Connection, sources: Sources, item: Unfinished) -> ErasureScope:
     """Plans the rest of an unfinished erasure: the messages that it waits for, with all that is made of them. Later
     messages of the subject stay.
     """
     if item.subject is None:
-        return Plan(Family(), {}, {})
+        return ErasureScope(Family(), {}, {})
     search = FamilySearch(db, sources, item.subject)
     search.add_known(item.own, item.shared, item.wholes)
     return _decide(db, sources, item.subject, search.finish(), [item.copies])
@@ -223,10 +223,10 @@ def _decide(
     subject: Subject,
     family: Family,
     known: Sequence[Copies],
-) -> Plan:
+) -> ErasureScope:
     """Decides for each message of a subject whether it is erased now or must stay, and why."""
     members = [item for item in (*family.own.values(), *family.shared.values()) if not item.is_erased]
-    plan = Plan(family, {}, {})
+    plan = ErasureScope(family, {}, {})
     coverage = holds.read_coverage(db, sources)
     in_groups = read_members(db)
     for item in members:
@@ -244,8 +244,8 @@ def _decide(
 
 
 def _add_copies(
-    db: sqlite3.Connection, subject: Subject, plan: Plan, coverage: holds.Coverage, known: Sequence[Copies]
-) -> Plan:
+    db: sqlite3.Connection, subject: Subject, plan: ErasureScope, coverage: holds.Coverage, known: Sequence[Copies]
+) -> ErasureScope:
     """Adds to a plan the copies of the subject's data in other people's messages.
 
     `known` are the copies that earlier erasures wait for: the messages that led to them are erased.
@@ -270,7 +270,7 @@ def _add_copies(
     return replace(plan, copies=now, waiting_copies=later)
 
 
-def _find_batch(db: sqlite3.Connection, sources: Sources, member: Member, family: Family) -> str:
+def _find_batch(db: sqlite3.Connection, sources: Sources, member: RelatedMessage, family: Family) -> str:
     """Returns the reason why a message must stay for a batch that it shares with other people, or "". A target
     recognises the repeat of a batch only when it is unchanged, and may give the results of the first attempt by their
     places. The store does not show whether a later attempt is under way.
@@ -283,7 +283,7 @@ def _find_batch(db: sqlite3.Connection, sources: Sources, member: Member, family
     return ""
 
 
-def _find_wait(db: sqlite3.Connection, sources: Sources, member: Member, in_groups: Collection[int]) -> str:
+def _find_wait(db: sqlite3.Connection, sources: Sources, member: RelatedMessage, in_groups: Collection[int]) -> str:
     """The reason why other people still need a shared message; "" when they do not."""
     has_body, is_open, has_held = db.execute(_WAITS, (member.row,)).fetchone()
     if has_held or member.state in HELD_STATES:
@@ -298,7 +298,7 @@ def _find_wait(db: sqlite3.Connection, sources: Sources, member: Member, in_grou
     return "a reference may fetch it until `retain.body` ends" if has_body and member.route in sources.referring else ""
 
 
-def count_effects(db: sqlite3.Connection, plan: Plan) -> Effects:
+def count_effects(db: sqlite3.Connection, plan: ErasureScope) -> Effects:
     """The effects that the erasure will have, without those on groups and journal."""
     given = _ids(plan.erased)
     effects = Effects(
@@ -329,7 +329,7 @@ def erase_subject(
     links: Collection[str],
     receipt: str,
     act: OperatorAction,
-) -> tuple[Plan, Effects]:
+) -> tuple[ErasureScope, Effects]:
     """Erases what the store has of a subject. Raises OnHold."""
     db = transaction.db
     if names := find_holds(db, subject):
@@ -345,17 +345,19 @@ def erase_subject(
     return plan, effects
 
 
-def erase_rest(transaction: Transaction, sources: Sources, receipt: str) -> tuple[Plan, Effects]:
+def erase_rest(transaction: Transaction, sources: Sources, receipt: str) -> tuple[ErasureScope, Effects]:
     """Continues an erasure that has waited for messages."""
     waiting = [item for item in read_unfinished(transaction.db) if item.id == receipt]
     if not waiting or waiting[0].subject is None:
-        return Plan(Family(), {}, {}), Effects()
+        return ErasureScope(Family(), {}, {}), Effects()
     plan = plan_rest(transaction.db, sources, waiting[0])
     act = OperatorAction(what="erase", actor="bus")
     return plan, _apply(transaction, waiting[0].subject, plan, receipt, act)
 
 
-def _apply(transaction: Transaction, subject: Subject, plan: Plan, receipt: str, act: OperatorAction) -> Effects:
+def _apply(
+    transaction: Transaction, subject: Subject, plan: ErasureScope, receipt: str, act: OperatorAction
+) -> Effects:
     """Carries out the plan of an erasure, saves what must wait, and records it in the audit log."""
     db = transaction.db
     rows = list(plan.erased)
@@ -426,7 +428,7 @@ def _end_deliveries(transaction: Transaction, messages: Sequence[int]) -> None:
     db.execute(f"UPDATE attempt SET params = NULL, batch = '' WHERE delivery IN ({deliveries})", given)
 
 
-def _end_message(transaction: Transaction, member: Member) -> None:
+def _end_message(transaction: Transaction, member: RelatedMessage) -> None:
     """Blanks the row of a message. One that is open or held ends as dropped."""
     state = member.state
     if state == "open" or state in HELD_STATES:
@@ -443,7 +445,7 @@ def _end_message(transaction: Transaction, member: Member) -> None:
     transaction.db.execute(_BLANK_MESSAGE, (state, ERASED, transaction.now, member.row))
 
 
-def _save_rest(db: sqlite3.Connection, subject: Subject, plan: Plan, receipt: str) -> None:
+def _save_rest(db: sqlite3.Connection, subject: Subject, plan: ErasureScope, receipt: str) -> None:
     rest = Unfinished(receipt)
     family = plan.family
     if plan.waits:

@@ -73,7 +73,7 @@ class Sources(Struct, frozen=True):
         return texts | self.tokens.compute(texts)
 
 
-class Member(NamedTuple):
+class RelatedMessage(NamedTuple):
     """A stored message, as the search for a subject sees it. `values` are its values of the subject's key, or None when
     it has no key of that name.
     """
@@ -93,8 +93,8 @@ class Family(Struct, frozen=True):
     """The messages of a subject by their rows. `links` lead another store to the messages that it has made of these.
     `wholes` are the rows of split messages of which the subject's parts are known."""
 
-    own: dict[int, Member] = {}
-    shared: dict[int, Member] = {}
+    own: dict[int, RelatedMessage] = {}
+    shared: dict[int, RelatedMessage] = {}
     wholes: set[int] = set()
     links: set[str] = set()
 
@@ -118,8 +118,8 @@ class FamilySearch:
         self._spellings = sources.spellings_of(subject)
         self._splitting = sources.splitting_routes.get(subject.name, ())
         self._family = Family()
-        self._upward: list[Member] = []
-        self._downward: list[Member] = []
+        self._upward: list[RelatedMessage] = []
+        self._downward: list[RelatedMessage] = []
         self._followed: set[str] = set()
         self._own_members: Counter[str] = Counter()
 
@@ -155,7 +155,7 @@ class FamilySearch:
                 self._add(member, is_own=is_own)
                 self._add_left_rows(member)
 
-    def _add_left_rows(self, part: Member) -> None:
+    def _add_left_rows(self, part: RelatedMessage) -> None:
         """Adds the subject's rows that have left a part since an earlier search. A row that a target has refused
         becomes a message beside its part.
         """
@@ -193,7 +193,7 @@ class FamilySearch:
                 self._add_successors(self._downward.pop())
         return self._family
 
-    def _add(self, member: Member, *, is_own: bool) -> None:
+    def _add(self, member: RelatedMessage, *, is_own: bool) -> None:
         own = self._family.own
         shared = self._family.shared
         is_own = is_own and (member.values or frozenset()) <= self._spellings and not self._has_others(member)
@@ -206,13 +206,13 @@ class FamilySearch:
         if is_own and member.gathered_into:
             self._own_members[member.gathered_into] += 1
 
-    def _add_with_origins(self, member: Member, *, is_own: bool) -> None:
+    def _add_with_origins(self, member: RelatedMessage, *, is_own: bool) -> None:
         self._add(member, is_own=is_own)
         if (mark := f"up:{member.row}") not in self._followed:
             self._followed.add(mark)
             self._upward.append(member)
 
-    def _add_copy(self, member: Member, *, is_own: bool) -> None:
+    def _add_copy(self, member: RelatedMessage, *, is_own: bool) -> None:
         """Adds a message that is made of one of the family, unless it is only another person's."""
         if self._has_value(member):
             self._add(member, is_own=True)
@@ -223,7 +223,7 @@ class FamilySearch:
         self._family.links.add(link)
         self.follow(link)
 
-    def _add_origins(self, member: Member) -> None:
+    def _add_origins(self, member: RelatedMessage) -> None:
         origins = [] if member.parent is None else self._read("WHERE m.id = ?", member.parent)
         members = self._gathered.get(member.uid) if member.made == "gathered" else None
         if members:
@@ -238,7 +238,7 @@ class FamilySearch:
         for origin in origins:
             self._add_with_origins(origin, is_own=False)
 
-    def _add_successors(self, member: Member) -> None:
+    def _add_successors(self, member: RelatedMessage) -> None:
         is_own = member.row in self._family.own
         kind = "own" if is_own else "shared"
         has_known_parts = not is_own and member.row in self._family.wholes
@@ -263,10 +263,10 @@ class FamilySearch:
         for target, nr, round_ in self._db.execute(_TO_KEY_OWNER, (member.row,)).fetchall():
             self._link(f"{kind}:{forwarded_id(delivery_id(member.uid, target, nr, round_))}")
 
-    def _has_value(self, member: Member) -> bool:
+    def _has_value(self, member: RelatedMessage) -> bool:
         return not self._spellings.isdisjoint(member.values or ())
 
-    def _may_have_unkeyed_rows(self, member: Member) -> bool:
+    def _may_have_unkeyed_rows(self, member: RelatedMessage) -> bool:
         """Whether a part with the key may also have rows without it, which may be other people's.
 
         Rows with and without a key share a part if the route got that key later.
@@ -274,11 +274,11 @@ class FamilySearch:
         rows = None if member.values is None else self._rows_of(member)
         return rows is not None and self._subject.name not in rows.keys
 
-    def _rows_of(self, member: Member) -> PartRows | None:
+    def _rows_of(self, member: RelatedMessage) -> PartRows | None:
         query = "SELECT trace FROM message WHERE id = ?"
         return read_part_rows(select_value(self._db, query, (member.row,))) if member.made == "part" else None
 
-    def _has_others(self, member: Member) -> bool:
+    def _has_others(self, member: RelatedMessage) -> bool:
         """Whether a message has data of other people whatever its key: its parts get keys of their own, or it is a
         copy of a group with such members."""
         if member.made not in ("part", "gathered") and member.route in self._splitting:
@@ -294,15 +294,15 @@ class FamilySearch:
         count: int | None = self._source_of(origin.row).get("gathered", {}).get("count")
         return count != sum(map(self._is_of_subject, self._gathered.get(origin.uid, ())))
 
-    def _is_of_subject(self, member: Member) -> bool:
+    def _is_of_subject(self, member: RelatedMessage) -> bool:
         return self._names_value(member) if member.values is None else member.values <= self._spellings
 
-    def _is_of_another(self, part: Member) -> bool:
+    def _is_of_another(self, part: RelatedMessage) -> bool:
         """Whether a part was handed to a route in which it has the key of another person."""
         keyed = [child for child in self._read("WHERE m.parent = ?", part.row) if child.values is not None]
         return bool(keyed) and not any(map(self._has_value, keyed))
 
-    def _names_value(self, member: Member) -> bool:
+    def _names_value(self, member: RelatedMessage) -> bool:
         """Whether the value is in the message. A part with another person's key is judged by its key alone."""
         if member.made == "part" and member.values is not None:
             return False
@@ -322,24 +322,24 @@ class FamilySearch:
         return unpack_values(select_value(self._db, f"SELECT {inherited.SOURCE} FROM message m WHERE id = ?", (row,)))
 
     @cached_property
-    def _gathered(self) -> dict[str, list[Member]]:
+    def _gathered(self) -> dict[str, list[RelatedMessage]]:
         """The members of each group, by the uid of its message."""
         return group_by(self._select(f"{_MEMBER} WHERE m.state = 'gathered'"), lambda member: member.gathered_into)
 
     @cached_property
-    def _subscribed(self) -> dict[str, list[Member]]:
+    def _subscribed(self) -> dict[str, list[RelatedMessage]]:
         """The messages of subscribers, by the uid of their event."""
         query = f"{_MEMBER} WHERE m.made = 'source' AND m.route = ?"
         members = (member for route in self._sources.subscribers for member in self._select(query, route))
         return group_by(members, lambda member: str(self._source_of(member.row).get("event")))
 
-    def _read(self, condition: str, value: object) -> list[Member]:
+    def _read(self, condition: str, value: object) -> list[RelatedMessage]:
         return list(self._select(f"{_MEMBER} {condition}", value))
 
-    def _select(self, query: str, *values: object) -> Iterator[Member]:
+    def _select(self, query: str, *values: object) -> Iterator[RelatedMessage]:
         for row, uid, made, route, state, parent, keys, gathered_into, cause in self._db.execute(query, values):
             found = {**self._sources.late_keys.get(row, {}), **unpack_keys(keys)}.get(self._subject.name)
-            yield Member(row, uid, made, route, state, parent, _as_set(found), gathered_into, cause == "erased")
+            yield RelatedMessage(row, uid, made, route, state, parent, _as_set(found), gathered_into, cause == "erased")
 
 
 def _as_set(value: str | Sequence[str] | None) -> frozenset[str] | None:

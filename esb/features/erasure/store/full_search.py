@@ -25,7 +25,7 @@ from esb.engine.store.sqlite.body_file import BODIES_FOLDER, ENCRYPTED_SUFFIX, b
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, connect_read_only
 from esb.errors import EsbError
-from esb.features.erasure.store.content_search import ContentSearch, Result, is_binary
+from esb.features.erasure.store.content_search import ContentMatch, ContentSearch, is_binary
 from esb.features.erasure.store.own_encodings import describe_draft, search_draft, search_file
 
 ROWS_PER_STEP: Final = 200
@@ -69,7 +69,7 @@ class FullSearch:
         self._root = bus_data_folder(folder)
         self._key = key
         self._content = content
-        self._bodies: dict[int, Result] = {}
+        self._bodies: dict[int, ContentMatch] = {}
         self._counts_files = next(iter(find_stores(self._root).values()), folder) == folder  # all workers find them
         self._counted: set[tuple[str, str]] = set()
 
@@ -81,7 +81,7 @@ class FullSearch:
             for table in _list_tables(db):
                 for rows in _read_chunks(db, table):
                     for row, column in self._find_cells(table, rows):
-                        self._add_row(db, table, row, column, Result.FOUND)
+                        self._add_row(db, table, row, column, ContentMatch.FOUND)
                     if table == "body":
                         self._search_bodies(rows)
                     if table == "draft":
@@ -102,7 +102,7 @@ class FullSearch:
                 if path.is_file():
                     self._search_file(path, tests=tests)
                 elif path.is_symlink():
-                    self._add_file(path, Result.UNREADABLE, tests)
+                    self._add_file(path, ContentMatch.UNREADABLE, tests)
                 yield
 
     def _find_cells(self, table: str, rows: Sequence[Row]) -> Iterator[tuple[Row, str]]:
@@ -135,7 +135,7 @@ class FullSearch:
             except FileNotFoundError:  # it was pruned just now
                 continue
             except (OSError, EsbError):
-                result = Result.UNREADABLE
+                result = ContentMatch.UNREADABLE
             if result:
                 self._bodies[int(name)] = result
             yield
@@ -156,18 +156,18 @@ class FullSearch:
             is_stored = db.execute("SELECT 1 FROM body WHERE id = ?", (number,)).fetchone()
             file = body_file_of(self._folder, str(number))
             if is_stored or file.plain_path.exists() or file.encrypted_path.exists():
-                self._add("store" if Result.FOUND in self._bodies[number] else "binary", "body", "body.data")
+                self._add("store" if ContentMatch.FOUND in self._bodies[number] else "binary", "body", "body.data")
 
-    def _add_row(self, db: sqlite3.Connection, table: str, row: Row, column: str, result: Result) -> None:
+    def _add_row(self, db: sqlite3.Connection, table: str, row: Row, column: str, result: ContentMatch) -> None:
         """Records a find in a row, under the route of its message or else under its table.
 
         A binary body of a message with the key is judged by that key.
         """
         owner = _find_owner(db, table, row)
         if table == "draft" and result:
-            kind, name = ("store", table) if Result.FOUND in result else ("other-drafts", "")
+            kind, name = ("store", table) if ContentMatch.FOUND in result else ("other-drafts", "")
             self._add(kind, name, f"{table}.{column}", describe_draft(row))
-        elif Result.FOUND in result:
+        elif ContentMatch.FOUND in result:
             place = ("store", table, "") if owner is None else ("route", owner[2], owner[1])
             self._add(place[0], place[1], f"{table}.{column}", place[2])
         elif owner and not any(self._key in unpack_keys(keys) for (keys,) in db.execute(_RELATED_KEYS, owner[:1])):
@@ -182,7 +182,7 @@ class FullSearch:
             folders[:] = [item for item in folders if item not in known]
             for link in filter(Path.is_symlink, map(folder.joinpath, folders)):
                 if link not in stores and not link.resolve().is_relative_to(self._root.resolve()):
-                    self._add_file(link, Result.UNREADABLE)  # it may lead to any part of the disk
+                    self._add_file(link, ContentMatch.UNREADABLE)  # it may lead to any part of the disk
             for path in (folder / item for item in files if item not in known):
                 if path.name == DATABASE_NAME:
                     yield from self._search_other_store(path)
@@ -198,36 +198,36 @@ class FullSearch:
         too.
         """
         for path in (file, file.with_name(f"{file.name}-wal")):
-            self._search_file(path, ignored=Result.UNREADABLE)
+            self._search_file(path, ignored=ContentMatch.UNREADABLE)
         try:
             with closing(connect_read_only(file)) as db:
                 for table in _list_tables(db):
                     for rows in _read_chunks(db, table):
                         bodies = [row["data"] for row in rows if table == "body" and row["data"]]
                         if any(self._find_cells(table, rows)) or any(map(self._content.is_in_cell, bodies)):
-                            self._add_file(file, Result.FOUND)
+                            self._add_file(file, ContentMatch.FOUND)
                         if table == "draft":
                             for row in rows:
                                 self._add_file(file, search_draft(self._content, row))
                         yield
         except (EsbError, sqlite3.Error):
-            self._add_file(file, Result.UNREADABLE)
+            self._add_file(file, ContentMatch.UNREADABLE)
 
-    def _search_file(self, path: Path, ignored: Result = Result.NOTHING, tests: Path | None = None) -> None:
+    def _search_file(self, path: Path, ignored: ContentMatch = ContentMatch.NOTHING, tests: Path | None = None) -> None:
         try:
             is_named = self._content.is_in(os.fsencode(path.relative_to(tests or self._root))) and path.exists()
-            result = Result.FOUND if is_named else search_file(self._content, path) & ~ignored
+            result = ContentMatch.FOUND if is_named else search_file(self._content, path) & ~ignored
         except FileNotFoundError:
             return
         except (OSError, EsbError):
-            result = Result.UNREADABLE
+            result = ContentMatch.UNREADABLE
         self._add_file(path, result, tests)
 
     def _add_unreadable(self, error: OSError, tests: Path | None = None) -> None:
         if not isinstance(error, (FileNotFoundError, NotADirectoryError)):
-            self._add_file(Path(error.filename), Result.UNREADABLE, tests)
+            self._add_file(Path(error.filename), ContentMatch.UNREADABLE, tests)
 
-    def _add_file(self, path: Path, result: Result, tests: Path | None = None) -> None:
+    def _add_file(self, path: Path, result: ContentMatch, tests: Path | None = None) -> None:
         """Records a file that has the value or cannot be searched.
 
         The file is in the folder `tests`, or else in the data folder.
@@ -235,7 +235,7 @@ class FullSearch:
         if result:
             kind, base = ("files", self._root) if tests is None else ("tests", tests.parent)
             name = os.fsencode(path.relative_to(base)).decode(errors="replace")
-            self._add(kind if Result.FOUND in result else f"other-{kind}", "", "", name)
+            self._add(kind if ContentMatch.FOUND in result else f"other-{kind}", "", "", name)
 
     def _add(self, kind: str, name: str, column: str, example: str = "") -> None:
         finds = self.places.setdefault((kind, name), Finds())

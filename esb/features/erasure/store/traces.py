@@ -13,7 +13,7 @@ from esb.engine.store.encryption.key_names import read_names, stored_name, store
 from esb.engine.store.outbox.idempotency.ledger import IS_KEY
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.uid_index import find_row
-from esb.features.erasure.store.family import Family, Member
+from esb.features.erasure.store.family import Family, RelatedMessage
 from esb.features.erasure.store.subject import ERASED, Subject
 from esb.features.replay import records
 
@@ -32,7 +32,7 @@ _REPLY_LINK = "stored-reply:"
 _SENT_ELSEWHERE = "SELECT 1 FROM delivery WHERE message = ? AND (holder IS NOT NULL OR attempts > 0) LIMIT 1"
 
 
-def find_links(db: sqlite3.Connection, family: Family, erased: Mapping[int, Member]) -> set[str]:
+def find_links(db: sqlite3.Connection, family: Family, erased: Mapping[int, RelatedMessage]) -> set[str]:
     """The links to what other stores have of these messages: their receipts, and their copies of idempotency keys."""
     own = [item for item in erased.values() if item.row in family.own]
     links = {_CLAIM_LINK + item.uid for item in own if db.execute(_HAS_ONCE_KEY, (item.uid,)).fetchone()}
@@ -43,7 +43,7 @@ def find_links(db: sqlite3.Connection, family: Family, erased: Mapping[int, Memb
     return links | {_key_link(*key) for item in own for key in _read_keys(db, item)}
 
 
-def _read_keys(db: sqlite3.Connection, member: Member) -> list[tuple[str, str]]:
+def _read_keys(db: sqlite3.Connection, member: RelatedMessage) -> list[tuple[str, str]]:
     return read_names(db, _KEYS, {"uid": member.uid, "row": member.row})
 
 
@@ -52,7 +52,7 @@ def _key_link(scope: str, key: str) -> str:
     return f"key:{hashlib.sha256(plain).hexdigest()}"
 
 
-def erase_keys(db: sqlite3.Connection, member: Member, *, is_own: bool) -> None:
+def erase_keys(db: sqlite3.Connection, member: RelatedMessage, *, is_own: bool) -> None:
     """Deletes the idempotency keys and source message ids of a message. A shared one keeps them, so that the other
     people's rows are not sent twice, and loses the stored reply or reason."""
     for scope, key in _read_keys(db, member):

@@ -20,7 +20,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.messages.past_configs import LoadedConfig
 from esb.admin.repair.commands import PROCESS_AGAIN
 from esb.admin.repair.comparison import Compared, DeliveryDifference
-from esb.admin.repair.families import Family, Member, Sent
+from esb.admin.repair.families import Family, FamilyMember, Sent
 from esb.admin.repair.inputs import Inputs
 from esb.admin.repair.kinds import Cause
 from esb.admin.repair.pairing import Pairing, Wanted
@@ -81,7 +81,7 @@ class _Case(Struct, frozen=True):
     """
 
     family: Family
-    head: Member
+    head: FamilyMember
     found: Sequence[DeliveryDifference]
     start: int
     traced: Sequence[DeliveryDifference]
@@ -96,15 +96,16 @@ class _KnownCauses(Struct, frozen=True):
 
 
 @asynccontextmanager
-async def open_choice(control: ControlBus, request: Mapping[str, Any]) -> AsyncIterator[Choice]:
-    """Yields the `Choice` for a request, with the store's history of changes. Closes its configurations at the end."""
+async def open_choice(control: ControlBus, request: Mapping[str, Any]) -> AsyncIterator[ChosenCauses]:
+    """Yields the `ChosenCauses` for a request, with the store's history of changes. Closes its configurations at the
+    end."""
     changes = await control.query(read_history, MAX_CHANGES)
     changes = [item for item in reversed(changes) if item.plan.before != item.plan.after]
     async with AsyncExitStack() as stack:
-        yield Choice(History(control, changes, stack), control.config, request)
+        yield ChosenCauses(ChangeHistory(control, changes, stack), control.config, request)
 
 
-class History:
+class ChangeHistory:
     """Traces findings back through the `changes` of one store's configuration, which are ordered oldest first.
 
     A configuration is opened only when a finding needs it.
@@ -123,7 +124,7 @@ class History:
         self._open_bytes = 0
         self._causes: dict[Span, CausingChange] = {}
 
-    def make_case(self, family: Family, head: Member, found: Sequence[DeliveryDifference]) -> _Case:
+    def make_case(self, family: Family, head: FamilyMember, found: Sequence[DeliveryDifference]) -> _Case:
         first = (*family.origins, head)[0].message
         positions = self._positions.get(first.config_hash, [-1])
         start = max((at for at in positions[1:] if self._changes[at].at <= first.accepted_at), default=positions[0])
@@ -303,10 +304,10 @@ def _find_spans(trace: Mapping[int, Mapping[str, Any]], start: int) -> list[Span
     return spans
 
 
-class Choice:
+class ChosenCauses:
     """Finds the causes of findings, and limits the findings by the `causes` and `declined` of one request."""
 
-    def __init__(self, history: History, config: Config, request: Mapping[str, Any]) -> None:
+    def __init__(self, history: ChangeHistory, config: Config, request: Mapping[str, Any]) -> None:
         self._history = history
         self._config = config
         self._chosen = set(request.get("causes") or ())

@@ -20,7 +20,7 @@ from esb.admin.repair.families import Family
 from esb.admin.repair.kinds import Kind
 from esb.admin.request_parsing import SELECTION_OPTIONS, BadRequest, format_cursor, parse_cursor, parse_limit
 from esb.admin.serializers import format_time
-from esb.features.replay.again.causes import CausingChange, Choice, Explained, open_choice, without_causes
+from esb.features.replay.again.causes import CausingChange, ChosenCauses, Explained, open_choice, without_causes
 from esb.features.replay.again.report import (
     MAX_EXAMPLES,
     AgainPreview,
@@ -158,7 +158,7 @@ class _Tally:
         self._ready = 0
         self._last = 0.0
 
-    async def add(self, family: Family, found: Sequence[Explained], choice: Choice) -> None:
+    async def add(self, family: Family, found: Sequence[Explained], choice: ChosenCauses) -> None:
         included = []
         for item, causes in found:
             await self._count_causes(family, item, causes, choice)
@@ -175,7 +175,7 @@ class _Tally:
         self._last = max(self._last, family.head.message.accepted_at)
 
     async def _count_causes(
-        self, family: Family, item: DeliveryDifference, causes: Sequence[CausingChange], choice: Choice
+        self, family: Family, item: DeliveryDifference, causes: Sequence[CausingChange], choice: ChosenCauses
     ) -> None:
         named = {cause.name: cause for cause in causes}
         is_example = False

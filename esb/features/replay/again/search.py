@@ -16,7 +16,7 @@ from esb.admin.held.resent_files import find_resent, read_letters
 from esb.admin.messages.past_configs import running_replanner
 from esb.admin.repair.commands import PROCESS_AGAIN
 from esb.admin.repair.comparison import Compared, DeliveryDifference, Rules, compare, is_selected, keep_parts_held
-from esb.admin.repair.families import Family, Member, divide_head, read_families, select_heads
+from esb.admin.repair.families import Family, FamilyMember, divide_head, read_families, select_heads
 from esb.admin.repair.inputs import Inputs
 from esb.admin.repair.kinds import Cause
 from esb.admin.repair.later_messages import LaterMessages
@@ -123,12 +123,12 @@ class Search:
             found.append(replace(gap, cause=Cause.ROW_GONE, count=family.lost_rows))
         return Compared(family, [item for item in keep_parts_held(found) if is_selected(item, self.rules.selection)])
 
-    def _select_rows(self, family: Family) -> list[Member]:
+    def _select_rows(self, family: Family) -> list[FamilyMember]:
         """Returns the rows of a message that have the requested key, or all rows if none has it."""
         rows = divide_head(family)
         return [row for row in rows if self._row_keys and self._has_key(row)] or rows
 
-    def _has_key(self, row: Member) -> bool:
+    def _has_key(self, row: FamilyMember) -> bool:
         return any(self._redactor.shows_key(row.message.route, row.key_texts, key) for key in self._row_keys)
 
     def _mark(self, db: sqlite3.Connection, batch: Sequence[Compared]) -> list[Compared]:

@@ -32,7 +32,7 @@ from esb.engine.store.outbox.reentry import PlanAgain, Update, Withdraw, reenter
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.selects import select_value
 from esb.features.replay import records
-from esb.features.replay.again.causes import Choice, open_choice
+from esb.features.replay.again.causes import ChosenCauses, open_choice
 from esb.features.replay.again.search import Search
 from esb.features.replay.changed import ChangeScope
 from esb.features.replay.job import POLL_S, Ended, Groups, ReplayJob
@@ -74,7 +74,7 @@ class ProcessingAgain(ReplayJob):
         super().__init__(control, request)
         self._open_change = open_change
         self._search: Search
-        self._choice: Choice
+        self._choice: ChosenCauses
         self._missed: set[int] = set()
 
     @asynccontextmanager

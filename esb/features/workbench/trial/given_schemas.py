@@ -16,11 +16,11 @@ from esb.config.toml.writer import format_value
 from esb.errors import ConfigError
 from esb.features.drafts.new_files import make_folders, select_missing
 from esb.features.new_map.schema_kinds import describe_unreadable, find_schema_kind
-from esb.features.new_map.schemas import OpenChoice, Schema, gather_files, list_references, open_schema
+from esb.features.new_map.schemas import OpenChoice, TargetSchema, gather_files, list_references, open_schema
 from esb.features.workbench.trial.job import Job
 
 
-def open_given_schema(job: Job) -> Schema | None:
+def open_given_schema(job: Job) -> TargetSchema | None:
     """Makes a contract of the uploaded files. The main schema is the one that no other refers to.
 
     Returns None if the files are samples. Raises UnusableSample and BadRequest.
@@ -48,7 +48,7 @@ def open_given_schema(job: Job) -> Schema | None:
     return open_schema(found, part, Path(job.main_file).parent, is_input=job.work.is_input)
 
 
-def store_schema(job: Job, schema: Schema) -> None:
+def store_schema(job: Job, schema: TargetSchema) -> None:
     """Writes a schema's missing files into the project, from where each trial loads them.
 
     In a bus it raises BadRequest instead, because a draft cannot add a contract.
@@ -66,13 +66,13 @@ def store_schema(job: Job, schema: Schema) -> None:
             raise BadRequest(f"{name} cannot be written: {error.strerror}") from error
 
 
-def find_shape(job: Job, steps: Sequence[Mapping[str, Any]]) -> Schema | None:
+def find_shape(job: Job, steps: Sequence[Mapping[str, Any]]) -> TargetSchema | None:
     """The `shape` of the route's read step, which a suggestion keeps."""
     folder = Path(job.main_file).parent.resolve()
     for name in (str(step["shape"]) for step in steps if "read" in step and "shape" in step):
         with suppress(ConfigError, OSError, ValueError):  # the trial shows the error
             contract = ContractFolder(folder / "contracts").get(name)
-            return Schema(
+            return TargetSchema(
                 name=name,
                 contract=name,
                 files={file.relative_to(folder).as_posix(): file.read_bytes() for file in contract.files},
@@ -82,7 +82,7 @@ def find_shape(job: Job, steps: Sequence[Mapping[str, Any]]) -> Schema | None:
     return None
 
 
-def with_accepts(text: str, target: str, schema: Schema) -> str:
+def with_accepts(text: str, target: str, schema: TargetSchema) -> str:
     """Sets `accepts` in the section of a target to the schema's contract, and returns the new text."""
     positions = Positions(text)
     value = format_value(schema.contract)

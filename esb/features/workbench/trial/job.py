@@ -28,7 +28,7 @@ class Document(Struct, frozen=True, kw_only=True):
         return self.data or b""
 
 
-class Sample(Document, frozen=True, kw_only=True):
+class WorkbenchSample(Document, frozen=True, kw_only=True):
     """A sample message for a trial.
 
     `wanted` has the wanted results by target; "" stands for the first target. The test of a sample that `is_variant`
@@ -40,7 +40,7 @@ class Sample(Document, frozen=True, kw_only=True):
     wanted: dict[str, Document] = {}
 
 
-class Choice(Struct, frozen=True, kw_only=True):
+class UnmappedField(Struct, frozen=True, kw_only=True):
     """A field of the result that needs a source. `item` has the steps to the item of its loop in the input of `map`.
     `value` is its wanted value, and `fields` are the names within a group that `is_loop`."""
 
@@ -57,7 +57,7 @@ class Focus(Struct, frozen=True, kw_only=True):
 
     target: str = ""
     opened: tuple[tuple[str, ...], ...] = ()
-    choice: Choice | None = None
+    choice: UnmappedField | None = None
 
 
 class Work(Struct, frozen=True, kw_only=True):
@@ -68,7 +68,7 @@ class Work(Struct, frozen=True, kw_only=True):
     sections: list[str] = []
     text: str = ""
     tables: dict[str, str] = {}
-    samples: list[Sample] = []
+    samples: list[WorkbenchSample] = []
     schemas: list[Document] = []
     part: str = ""
     is_input: bool = False

@@ -8,7 +8,7 @@ from typing import Final
 
 from esb.features.new_map.names import Name
 from esb.features.workbench.requests import FieldNode
-from esb.features.workbench.trial.job import Choice
+from esb.features.workbench.trial.job import UnmappedField
 
 OFFERED_FIELDS: Final = 5
 _SAME_VALUE_SCORE: Final = 3.0
@@ -19,7 +19,7 @@ _DEPTH_SCORE: Final = 0.03
 Chain = tuple[FieldNode, ...]
 
 
-def rank_fields(root: FieldNode, choice: Choice) -> list[list[str]]:
+def rank_fields(root: FieldNode, choice: UnmappedField) -> list[list[str]]:
     """Returns the paths of the sample's fields that are the likeliest sources of a chosen field of the result.
 
     For a loop it ranks groups. Similar names, an equal value, and being in the loop's item raise the rank.
@@ -56,7 +56,7 @@ def _has_fields(node: FieldNode) -> bool:
     return any("key" in child for child in node.get("children", ()))
 
 
-def _can_be_list(chain: Chain, choice: Choice) -> bool:
+def _can_be_list(chain: Chain, choice: UnmappedField) -> bool:
     node = chain[-1]
     is_item = tuple(one["step"] for one in chain) == choice.item
     is_group = "values" not in node and "key" in node and len(chain) > 1

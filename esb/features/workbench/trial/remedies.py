@@ -9,7 +9,7 @@ from itertools import pairwise
 from typing import Any, Final
 
 from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec, expressions_of
-from esb.config.marks import Mark
+from esb.config.marks import MapMark
 from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.config.toml.positions import Positions
@@ -51,14 +51,14 @@ class RemedyFinder:
         if not isinstance(error, ExpressionError):
             return []
         if error.code == "M251":
-            return self._mend_missing(error, field)
+            return self._correct_missing(error, field)
         written = expressions_of(self._find_value(error.place if error.place in self._entries else field))
         edits = self._list_edits(
             (one, error.for_all_items) for one in written if len(written) == 1 or one.text == error.text
         )
         return [{"kind": "all", "edits": edits}] if edits and error.for_all_items else []
 
-    def _mend_missing(self, error: ExpressionError, field: str) -> list[Remedy]:
+    def _correct_missing(self, error: ExpressionError, field: str) -> list[Remedy]:
         """Returns the remedy for a missing field: read another branch of its choice, or make it optional.
 
         A rule is not made optional if it would then lose the value of a branch that it does not read.
@@ -201,7 +201,7 @@ def _tie(value: Computed | Fixed, condition: str) -> _Change:
     return value, f"optional({condition}).optMap(_, {literal(value.value)})"
 
 
-def settle_guess(text: str, positions: Positions, mark: Mark) -> list[Remedy]:
+def settle_guess(text: str, positions: Positions, mark: MapMark) -> list[Remedy]:
     """The remedies of a GUESS: its other rule, if it has one, and the written one. Both drop the mark."""
     line = sum(len(one) + 1 for one in text.split("\n")[: mark.line - 1])
     start = line + len(text[line : line + mark.column - 1].rstrip())

@@ -12,7 +12,7 @@ from esb.config.specs.checks import TestSpec
 from esb.errors import EsbError
 from esb.features.workbench.excerpt import choose_route
 from esb.features.workbench.requests import TestRun
-from esb.features.workbench.trial.job import Job, Sample
+from esb.features.workbench.trial.job import Job, WorkbenchSample
 from esb.features.workbench.trial.loading import load_with_tests, load_work
 from esb.features.workbench.trial.run import open_trial
 from esb.features.workbench.trial.sample_tests import list_tests
@@ -52,5 +52,5 @@ async def _needs_secrets(job: Job, registry: Registry, config: Config, tests: Se
     async with open_trial(loaded.config, tests[0].route, registry) as trial:
         for test in tests:
             with suppress(OSError):
-                trial.plan(Sample(data=given_body(config, test), headers=given_headers(test)))
+                trial.plan(WorkbenchSample(data=given_body(config, test), headers=given_headers(test)))
         return bool(trial.services.secrets.known_values())

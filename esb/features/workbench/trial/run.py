@@ -30,7 +30,7 @@ from esb.features.workbench.excerpt import choose_route
 from esb.features.workbench.requests import Fault, InputTree, Output, Tried
 from esb.features.workbench.trial.choices import Choices
 from esb.features.workbench.trial.faults import describe_error, describe_field_errors, describe_marks
-from esb.features.workbench.trial.job import Document, Focus, Job, Sample
+from esb.features.workbench.trial.job import Document, Focus, Job, WorkbenchSample
 from esb.features.workbench.trial.likely_fields import rank_fields
 from esb.features.workbench.trial.loading import UNMET, LoadedWork, load_steps, load_work
 from esb.features.workbench.trial.result_view import MAX_ROWS, RowWriter, format_text
@@ -91,14 +91,14 @@ class StepRecorder(PlanListener):
         self.maps.setdefault(delivery.target, self.last[0] if self.last else "")
 
 
-class Trial(Struct, eq=False):
+class RouteTrial(Struct, eq=False):
     """A route whose steps are opened, so that samples can be planned with it. Nothing is stored or sent."""
 
     route: str
     replanner: Replanner
     services: TrialServices
 
-    def plan(self, sample: Sample, listener: PlanListener | None = None, *, ago_s: float = 0) -> ReplanResult:
+    def plan(self, sample: WorkbenchSample, listener: PlanListener | None = None, *, ago_s: float = 0) -> ReplanResult:
         headers = {name.lower(): value for name, value in sample.headers.items()}
         row = example_message(self.route, sample.content, headers, self.services.clock.now() - ago_s, sample.name)
         with previewing():
@@ -123,7 +123,7 @@ class Trial(Struct, eq=False):
 
 
 @asynccontextmanager
-async def open_trial(config: Config, route: str, registry: Registry) -> AsyncIterator[Trial]:
+async def open_trial(config: Config, route: str, registry: Registry) -> AsyncIterator[RouteTrial]:
     """Compiles a route for trying samples, without real secrets. Raises ConfigError if the route cannot run."""
     if route not in config.routes or route in config.stopped_routes:
         reason = config.stopped_routes.get(route, f"the text has no [route.{route}]")
@@ -135,10 +135,10 @@ async def open_trial(config: Config, route: str, registry: Registry) -> AsyncIte
         await stack.enter_async_context(services)
         compiler = RouteCompiler(config, services.environment, services.open, stack, services.numberings)
         planners = await compile_planners(config, compiler, services.zone)
-        yield Trial(route, Replanner(config, planners, services.codec, watchdog, services=services), services)
+        yield RouteTrial(route, Replanner(config, planners, services.codec, watchdog, services=services), services)
 
 
-def find_wanted(sample: Sample, targets: Sequence[str]) -> dict[str, Document]:
+def find_wanted(sample: WorkbenchSample, targets: Sequence[str]) -> dict[str, Document]:
     """The wanted results by target. One without a target belongs to the first."""
     unnamed = {targets[0]: sample.wanted[""]} if targets and "" in sample.wanted else {}
     return {**unnamed, **{target: sample.wanted[target] for target in targets if target in sample.wanted}}
@@ -168,7 +168,7 @@ async def try_work(job: Job, registry: Registry) -> Tried:
     return {**tried, "faults": faults[:MAX_FAULTS]}
 
 
-def _describe_trial(trial: Trial, loaded: LoadedWork, samples: Sequence[Sample], focus: Focus) -> Tried:
+def _describe_trial(trial: RouteTrial, loaded: LoadedWork, samples: Sequence[WorkbenchSample], focus: Focus) -> Tried:
     if not samples:
         return {"target": describe_target(trial.services, trial.route, focus, {})}
     view = _TrialView(trial, loaded, trial.services.config, samples[0])
@@ -189,7 +189,7 @@ def _describe_trial(trial: Trial, loaded: LoadedWork, samples: Sequence[Sample],
 class _TrialView:
     """Plans one sample, and describes its inputs, results, errors and notes for the page."""
 
-    def __init__(self, trial: Trial, loaded: LoadedWork, config: Config, sample: Sample) -> None:
+    def __init__(self, trial: RouteTrial, loaded: LoadedWork, config: Config, sample: WorkbenchSample) -> None:
         self._trial = trial
         self._loaded = loaded
         self._config = config
@@ -252,7 +252,7 @@ class _TrialView:
         targets = targets_of(self._config, [route], without=OUTSIDE_TO)
         return targets[0].name if targets else ""
 
-    def _read_wanted(self, sample: Sample) -> Iterator[tuple[str, Any]]:
+    def _read_wanted(self, sample: WorkbenchSample) -> Iterator[tuple[str, Any]]:
         """The trees of the wanted results, by target."""
         for target, wanted in find_wanted(sample, list(self._delivered)).items():
             format = self._delivered[target].format

@@ -19,9 +19,9 @@ from esb.errors import ConfigError
 from esb.features.drafts.new_files import find_taken
 from esb.features.workbench.excerpt import choose_route, split_sections
 from esb.features.workbench.requests import DocumentJson, SampleJson
-from esb.features.workbench.trial.job import Job, Sample
+from esb.features.workbench.trial.job import Job, WorkbenchSample
 from esb.features.workbench.trial.loading import load_work
-from esb.features.workbench.trial.run import Trial, find_wanted, open_trial
+from esb.features.workbench.trial.run import RouteTrial, find_wanted, open_trial
 from esb.plugin.registry import Registry
 from esb.testing.config_tests import dry_run_message
 from esb.testing.config_tests.generated_faults import current_outcome
@@ -57,7 +57,7 @@ async def make_tests(job: Job, registry: Registry) -> dict[str, bytes]:
     return files
 
 
-async def _expect_refusal(trial: Trial, sample: Sample, registry: Registry) -> dict[str, Any] | None:
+async def _expect_refusal(trial: RouteTrial, sample: WorkbenchSample, registry: Registry) -> dict[str, Any] | None:
     """Returns the `expect` for the test of a sample that the route refuses, or None if it accepts the sample."""
     given = Given(sample.content, sample.headers, sample.name)
     now = trial.services.clock.now()
@@ -68,12 +68,12 @@ async def _expect_refusal(trial: Trial, sample: Sample, registry: Registry) -> d
     return current_outcome(await dry_run_message(trial.services.config, registry, spec, sample.content))
 
 
-def _describe_source(sample: Sample) -> dict[str, Any]:
+def _describe_source(sample: WorkbenchSample) -> dict[str, Any]:
     return {"source": {"name": sample.name}, **({"header": sample.headers} if sample.headers else {})}
 
 
 def _read_expectation(
-    trial: Trial, sample: Sample, lacks_values: bool
+    trial: RouteTrial, sample: WorkbenchSample, lacks_values: bool
 ) -> tuple[dict[str, tuple[str, bytes]], dict[str, Any]]:
     """Returns what the test of a sample expects: extension and content of each target's file, and `expect`.
 
@@ -101,7 +101,7 @@ def _read_expectation(
 
 
 def _write_test(
-    name: str, route: str, sample: Sample, wanted: Mapping[str, tuple[str, bytes]], expect: Mapping[str, Any]
+    name: str, route: str, sample: WorkbenchSample, wanted: Mapping[str, tuple[str, bytes]], expect: Mapping[str, Any]
 ) -> dict[str, bytes]:
     ending = PurePath(sample.name).suffix.lower()
     source = name + (ending if _ENDING.fullmatch(ending) else ".txt")

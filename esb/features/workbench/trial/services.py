@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from esb.clock import SystemClock
 from esb.config.map_fields import Each
 from esb.config.maps.compiler import MapCompiler
-from esb.config.maps.mapping import CompiledMap, Field, MappedList
+from esb.config.maps.mapping import CompiledMap, MappedField, MappedList
 from esb.config.maps.scopes import NamedScope, Scope
 from esb.config.model import Config
 from esb.engine.routing.component_services import BusServices
@@ -45,7 +45,7 @@ class FieldError(Struct, frozen=True):
     `items` lead from the body to the failing item, and `path` is the field's place in the result.
     """
 
-    field: Field
+    field: MappedField
     error: MessageError
     items: tuple[Item, ...]
     path: Keys
@@ -131,7 +131,7 @@ class FieldWalk:
                     self._report(FieldError(field, error, items, path, missed[-1] if missed else None))
         return tree
 
-    def _evaluate(self, field: Field, scope: Mapping[str, Any], items: tuple[Item, ...], path: Keys) -> Any:
+    def _evaluate(self, field: MappedField, scope: Mapping[str, Any], items: tuple[Item, ...], path: Keys) -> Any:
         if field.inner is None or field.program is None:
             return field.evaluate(scope)
         inner = field.inner()

@@ -18,7 +18,7 @@ from esb.config.toml.writer import format_value
 from esb.errors import ConfigError
 from esb.features.new_map.project_tables import ProjectTables, read_tables
 from esb.features.new_map.samples import (
-    Sample,
+    SampleDocument,
     UnusableSample,
     detect_format,
     make_read_step,
@@ -26,10 +26,10 @@ from esb.features.new_map.samples import (
     read_side,
 )
 from esb.features.new_map.schema_route import Given, suggest_route
-from esb.features.new_map.schemas import MissingFile, OpenChoice, Schema
+from esb.features.new_map.schemas import MissingFile, OpenChoice, TargetSchema
 from esb.features.new_map.suggestion import Suggestion
 from esb.features.new_map.trial import open_codecs
-from esb.features.workbench.excerpt import Section, choose_route, follow_names, list_routes, split_sections
+from esb.features.workbench.excerpt import TomlSection, choose_route, follow_names, list_routes, split_sections
 from esb.features.workbench.requests import Offer, Suggested
 from esb.features.workbench.trial.given_schemas import find_shape, open_given_schema, store_schema, with_accepts
 from esb.features.workbench.trial.job import Document, Job
@@ -51,11 +51,11 @@ _MAP_USE: Final = re.compile(r"""\bmap\s*=\s*["']([\w-]+)["']""")
 _SUGGESTED_STEPS: Final = frozenset({"read", "map", "write"})
 
 
-def _to_sample(document: Document) -> Sample:
-    return Sample(document.content, detect_format(document.name, document.content), document.name)
+def _to_sample(document: Document) -> SampleDocument:
+    return SampleDocument(document.content, detect_format(document.name, document.content), document.name)
 
 
-def _list_sections(job: Job) -> list[Section]:
+def _list_sections(job: Job) -> list[TomlSection]:
     return [section for text in job.texts.values() for section in split_sections(text)]
 
 
@@ -116,7 +116,7 @@ async def suggest_text(job: Job, registry: Registry) -> Suggested:
         raise BadRequest(str(error)) from error
 
 
-def _set_shape(job: Job, registry: Registry, schema: Schema) -> Suggested:
+def _set_shape(job: Job, registry: Registry, schema: TargetSchema) -> Suggested:
     """The text in which the read step has the schema as its `shape`. Raises BadRequest."""
     text = write_starter(job, registry) if is_new(job) else job.work.text
     route = choose_route(job.work.route, text)
@@ -134,7 +134,7 @@ def _set_shape(job: Job, registry: Registry, schema: Schema) -> Suggested:
     raise BadRequest("the schema of the input needs a read step in the list do of the route")
 
 
-async def _suggest(job: Job, registry: Registry, schema: Schema | None) -> Suggested:
+async def _suggest(job: Job, registry: Registry, schema: TargetSchema | None) -> Suggested:
     """The text with suggested maps in place of those in the route's steps. A map that is also used elsewhere stays.
     Raises BadRequest and UnusableSample."""
     pairs = [(_to_sample(item), _to_sample(wanted)) for item in job.work.samples for wanted in item.wanted.values()]
@@ -193,7 +193,7 @@ def _describe_offers(suggestion: Suggestion) -> dict[str, Offer]:
     }
 
 
-def _read_project_tables(job: Job, sections: Sequence[Section]) -> ProjectTables:
+def _read_project_tables(job: Job, sections: Sequence[TomlSection]) -> ProjectTables:
     """The tables on disk and in the editor, with the lookups that these sections declare."""
     lookups: dict[str, Any] = {}
     for name in dict.fromkeys(item.name for item in sections if item.kind == "lookup"):
@@ -213,7 +213,7 @@ def _find_zone(job: Job) -> str:
     return str(syntax.parse(job.texts[file.name], file.name).get("bus", {}).get("time_zone", "UTC"))
 
 
-def _read_steps(sections: Sequence[Section], route: str, targets: Sequence[str]) -> list[Mapping[str, Any]]:
+def _read_steps(sections: Sequence[TomlSection], route: str, targets: Sequence[str]) -> list[Mapping[str, Any]]:
     """The `do` of the route. Raises BadRequest where a suggestion would have no place."""
     try:
         values = syntax.parse("".join(item.text for item in sections if item.kind in ("route", "target")), "")

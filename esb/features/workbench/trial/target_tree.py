@@ -20,7 +20,7 @@ from esb.features.workbench.trial.services import TrialServices
 from esb.features.workbench.trial.xml_names import find_prefixes
 from esb.groups import group_pairs
 from esb.message.bodies.comparison import format_value
-from esb.message.shapes.shape import Field, Shape
+from esb.message.shapes.shape import Shape, ShapeField
 from esb.message.shapes.walks import Keys
 from esb.message.xml.element_text import element_text
 
@@ -74,7 +74,7 @@ def _unwrap(shape: Shape, write: StepSpec | None, result: Any) -> tuple[Shape, A
         return shape, result, False
     row = shape.at([_ROWS]) if is_table and _ROWS in shape.fields() else shape
     rows = result.get(_ROWS, result) if isinstance(result, Mapping) and is_table else result
-    field = Field(_ROWS, lambda: row, 1, float("inf"), description="One row for each item of a list.")
+    field = ShapeField(_ROWS, lambda: row, 1, float("inf"), description="One row for each item of a list.")
     return Shape(fields=lambda: {_ROWS: field}), {_ROWS: rows}, True
 
 
@@ -146,13 +146,13 @@ class _Walk:
             elif is_absent and own not in absent:
                 yield from self.list_missing(own, [{}], path, (*absent, own))
 
-    def _list_fields(self, shape: Shape, parents: Sequence[Any]) -> list[Field]:
+    def _list_fields(self, shape: Shape, parents: Sequence[Any]) -> list[ShapeField]:
         """Returns the fields of a shape. Of several XML root elements, only the one in the result is returned."""
         fields = list(shape.fields().values())
         written = (one for one in fields if shape.is_xml_body and _list_values(parents, one.name, is_xml=True))
         return [replace(one, least=1) for one in written] or fields
 
-    def _key_of(self, field: Field) -> str:
+    def _key_of(self, field: ShapeField) -> str:
         prefix = self._prefixes.get(field.namespace) if field.namespace else ""
         return f"{'@' * field.name.startswith('@')}{prefix}:{field.name.lstrip('@')}" if prefix else field.name
 

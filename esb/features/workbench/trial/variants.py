@@ -14,7 +14,7 @@ from esb.features.workbench.trial.choices import Choices
 from esb.features.workbench.trial.faults import describe_error, describe_field_errors
 from esb.features.workbench.trial.job import Job
 from esb.features.workbench.trial.loading import LoadedWork, load_work
-from esb.features.workbench.trial.run import Trial, open_trial
+from esb.features.workbench.trial.run import RouteTrial, open_trial
 from esb.features.workbench.trial.sample_tests import list_samples
 from esb.plugin.registry import Registry
 from esb.testing.config_tests.refused_variants import Given, find_refused_variants
@@ -52,7 +52,7 @@ async def vary_samples(job: Job, registry: Registry) -> Varied:
     return {"summary": found.summary, "variants": variants, "lacks_shape": found.lacks_shape}
 
 
-def _take_faults(loaded: LoadedWork, trial: Trial, error: MessageError, choices: Choices) -> list[Fault]:
+def _take_faults(loaded: LoadedWork, trial: RouteTrial, error: MessageError, choices: Choices) -> list[Fault]:
     """Returns and clears the field errors of the last plan, or else describes the step's error.
 
     All failed fields are returned, so that one click can correct them.

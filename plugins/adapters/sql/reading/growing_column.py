@@ -13,7 +13,7 @@ from esb_plugins.adapters.sql.options import SqlSource
 from esb_plugins.adapters.sql.reading.known_rows import KnownRows, NewRow, short
 from esb_plugins.adapters.sql.reading.late_rows import LateRows, Pace
 from esb_plugins.adapters.sql.reading.pages import Page, Pages, Row, in_time
-from esb_plugins.adapters.sql.reading.position import Edge, Ends, Ledger, Position, is_in_the_future, mark_of
+from esb_plugins.adapters.sql.reading.position import Edge, Ends, GrowingPosition, Ledger, is_in_the_future, mark_of
 from msgspec.structs import replace
 
 from esb import Accept, Context
@@ -146,7 +146,7 @@ class GrowingColumn:
     position.py explains where a poll begins. late_rows.py and `check_ends` check the rows below that.
     """
 
-    def __init__(self, options: SqlSource, context: Context, position: Position) -> None:
+    def __init__(self, options: SqlSource, context: Context, position: GrowingPosition) -> None:
         self._options = options
         self._context = context
         self._saved = position
@@ -175,7 +175,7 @@ class GrowingColumn:
         route = self._context.name.removeprefix("route.")
         return "; ".join(filter(None, (self._position.problem(str(self._options.growing), route), self._problem)))
 
-    def _begin_at(self, position: Position) -> None:
+    def _begin_at(self, position: GrowingPosition) -> None:
         self._position = position
         self._known = KnownRows(self._options, position.versions, is_restart=position.latest is not None)
         self._late = LateRows(self._context, self._known)
@@ -240,7 +240,9 @@ class GrowingColumn:
         if new := self._known.new_among(rows, is_below=True):
             await self._hand_over(pages, new, accept, None)
 
-    async def _hand_over(self, pages: Pages, new: Sequence[NewRow], accept: Accept, position: Position | None) -> None:
+    async def _hand_over(
+        self, pages: Pages, new: Sequence[NewRow], accept: Accept, position: GrowingPosition | None
+    ) -> None:
         """Submits rows to the bus as messages, with the position unless they are below the floor.
 
         A row that is new for certain gets a second id if the store has its first. Raises the first refusal.
@@ -265,7 +267,7 @@ class GrowingColumn:
                 raise refusals[0]
             new, prefix = again, f"{prefix} {uuid4().hex}"
 
-    def _with_versions(self, position: Position) -> Position:
+    def _with_versions(self, position: GrowingPosition) -> GrowingPosition:
         return replace(position, versions=dict(self._known.versions))
 
     async def _save(self) -> None:

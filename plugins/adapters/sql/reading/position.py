@@ -61,7 +61,7 @@ def count_new(before: Tally, now: Tally) -> int:
     return sum(max(new[0] - old[0], 1) for old, new in zip(before, now, strict=True) if new != old and new[0] >= old[0])
 
 
-class Mark(Struct, frozen=True):
+class Watermark(Struct, frozen=True):
     """A watermark of incremental polling: a value of the growing column as its type and text, and when it was first
     seen.
     """
@@ -74,14 +74,14 @@ class Mark(Struct, frozen=True):
     def value(self) -> Any:
         return _READERS.get(self.kind, str)(self.text)
 
-    def equals(self, other: Mark | None) -> bool:
+    def equals(self, other: Watermark | None) -> bool:
         return other is not None and self.text == other.text
 
 
 class Edge(Struct, frozen=True):
     """A boundary at a value of the growing column. With `is_closed` the rows with this value are below it."""
 
-    mark: Mark
+    mark: Watermark
     is_closed: bool = False
 
 
@@ -113,7 +113,7 @@ class Ends(Struct, frozen=True, kw_only=True):
     recent time at which rows looked like other rows.
     """
 
-    highest: Mark
+    highest: Watermark
     rows: dict[str, str]
     columns: str
     storage: str
@@ -123,7 +123,7 @@ class Ends(Struct, frozen=True, kw_only=True):
     changed_at: float | None = None
 
 
-class Position(Struct, frozen=True, kw_only=True):
+class GrowingPosition(Struct, frozen=True, kw_only=True):
     """The checkpoint of a source with `growing`: its watermarks, and the state of the checks for missed rows.
 
     `latest` is the highest value that was read, `pending` the next floor. `is_closed`: the rows at the floor itself
@@ -134,9 +134,9 @@ class Position(Struct, frozen=True, kw_only=True):
     """
 
     column: str = ""
-    floor: Mark | None = None
-    pending: Mark | None = None
-    latest: Mark | None = None
+    floor: Watermark | None = None
+    pending: Watermark | None = None
+    latest: Watermark | None = None
     is_closed: bool = False
     reset: tuple[str, int] = ("", 0)
     ledger: Ledger | None = None
@@ -174,10 +174,10 @@ class Position(Struct, frozen=True, kw_only=True):
             return f"{rows} appeared too far below the position to be read. {reset}"
         return ""
 
-    def begun_again(self) -> Position:
+    def begun_again(self) -> GrowingPosition:
         """The position before the first row of a table that has been filled anew."""
         ledger = Ledger(missed=self.ledger.missed if self.ledger else 0)
-        return Position(
+        return GrowingPosition(
             column=self.column,
             reset=self.reset,
             ledger=ledger,
@@ -185,7 +185,7 @@ class Position(Struct, frozen=True, kw_only=True):
             is_doubtful=self.is_doubtful,
         )
 
-    def with_latest(self, value: Any, now: float) -> Position:
+    def with_latest(self, value: Any, now: float) -> GrowingPosition:
         """The position after a row with this value was read. Some ODBC drivers read a wrong date as None."""
         if value is None:
             return self
@@ -193,7 +193,7 @@ class Position(Struct, frozen=True, kw_only=True):
         mark = next((known for known in (self.latest, self.pending) if known and mark.equals(known)), mark)
         return replace(self, latest=mark, pending=self.pending or mark)
 
-    def after_poll(self, begun: float, options: SqlSource) -> Position:
+    def after_poll(self, begun: float, options: SqlSource) -> GrowingPosition:
         """Returns the position after a complete poll that began at `begun`: the floor rises to a value older than
         `overlap`.
         """
@@ -216,19 +216,19 @@ class Reset(Struct, frozen=True):
     values: dict[str, str]
 
 
-def mark_of(value: Any, now: float = 0.0) -> Mark:
+def mark_of(value: Any, now: float = 0.0) -> Watermark:
     """Returns the watermark for a value of the growing column that was first seen at `now`."""
-    return Mark(type(value).__name__, value.hex() if isinstance(value, bytes) else str(value), now)
+    return Watermark(type(value).__name__, value.hex() if isinstance(value, bytes) else str(value), now)
 
 
-def read_position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) -> Position:
+def read_position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) -> GrowingPosition:
     """Decodes the saved position, and applies a new reset or the option `start`.
 
     Raises ValueError for a wrong reset, and for the position of another column.
     """
     column = f"{options.table or 'a query'}.{options.growing}"
     start = None if options.start is None else mark_of(options.start)
-    saved = Position() if checkpoint is None else msgspec.json.decode(checkpoint, type=Position)
+    saved = GrowingPosition() if checkpoint is None else msgspec.json.decode(checkpoint, type=GrowingPosition)
     wanted = None if reset is None else msgspec.json.decode(reset, type=Reset)
     if wanted is not None and wanted.id != saved.reset[0] and wanted.at >= saved.reset[1]:
         like = (saved.latest or saved.floor if saved.column == column else None) or start
@@ -268,20 +268,22 @@ def is_in_the_future(value: Any, now: float) -> bool:
     return bool(value == "infinity")
 
 
-def _edge(mark: Mark | None, is_closed: bool = False) -> Edge | None:
+def _edge(mark: Watermark | None, is_closed: bool = False) -> Edge | None:
     return None if mark is None else Edge(mark, is_closed)
 
 
-def _first_position(column: str, floor: Mark | None, reset: tuple[str, int]) -> Position:
-    return Position(column=column, floor=floor, reset=reset, ledger=Ledger(first=_edge(floor), base=_edge(floor)))
+def _first_position(column: str, floor: Watermark | None, reset: tuple[str, int]) -> GrowingPosition:
+    return GrowingPosition(
+        column=column, floor=floor, reset=reset, ledger=Ledger(first=_edge(floor), base=_edge(floor))
+    )
 
 
-def _parse_mark(column: str, values: dict[str, str], like: Mark | None) -> Mark:
+def _parse_mark(column: str, values: dict[str, str], like: Watermark | None) -> Watermark:
     """Parses the value that an operator has set in a reset, in the type of `like`. Raises ValueError."""
     if unknown := [name for name in values if name != column]:
         raise ValueError(f'the position has no "{unknown[0]:.40}". It has {column}')
     text = values[column]
-    mark = Mark(like.kind if like else "int" if text.isdecimal() else "str", text)
+    mark = Watermark(like.kind if like else "int" if text.isdecimal() else "str", text)
     try:
         _ = mark.value
     except (ValueError, InvalidOperation):

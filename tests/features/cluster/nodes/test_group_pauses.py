@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from esb.engine.peers import Notice
+from esb.engine.peers import GroupNotice
 from esb.engine.store.pause_table import read_pauses
 from esb.testing.harness import Harness, open_harness
 
@@ -21,9 +21,9 @@ to = ["erp"]
 """
 
 
-def notice(harness: Harness, on: bool, by: str, reason: str = "", after: float = 1.0) -> Notice:
+def notice(harness: Harness, on: bool, by: str, reason: str = "", after: float = 1.0) -> GroupNotice:
     """Made `after` so many seconds from now."""
-    return Notice("target", "erp", harness.clock.now() + after, on, reason, None, by)
+    return GroupNotice("target", "erp", harness.clock.now() + after, on, reason, None, by)
 
 
 def reason(harness: Harness) -> str:

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from esb.engine.peers import Notice
+from esb.engine.peers import GroupNotice
 from esb.features.cluster.nodes.key_partitions import KeyPartitions
-from esb.features.cluster.nodes.member_list import Member, MemberList
+from esb.features.cluster.nodes.member_list import GroupMember, MemberList
 from esb.features.cluster.owner_targets import PARTITION_COUNT
 from esb.features.cluster.rabbitmq.topology import Topology
 
@@ -32,11 +32,11 @@ class Peers:
     """The others, all of them there but for those who are `away`."""
 
     def __init__(self, me: str, others: str) -> None:
-        self.member_list = MemberList(Member(me, me))
-        self.member_list.members = {name: Member(name, name) for name in others}
+        self.member_list = MemberList(GroupMember(me, me))
+        self.member_list.members = {name: GroupMember(name, name) for name in others}
         self.away = ""
 
-    def state_of(self, member: Member) -> str:
+    def state_of(self, member: GroupMember) -> str:
         return "silent" if member.id in self.away else "up"
 
 
@@ -82,7 +82,7 @@ async def test_the_partitions_of_a_node_pass_to_others_only_when_it_is_removed()
     peers.away = "b"
     await check_all(one)
     assert set(one.owners.values()) == {"a", "b"}
-    peers.member_list.apply_notice(Notice("node", "b", 1.0, True, "removed", None, "ann"))
+    peers.member_list.apply_notice(GroupNotice("node", "b", 1.0, True, "removed", None, "ann"))
     await check_all(one)
     assert set(one.owners.values()) == {"a"}
     two._broker.permanent_locks.connection_count += 1

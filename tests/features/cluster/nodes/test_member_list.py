@@ -6,19 +6,19 @@ from itertools import permutations
 
 import pytest
 
-from esb.engine.peers import Notice
-from esb.features.cluster.nodes.member_list import SILENT_AFTER_S, Member, MemberList
-from esb.features.cluster.rabbitmq.control_messages import News
+from esb.engine.peers import GroupNotice
+from esb.features.cluster.nodes.member_list import SILENT_AFTER_S, GroupMember, MemberList
+from esb.features.cluster.rabbitmq.control_messages import NodeHeartbeat
 
-ME = Member("g-1", "a")
-
-
-def news(node: str, name: str, *, stopped: bool = False) -> News:
-    return News(1, node, name, "", "hash", stopped)
+ME = GroupMember("g-1", "a")
 
 
-def pause(at: float, on: bool, by: str, reason: str = "") -> Notice:
-    return Notice("target", "erp", at, on, reason, None, by)
+def news(node: str, name: str, *, stopped: bool = False) -> NodeHeartbeat:
+    return NodeHeartbeat(1, node, name, "", "hash", stopped)
+
+
+def pause(at: float, on: bool, by: str, reason: str = "") -> GroupNotice:
+    return GroupNotice("target", "erp", at, on, reason, None, by)
 
 
 def test_a_node_is_waited_for_while_it_is_heard_and_remembered_when_it_is_silent() -> None:
@@ -66,7 +66,7 @@ def test_nodes_of_one_name_are_told_apart_by_their_ids() -> None:
 def test_a_removed_node_is_a_member_again_when_it_is_heard() -> None:
     roster = MemberList(ME)
     roster.record_news(news("g-2", "b"), 1.0)
-    struck = Notice("node", "g-2", 50.0, True)
+    struck = GroupNotice("node", "g-2", 50.0, True)
     assert roster.apply_notice(struck)
     assert not roster.members
     roster.record_news(news("g-2", "b"), 60.0)
@@ -86,7 +86,7 @@ def test_a_removed_node_is_a_member_again_when_it_is_heard() -> None:
     ],
     ids=["resumed", "paused", "probed", "a probe undoes no person", "a person ends a trip", "tripped since"],
 )
-def test_the_order_of_notices_does_not_change_the_result_r27(notices: list[Notice], holds: str) -> None:
+def test_the_order_of_notices_does_not_change_the_result_r27(notices: list[GroupNotice], holds: str) -> None:
     for some in permutations(notices):
         roster = MemberList(ME)
         for notice in some:

@@ -285,7 +285,7 @@ async def test_an_unrepeatable_delivery_is_parked_when_the_node_dies_before_its_
         waiting: list[asyncio.Future[bool]] = []
         one.targets["erp"].deliver = takes  # type: ignore[assignment,method-assign]
         await one.send("{}")
-        await until(lambda: received and not one.bus.outbound.lanes["erp"].load.under_way)
+        await until(lambda: received and not one.bus.outbound.lanes["erp"].load.in_flight)
         shutil.copytree(store.folder, tmp_path / "killed" / "a" / "var", ignore=shutil.ignore_patterns("*-shm", "lock"))
         save_file_numbers(tmp_path / "killed" / "a" / "var")
         frames = [body for item in cluster.queues[QUEUE].consumers for body in item.unacknowledged.values()]

@@ -29,7 +29,7 @@ from esb import Accept, Accepted, Busy, Component, Context, Incoming, hook
 from esb.engine.cluster import GroupRegister
 from esb.engine.store.maintenance import MIN_RETAINED_IDS
 from esb.features.cluster.nodes.read_ids import ReadIds, SkippingAccept
-from esb.features.cluster.nodes.shared_positions import Position, Version
+from esb.features.cluster.nodes.shared_positions import BrokerPosition, PositionVersion
 from esb.features.cluster.nodes.shared_register import SharedRegister
 from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
 from esb.plugin.registry import load_plugins
@@ -101,8 +101,8 @@ def shop(cluster: Cluster, tmp_path: Path) -> Shop:
     return Shop(tmp_path, "amqp://127.0.0.1:1/")
 
 
-def at_broker(cluster: Cluster) -> Position:
-    return msgspec.msgpack.decode(cluster.marks.get(SOURCE, b"\x80"), type=Position)
+def at_broker(cluster: Cluster) -> BrokerPosition:
+    return msgspec.msgpack.decode(cluster.marks.get(SOURCE, b"\x80"), type=BrokerPosition)
 
 
 async def runs_source(node: Node) -> None:
@@ -144,7 +144,7 @@ async def read_after_parting(shop: Shop, cluster: Cluster, offer: Callable[[], A
                 await offer()
             accepted = await node.accepted()
         position = at_broker(cluster)
-        cluster.marks[SOURCE] = msgspec.msgpack.encode(replace(position, version=Version(number=1000)))
+        cluster.marks[SOURCE] = msgspec.msgpack.encode(replace(position, version=PositionVersion(number=1000)))
         if name == "b":
             del cluster.marks[SOURCE]
     assert accepted == 5

@@ -54,7 +54,7 @@ id_header = "Idempotency-Key"
 http = "POST {peer}/{name}/south"
 id_header = "Idempotency-Key"
 """
-UNDER_WAY = 8
+IN_FLIGHT = 8
 """Deliveries of one target that a node has under way at once, as it is by itself."""
 
 
@@ -110,7 +110,7 @@ async def test_the_deliveries_that_a_dead_node_had_under_way_are_parked_and_all_
             return await _figure(buses["a"], "in_broker") == len(sent)
 
         await until(gone)
-        await until(lambda: [len(bank.asked[name]) for name in "ab"] == [UNDER_WAY, UNDER_WAY])
+        await until(lambda: [len(bank.asked[name]) for name in "ab"] == [IN_FLIGHT, IN_FLIGHT])
         buses[dies].kill()
         lost = set(bank.asked[dies])
         bank.open.set()
@@ -142,7 +142,7 @@ async def test_the_outcome_of_a_node_that_only_lost_its_connection_prevails_r16(
         for item in (one, two):
             item.targets["erp"].deliver = takes  # type: ignore[assignment,method-assign]
         sent = [(await one.send("{}")).id for _ in range(40)]
-        await until(lambda: len(begun) == 2 * UNDER_WAY)
+        await until(lambda: len(begun) == 2 * IN_FLIGHT)
         await asyncio.to_thread(broker.ctl, "close_all_connections", "a test")
 
         await until(lambda: _consumes_anew(one) and _consumes_anew(two))

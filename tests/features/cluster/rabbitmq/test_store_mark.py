@@ -37,7 +37,7 @@ def copy_disk(source: Path, target: Path) -> None:
     shutil.copytree(source, target, ignore=shutil.ignore_patterns("home", "reserve", "*.sock"))
 
 
-async def at_broker(one: Node) -> marks.Mark | None:
+async def at_broker(one: Node) -> marks.StoreVersion | None:
     return await one.bus.cluster.node.mark.read(one.bus.store.node)
 
 

@@ -65,7 +65,7 @@ class Run:
         self.bus.start()
         await self.bus.ready()
 
-    async def kill_under_way(self) -> None:
+    async def kill_in_flight(self) -> None:
         await delay_fault(self.dice.uniform(0.02, 0.3))
         self.bus.kill()
         await self.start()
@@ -126,13 +126,13 @@ async def test_kills_alarms_and_restarts_of_a_full_bus_lose_nothing_and_keep_the
                 await run.restart_while_full()
             if not alarm:
                 await run.command("resume", "target", "out")
-            await run.kill_under_way()
+            await run.kill_in_flight()
             await release_until(run.bus, run.has_all, pause=0.2)
             assert run.bus.stop() == 0
             await run.fill(FITS)
             await run.start()
-            await run.kill_under_way()
-            await run.kill_under_way()
+            await run.kill_in_flight()
+            await run.kill_in_flight()
             await release_until(run.bus, run.has_all, pause=0.2)
         assert await run.bus.balanced()
         assert run.bus.stop() == 0

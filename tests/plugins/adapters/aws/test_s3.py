@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from esb_plugins.adapters.aws.components import S3_SOURCE, S3_TARGET
-from esb_plugins.adapters.aws.peers import Answer, Request, serve_requests
+from esb_plugins.adapters.aws.peers import PeerResponse, Request, serve_requests
 from esb_plugins.adapters.aws.s3_notifications import announced_paths
 from esb_plugins.adapters.aws.s3_objects import MAX_PARTS, PART_BYTES, open_objects, part_bytes
 from esb_plugins.adapters.aws.s3_peer import MemoryBucket, StoredObject, s3_error
@@ -39,12 +39,12 @@ class Bucket(MemoryBucket):
     def put(self, name: str, content: bytes) -> None:
         self.objects[f"/shop/in/{name}"] = StoredObject(content, modified=NOW)
 
-    async def answer(self, request: Request) -> Answer | None:
+    async def answer(self, request: Request) -> PeerResponse | None:
         self.requests.append(f"{request.method} {request.target.removeprefix('/shop/in/')}")
         if (answer := self.fault(request)) is not None:
-            return answer if isinstance(answer, Answer) else await answer
+            return answer if isinstance(answer, PeerResponse) else await answer
         if request.target.endswith("?uploads") or "uploadId" in request.target:
-            return Answer(200, b"<Result><UploadId>u</UploadId><ETag>e</ETag></Result>", {"etag": "e"})
+            return PeerResponse(200, b"<Result><UploadId>u</UploadId><ETag>e</ETag></Result>", {"etag": "e"})
         return await super().answer(request)
 
 
@@ -146,9 +146,10 @@ async def test_an_object_stays_while_the_bus_is_full_and_is_the_same_message_lat
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "answer", [s3_error("InvalidObjectState", 403), Answer(200, b"1", {"content-length": "3", "connection": "close"})]
+    "answer",
+    [s3_error("InvalidObjectState", 403), PeerResponse(200, b"1", {"content-length": "3", "connection": "close"})],
 )
-async def test_an_archived_or_cut_object_is_reported_and_holds_up_no_other(answer: Answer) -> None:
+async def test_an_archived_or_cut_object_is_reported_and_holds_up_no_other(answer: PeerResponse) -> None:
     accept, services = FakeAccept(), new_services()
     async with bucket_with(lambda sent: answer if sent.target.endswith("/a") else None) as bucket:
         bucket.put("a", b"123")
@@ -164,14 +165,14 @@ async def test_an_archived_or_cut_object_is_reported_and_holds_up_no_other(answe
 @pytest.mark.parametrize("page", [b"<html></html>", b"<R><IsTruncated>true</IsTruncated></R>", b"no XML"])
 async def test_an_incomplete_listing_is_a_problem_and_not_an_empty_folder(page: bytes) -> None:
     services = new_services()
-    async with bucket_with(lambda sent: Answer(200, page)) as bucket, reading(bucket, FakeAccept(), services):
+    async with bucket_with(lambda sent: PeerResponse(200, page)) as bucket, reading(bucket, FakeAccept(), services):
         await until(lambda: services.healths)
     assert services.healths[0][1] == "down"
 
 
 @pytest.mark.parametrize("refuses", [False, True])
 async def test_an_object_is_not_replaced_on_a_server_that_ignores_or_refuses_the_condition(refuses: bool) -> None:
-    def fault(sent: Request) -> Answer | None:
+    def fault(sent: Request) -> PeerResponse | None:
         assert not [name for name in sent.headers if "checksum" in name or name == "x-amz-trailer"]
         return s3_error("NotImplemented", 501) if refuses and "if-none-match" in sent.headers else None
 
@@ -212,8 +213,8 @@ async def test_another_body_with_the_same_id_and_size_is_no_repeat(exists: str, 
 @pytest.mark.parametrize("status", [301, 303, 307])
 async def test_a_redirect_is_not_followed_and_confirms_nothing(status: int) -> None:
     async with (
-        bucket_with(lambda sent: Answer()) as other,
-        bucket_with(lambda sent: Answer(status, headers={"location": f"{other.endpoint}/login"})) as bucket,
+        bucket_with(lambda sent: PeerResponse()) as other,
+        bucket_with(lambda sent: PeerResponse(status, headers={"location": f"{other.endpoint}/login"})) as bucket,
         opened(S3_TARGET, bucket.endpoint, url=URL, exists="replace") as target,
     ):
         with pytest.raises(Unavailable, match=f"redirect \\({status}\\)"):
@@ -222,9 +223,9 @@ async def test_a_redirect_is_not_followed_and_confirms_nothing(status: int) -> N
 
 
 async def test_a_request_is_signed_again_for_the_region_that_the_bucket_names() -> None:
-    def fault(sent: Request) -> Answer | None:
+    def fault(sent: Request) -> PeerResponse | None:
         is_right = "/eu-west-1/" in sent.headers["authorization"]
-        return None if is_right else Answer(301, headers={"x-amz-bucket-region": "eu-west-1"})
+        return None if is_right else PeerResponse(301, headers={"x-amz-bucket-region": "eu-west-1"})
 
     async with bucket_with(fault) as bucket, opened(S3_TARGET, bucket.endpoint, url=URL, exists="replace") as target:
         await target.deliver(named(b"1"))
@@ -248,7 +249,7 @@ async def test_an_announced_object_that_cannot_be_read_keeps_its_notification_an
 
 
 async def test_keys_that_may_only_write_can_deliver_and_replace_nothing() -> None:
-    def fault(sent: Request) -> Answer | None:
+    def fault(sent: Request) -> PeerResponse | None:
         if sent.method != "PUT":
             return s3_error("AccessDenied", 403)
         return s3_error("PreconditionFailed", 412) if bucket.objects and "if-none-match" in sent.headers else None
@@ -270,7 +271,7 @@ async def test_a_name_that_cannot_be_a_key_in_the_folder_is_a_dead_letter(name: 
 
 @pytest.mark.slow
 async def test_an_upload_in_parts_is_aborted_after_an_error_and_at_a_timeout() -> None:
-    second_parts = [hang(), Answer(500)]
+    second_parts = [hang(), PeerResponse(500)]
     async with (
         bucket_with(lambda sent: second_parts.pop() if "partNumber=2" in sent.target else None) as bucket,
         opened(S3_TARGET, bucket.endpoint, url=URL) as target,
@@ -349,9 +350,9 @@ def test_options_that_cannot_work_are_refused_by_the_check(given: dict[str, Any]
 async def test_a_success_that_names_no_object_confirms_nothing(page: bytes, megabytes: int) -> None:
     """A web server at the wrong port answers each request so, and S3 may send an error after its status 200."""
 
-    def fault(sent: Request) -> Answer | None:
+    def fault(sent: Request) -> PeerResponse | None:
         is_last = sent.target.endswith(("/a", "/a?uploadId=u")) and sent.method != "DELETE"
-        return Answer(200, page) if is_last else None
+        return PeerResponse(200, page) if is_last else None
 
     async with bucket_with(fault) as bucket, opened(S3_TARGET, bucket.endpoint, url=URL, exists="replace") as target:
         with pytest.raises((MaybeSent, Unavailable)):
@@ -370,13 +371,16 @@ async def test_an_object_is_not_deleted_when_its_copy_fails_after_the_status_200
 @pytest.mark.slow
 @pytest.mark.parametrize("good_listings", [0, 1], ids=["from the start", "later"])
 @pytest.mark.parametrize(
-    "listing", [Answer(404), s3_error("NoSuchBucket", 404), s3_error("NoSuchKey", 404), Answer(200, b"<html></html>")]
+    "listing",
+    [PeerResponse(404), s3_error("NoSuchBucket", 404), s3_error("NoSuchKey", 404), PeerResponse(200, b"<html></html>")],
 )
-async def test_a_notification_stays_while_its_bucket_is_not_shown_to_exist(listing: Answer, good_listings: int) -> None:
+async def test_a_notification_stays_while_its_bucket_is_not_shown_to_exist(
+    listing: PeerResponse, good_listings: int
+) -> None:
     listings = [None] * good_listings
 
-    def fault(sent: Request) -> Answer | None:
-        return Answer(404) if sent.method == "HEAD" else listings.pop() if listings else listing
+    def fault(sent: Request) -> PeerResponse | None:
+        return PeerResponse(404) if sent.method == "HEAD" else listings.pop() if listings else listing
 
     async with bucket_with(fault) as bucket:
         deleted, _, (state, reason) = await notify(bucket, announcing("a"))
@@ -385,7 +389,7 @@ async def test_a_notification_stays_while_its_bucket_is_not_shown_to_exist(listi
 
 
 async def test_an_object_that_is_listed_and_not_found_is_not_gone() -> None:
-    async with bucket_with(lambda sent: Answer(404) if sent.method == "HEAD" else None) as bucket:
+    async with bucket_with(lambda sent: PeerResponse(404) if sent.method == "HEAD" else None) as bucket:
         bucket.put("a", b"1")
         deleted, _, (state, _) = await notify(bucket, announcing("a"))
     assert (deleted, state) == ([], "degraded")
@@ -424,7 +428,7 @@ async def test_a_notification_that_is_not_understood_is_quarantined() -> None:
 
 async def test_a_listed_object_for_which_a_web_server_answers_404_is_reported_at_once() -> None:
     services = new_services()
-    async with bucket_with(lambda sent: Answer(404) if sent.target.endswith("/a") else None) as bucket:
+    async with bucket_with(lambda sent: PeerResponse(404) if sent.target.endswith("/a") else None) as bucket:
         bucket.put("a", b"1")
         async with reading(bucket, FakeAccept(), services):
             await until(lambda: services.healths)
@@ -486,7 +490,7 @@ async def test_the_encoding_of_an_object_is_undone_or_named() -> None:
     assert [(await read_objects(one, 1, reads))[0].body for reads in ("", "application/json")] == [packed, b"[1]"]
 
 
-WEB_PAGE = Answer(200, b"<html><body>Back soon</body></html>", {"content-type": "text/html"})
+WEB_PAGE = PeerResponse(200, b"<html><body>Back soon</body></html>", {"content-type": "text/html"})
 
 
 @pytest.mark.parametrize("method", ["GET", "PUT"])

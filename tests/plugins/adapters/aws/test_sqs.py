@@ -13,7 +13,7 @@ from xml.etree import ElementTree
 import pytest
 from aiohttp import web
 from esb_plugins.adapters.aws.components import SQS_SOURCE, SQS_TARGET
-from esb_plugins.adapters.aws.peers import Answer
+from esb_plugins.adapters.aws.peers import PeerResponse
 from esb_plugins.adapters.aws.service import answered_error
 from esb_plugins.adapters.aws.sqs_queue import queue_place
 from esb_plugins.adapters.aws.sqs_source import to_incoming
@@ -76,8 +76,12 @@ async def test_each_entry_gets_its_own_result() -> None:
     assert list(map(isinstance, results, (Receipt, Rejected, Unavailable, Throttled, Receipt))) == [True] * 5
 
 
-@pytest.mark.parametrize("refusal", [error_answer("BatchRequestTooLong"), Answer(413, b"HTTP content is too long")])
-async def test_a_batch_that_is_too_long_for_this_queue_makes_only_its_cause_a_dead_letter(refusal: Answer) -> None:
+@pytest.mark.parametrize(
+    "refusal", [error_answer("BatchRequestTooLong"), PeerResponse(413, b"HTTP content is too long")]
+)
+async def test_a_batch_that_is_too_long_for_this_queue_makes_only_its_cause_a_dead_letter(
+    refusal: PeerResponse,
+) -> None:
     async with (
         scripted(SendMessageBatch=lambda sent: refusal if "large" in bodies_of(sent) else all_successful(sent)) as peer,
         opened(SQS_TARGET, peer.endpoint, queue="orders") as target,
@@ -155,7 +159,7 @@ async def test_a_fifo_message_does_not_pass_a_failed_one_of_its_group() -> None:
     ("answer", "kind", "code"),
     [
         (None, MaybeSent, "D453"),
-        (Answer(200, b"<html>a proxy</html>"), MaybeSent, "D450"),
+        (PeerResponse(200, b"<html>a proxy</html>"), MaybeSent, "D450"),
         (error_answer("InternalError", 500), Unavailable, "D410"),
         (error_answer("RequestThrottled", 403), Throttled, "D420"),
         (error_answer("QueueDoesNotExist"), Unavailable, "D960"),
@@ -412,7 +416,7 @@ async def test_a_pointer_of_the_extended_client_is_not_taken_for_its_content(tak
 async def test_another_document_is_not_taken_for_an_empty_queue(body: bytes) -> None:
     services = new_services()
     async with (
-        scripted(ReceiveMessage=lambda request: Answer(200, body)) as peer,
+        scripted(ReceiveMessage=lambda request: PeerResponse(200, body)) as peer,
         opened(SQS_SOURCE, peer.endpoint, services, queue="orders") as source,
         running(source, FakeAccept()),
     ):

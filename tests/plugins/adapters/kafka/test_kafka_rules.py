@@ -11,7 +11,7 @@ import pytest
 from confluent_kafka import KafkaError
 from esb_plugins.adapters.checkpoints import read_checkpoint
 from esb_plugins.adapters.kafka.cluster import Faults
-from esb_plugins.adapters.kafka.offsets import Commit, Facts, Mark, Memory, Start, Topic, choose_start
+from esb_plugins.adapters.kafka.offsets import Commit, Facts, Memory, OffsetMark, Start, Topic, choose_start
 from esb_plugins.adapters.kafka.records import (
     key_bytes,
     message_headers,
@@ -128,9 +128,9 @@ def test_a_login_that_a_lost_connection_has_ended_is_not_refused() -> None:
     assert isinstance(faults.refusal, Unauthorized)
 
 
-def start_of(commit: Commit | Mark | None, memory: Memory = Memory(), stored: int | None = None) -> Start:
+def start_of(commit: Commit | OffsetMark | None, memory: Memory = Memory(), stored: int | None = None) -> Start:
     """The start of a partition with the offsets 10 to 99, for a source that begins at "latest"."""
-    commit = Commit(commit.offset, commit.encode()) if isinstance(commit, Mark) else commit
+    commit = Commit(commit.offset, commit.encode()) if isinstance(commit, OffsetMark) else commit
     positions = {} if stored is None else {0: stored}
     facts = Facts(
         topic=TOPIC, commits={} if commit is None else {0: commit}, first={0: 10}, end={0: 100}, positions=positions,
@@ -139,8 +139,8 @@ def start_of(commit: Commit | Mark | None, memory: Memory = Memory(), stored: in
     return choose_start(0, facts, "latest", "new")
 
 
-def mark(offset: int, generation: str = "old", topic_id: str = "id", time: float = 0.0) -> Mark:
-    return Mark(topic_id, generation, 2, offset, time)
+def mark(offset: int, generation: str = "old", topic_id: str = "id", time: float = 0.0) -> OffsetMark:
+    return OffsetMark(topic_id, generation, 2, offset, time)
 
 
 KNOWN = Memory("g", "a", "id")

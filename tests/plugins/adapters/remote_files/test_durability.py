@@ -53,7 +53,7 @@ async def test_the_target_sftp_syncs_the_file_before_the_rename(tmp_path, monkey
 
 
 async def test_the_target_smb_flushes_the_file_before_the_rename(tmp_path, monkeypatch):
-    steps = await last_steps("smb", tmp_path, monkeypatch, smb_peer.Connection, "_write", "_flush")
+    steps = await last_steps("smb", tmp_path, monkeypatch, smb_peer.PeerConnection, "_write", "_flush")
     assert steps == ["_write", "_flush"]
 
 

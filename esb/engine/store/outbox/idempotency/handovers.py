@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from esb.engine.store.outbox.idempotency.draft_edits import (
+from esb.engine.store.outbox.idempotency.ledger import ScopedKey, find_entry, key_scope, save_key, stored_payload
+from esb.engine.store.outbox.idempotency.pending_edits import (
     DUPLICATE_STATES,
     ID_CELL,
     UID_CELL,
@@ -13,8 +14,7 @@ from esb.engine.store.outbox.idempotency.draft_edits import (
     remove_message,
     set_uid,
 )
-from esb.engine.store.outbox.idempotency.ledger import ScopedKey, find_entry, key_scope, save_key, stored_payload
-from esb.engine.store.outbox.rows import Draft, HandoverKey
+from esb.engine.store.outbox.rows import HandoverKey, PendingWrite
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Original
 from esb.engine.store.sqlite import uid_index
@@ -22,7 +22,7 @@ from esb.message.ids import derived_uid
 from esb.message.values.value_rules import SharedKey
 
 
-def register_handovers(transaction: Transaction, drafts: Sequence[Draft]) -> Mapping[int, str]:
+def register_handovers(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> Mapping[int, str]:
     """Applies the idempotency keys of messages that drafts hand to other routes.
 
     A known one is not made again, or is kept as the route says; one with another body needs attention; new ones get
@@ -30,15 +30,17 @@ def register_handovers(transaction: Transaction, drafts: Sequence[Draft]) -> Map
     messages that are in no draft.
     """
     notes: dict[int, str] = {}
-    for draft in drafts:
-        for handover in draft.handover_keys or ():
-            _register_handover(transaction, draft, handover, notes)
+    for pending_write in pending_writes:
+        for handover in pending_write.handover_keys or ():
+            _register_handover(transaction, pending_write, handover, notes)
     return notes
 
 
-def _register_handover(transaction: Transaction, draft: Draft, handover: HandoverKey, notes: dict[int, str]) -> None:
+def _register_handover(
+    transaction: Transaction, pending_write: PendingWrite, handover: HandoverKey, notes: dict[int, str]
+) -> None:
     """Saves the key of one handed message. If the key is known, removes or ends that message instead."""
-    position = find_message(draft, UID_CELL, handover.uid)
+    position = find_message(pending_write, UID_CELL, handover.uid)
     if position is None:
         return  # it was removed with the message that would have handed it on
     name = _handover_name(transaction, handover)
@@ -46,24 +48,26 @@ def _register_handover(transaction: Transaction, draft: Draft, handover: Handove
     is_duplicate = entry is not None and entry.sha256 == handover.payload
     if is_duplicate and handover.duplicate == "answer":
         reason = f"duplicate: route {handover.route} has the key {handover.key!r:.80} already"
-        remove_message(transaction, draft, position, reason=reason, notes=notes)
+        remove_message(transaction, pending_write, position, reason=reason, notes=notes)
         return
-    row = draft.messages[position][ID_CELL]
+    row = pending_write.messages[position][ID_CELL]
     uid = handover.uid
     if entry is not None or uid_index.find_row(transaction.db, uid) is not None:
         uid = derived_uid(uid, "again", transaction.node, str(row))
-        set_uid(draft, position, uid)
+        set_uid(pending_write, position, uid)
     if entry is None:
         save_key(transaction, name, payload=handover.payload, uid=uid, lifetime_s=handover.lifetime_s)
         return
     first_use = f"message {entry.message} had the key {handover.key!r:.80} first"
     if is_duplicate:
         state = DUPLICATE_STATES[handover.duplicate]
-        end_message(transaction, draft, position, state=state, reason=f"duplicate: {first_use}", cause="duplicate")
+        end_message(
+            transaction, pending_write, position, state=state, reason=f"duplicate: {first_use}", cause="duplicate"
+        )
     else:
         reason = f"conflict with another body: {first_use}"
-        end_message(transaction, draft, position, state="quarantined", reason=reason, cause="conflict")
-        draft.originals += ((row, Original(entry.row, is_conflict=True)),)
+        end_message(transaction, pending_write, position, state="quarantined", reason=reason, cause="conflict")
+        pending_write.originals += ((row, Original(entry.row, is_conflict=True)),)
 
 
 def _handover_name(transaction: Transaction, handover: HandoverKey) -> ScopedKey:

@@ -21,7 +21,6 @@ from esb.engine.store.outbox.idempotency.body_comparison import (
     reuses_source_id,
     stored_body,
 )
-from esb.engine.store.outbox.idempotency.draft_edits import DUPLICATE_STATES, ID_CELL, change_uid, end_message, set_uid
 from esb.engine.store.outbox.idempotency.ledger import (
     ENTRY,
     FIND_ENTRY,
@@ -37,8 +36,15 @@ from esb.engine.store.outbox.idempotency.ledger import (
     sender_key_scope,
     stored_payload,
 )
+from esb.engine.store.outbox.idempotency.pending_edits import (
+    DUPLICATE_STATES,
+    ID_CELL,
+    change_uid,
+    end_message,
+    set_uid,
+)
 from esb.engine.store.outbox.idempotency.source_ids import SOURCE_ID_LIFETIME_S, find_row_key, find_row_keys, row_key
-from esb.engine.store.outbox.rows import MESSAGE_CELLS, Draft
+from esb.engine.store.outbox.rows import MESSAGE_CELLS, PendingWrite
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import HOP_ID_PREFIX, Acceptance, FirstElsewhere, Stored
 from esb.engine.store.sqlite import cursor_table, uid_index
@@ -81,54 +87,64 @@ def behind_refused() -> Busy:
     return Busy("an earlier message of its batch is not stored", retry_after=1.0)
 
 
-def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
+def register(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> list[PendingWrite]:
     """Writes the keys of the drafts that must be inserted, and returns these drafts.
 
     Each other draft gets its outcome: the message that it repeats, or an error.
     """
-    _use_stored_spellings(transaction, drafts)
-    _adopt_group_keys(transaction, map(_acceptance_of, drafts))
-    drafts = _refuse_unless_repeated(transaction, drafts)
-    all_keys = [[] if draft.acceptance is None else keys_of(draft.acceptance) for draft in drafts]
+    _use_stored_spellings(transaction, pending_writes)
+    _adopt_group_keys(transaction, map(_acceptance_of, pending_writes))
+    pending_writes = _refuse_unless_repeated(transaction, pending_writes)
+    all_keys = [
+        [] if pending_write.acceptance is None else keys_of(pending_write.acceptance)
+        for pending_write in pending_writes
+    ]
     names: Sequence[ScopedKey] = list(chain.from_iterable(all_keys))
     if names and cipher_of(transaction.db).is_on:
         names = stored_names(transaction.db, names)
         stored = iter(names)
         all_keys = [list(islice(stored, len(keys))) for keys in all_keys]
-    row_keys = find_row_keys(transaction, map(_acceptance_of, drafts), all_keys)
+    row_keys = find_row_keys(transaction, map(_acceptance_of, pending_writes), all_keys)
     known = find_known_keys(transaction, names) | row_keys.keys()
-    has_others = any(draft.acceptance and (draft.acceptance.twins or draft.acceptance.elsewhere) for draft in drafts)
+    has_others = any(
+        pending_write.acceptance and (pending_write.acceptance.twins or pending_write.acceptance.elsewhere)
+        for pending_write in pending_writes
+    )
     if known or has_others or len(set(names)) < len(names):
-        return _register_each(transaction, drafts, all_keys=all_keys, known=known, row_keys=row_keys)
+        return _register_each(transaction, pending_writes, all_keys=all_keys, known=known, row_keys=row_keys)
     now = transaction.now
-    rows = [_entry(draft, name, now) for draft, keys in zip(drafts, all_keys, strict=True) for name in keys]
+    rows = [
+        _entry(pending_write, name, now)
+        for pending_write, keys in zip(pending_writes, all_keys, strict=True)
+        for name in keys
+    ]
     SAVE_ENTRIES.insert(transaction.db, rows)
-    return list(drafts)
+    return list(pending_writes)
 
 
 def _register_each(
     transaction: Transaction,
-    drafts: Sequence[Draft],
+    pending_writes: Sequence[PendingWrite],
     all_keys: Sequence[Sequence[ScopedKey]],
     known: set[ScopedKey],
     row_keys: Mapping[ScopedKey, ScopedKey],
-) -> list[Draft]:
+) -> list[PendingWrite]:
     """Registers the drafts of a batch one by one, because it may have repeats.
 
     `all_keys` has the keys of each draft, `known` those that are on disk, and `row_keys` is from `find_row_keys`.
     """
-    fresh: list[Draft] = []
-    in_batch: dict[ScopedKey, Draft] = {}
+    fresh: list[PendingWrite] = []
+    in_batch: dict[ScopedKey, PendingWrite] = {}
     rows: list[KeyRow] = []
     refused: set[object] = set()
-    for draft, keys in zip(drafts, all_keys, strict=True):
-        acceptance = draft.acceptance
-        if draft.after is not None and draft.after in refused:
-            draft.outcome = behind_refused()
-            refused.add(draft.future)
+    for pending_write, keys in zip(pending_writes, all_keys, strict=True):
+        acceptance = pending_write.acceptance
+        if pending_write.after is not None and pending_write.after in refused:
+            pending_write.outcome = behind_refused()
+            refused.add(pending_write.future)
             continue
         if acceptance is None or (acceptance.key is None and acceptance.source_id is None):
-            fresh.append(draft)
+            fresh.append(pending_write)
             continue
         names = [row_keys.get(name, name) for name in keys]
         in_ledger = None if known.isdisjoint(keys) else _find_first(transaction, acceptance, names, in_batch)
@@ -136,26 +152,26 @@ def _register_each(
         if first is None:
             at_twin = _find_at_twins(transaction, acceptance, in_batch)
             if at_twin is None:
-                fresh.append(draft)
+                fresh.append(pending_write)
             else:
-                draft.outcome = at_twin
-            in_batch.update(dict.fromkeys(keys, draft))
+                pending_write.outcome = at_twin
+            in_batch.update(dict.fromkeys(keys, pending_write))
             known.update(keys)
-            rows += [_entry(draft, name, transaction.now) for name in keys]
+            rows += [_entry(pending_write, name, transaction.now) for name in keys]
             continue
-        draft.outcome = first
+        pending_write.outcome = first
         if not isinstance(first, Stored):
-            refused.add(draft.future)
+            refused.add(pending_write.future)
             continue
         if _is_redelivered(transaction, first, names, in_batch):
             continue
         if acceptance.duplicate != "answer":
-            draft.outcome = _keep_duplicate(transaction, draft, first, acceptance)
-            fresh.append(draft)
+            pending_write.outcome = _keep_duplicate(transaction, pending_write, first, acceptance)
+            fresh.append(pending_write)
         if len(keys) > 1:
             # Of a duplicate only its source message id is saved, so that it is recognised when it is read again.
             source_ids = [(scope, key) for scope, key in keys if scope == SOURCE_ID_SCOPE]
-            rows += [_entry(draft, name, transaction.now) for name in source_ids]
+            rows += [_entry(pending_write, name, transaction.now) for name in source_ids]
     SAVE_ENTRIES.insert(transaction.db, rows)
     return fresh
 
@@ -199,7 +215,9 @@ def _names_on_disk(transaction: Transaction, acceptance: Acceptance) -> list[Sco
     return [row_keys.get(name, name) for name in keys]
 
 
-def _find_at_twins(transaction: Transaction, acceptance: Acceptance, in_batch: dict[ScopedKey, Draft]) -> Stored | None:
+def _find_at_twins(
+    transaction: Transaction, acceptance: Acceptance, in_batch: dict[ScopedKey, PendingWrite]
+) -> Stored | None:
     """Returns the message that a twin of the source has brought with the same source message id and body.
 
     Where a message has an idempotency key, that key decides alone.
@@ -218,20 +236,20 @@ def _find_at_twins(transaction: Transaction, acceptance: Acceptance, in_batch: d
     return None
 
 
-def _refuse_unless_repeated(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
+def _refuse_unless_repeated(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> list[PendingWrite]:
     """Refuses each draft that may only be a repeat, and has no key that is on disk. Returns the other drafts.
 
     A known key is refused too where the route would store its duplicate.
     """
     admitted = []
-    for draft in drafts:
-        acceptance = draft.acceptance
+    for pending_write in pending_writes:
+        acceptance = pending_write.acceptance
         if acceptance is not None and acceptance.only_repeat:
             in_ledger = _find_first(transaction, acceptance, _names_on_disk(transaction, acceptance), in_batch={})
             if acceptance.duplicate != "answer" or not (in_ledger or acceptance.elsewhere):
-                draft.outcome = OverLimit("only a repeat is answered now", retry_after=1.0, code="A631")
+                pending_write.outcome = OverLimit("only a repeat is answered now", retry_after=1.0, code="A631")
                 continue
-        admitted.append(draft)
+        admitted.append(pending_write)
     return admitted
 
 
@@ -246,11 +264,11 @@ def _adopt_group_keys(transaction: Transaction, acceptances: Iterable[Acceptance
         adopt_key(transaction, (scope, key), message.uid, nodes)
 
 
-def _use_stored_spellings(transaction: Transaction, drafts: Sequence[Draft]) -> None:
+def _use_stored_spellings(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> None:
     """Gives each message whose idempotency key has two spellings the one that the store already has."""
-    for draft in drafts:
-        if draft.acceptance is not None and draft.acceptance.other_key is not None:
-            draft.acceptance = with_stored_spelling(transaction, draft.acceptance)
+    for pending_write in pending_writes:
+        if pending_write.acceptance is not None and pending_write.acceptance.other_key is not None:
+            pending_write.acceptance = with_stored_spelling(transaction, pending_write.acceptance)
 
 
 def with_stored_spelling(transaction: Transaction, acceptance: Acceptance) -> Acceptance:
@@ -268,11 +286,11 @@ def with_stored_spelling(transaction: Transaction, acceptance: Acceptance) -> Ac
     return replace(acceptance, key=str(other_key)) if is_stored else acceptance
 
 
-def save_checkpoints(transaction: Transaction, drafts: Sequence[Draft]) -> None:
+def save_checkpoints(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> None:
     """Saves the checkpoints of the sources, also for a message that was a duplicate."""
-    for draft in drafts:
-        acceptance = draft.acceptance
-        if acceptance is not None and acceptance.checkpoint is not None and isinstance(draft.outcome, Stored):
+    for pending_write in pending_writes:
+        acceptance = pending_write.acceptance
+        if acceptance is not None and acceptance.checkpoint is not None and isinstance(pending_write.outcome, Stored):
             source, checkpoint = acceptance.checkpoint
             cursor_table.save(transaction.db, source, "", checkpoint)
 
@@ -287,7 +305,7 @@ def _binds_body(acceptance: Acceptance, scope: str) -> bool:
 
 
 def _find_first(
-    transaction: Transaction, acceptance: Acceptance, keys: Sequence[ScopedKey], in_batch: dict[ScopedKey, Draft]
+    transaction: Transaction, acceptance: Acceptance, keys: Sequence[ScopedKey], in_batch: dict[ScopedKey, PendingWrite]
 ) -> Stored | Conflict | None:
     """Returns the first message with one of these keys, in this batch or on disk, or None if the keys are new.
 
@@ -324,26 +342,28 @@ def _find_first(
     return None
 
 
-def quarantine_if_reused(transaction: Transaction, draft: Draft) -> bool:
+def quarantine_if_reused(transaction: Transaction, pending_write: PendingWrite) -> bool:
     """Quarantines a duplicate whose source message id was known with another body. Returns whether it did.
 
     It may be a new message or a changed repeat, so it needs attention. It gets an id that has its digest, by which its
     own repeat is recognised, and must be registered again. It inherits no requests, because its release says that it is
     new.
     """
-    acceptance = draft.acceptance
-    first = draft.outcome
+    acceptance = pending_write.acceptance
+    first = pending_write.outcome
     if acceptance is None or not isinstance(first, Stored) or not first.duplicate or first.is_own_message:
         return False
     if not reuses_source_id(transaction.db, acceptance, first):
         return False
-    draft.acceptance = _with_digest_in_id(acceptance)
-    uid = draft.acceptance.message.uid
-    set_uid(draft, position=0, uid=uid)
+    pending_write.acceptance = _with_digest_in_id(acceptance)
+    uid = pending_write.acceptance.message.uid
+    set_uid(pending_write, position=0, uid=uid)
     remedy = "Release it if it is new. A plugin whose repeats differ must set may_differ"
     reason = f"conflict with another body: message {first.uid} had the same id at the source. {remedy}"
-    end_message(transaction, draft, position=0, state="quarantined", reason=reason, cause="conflict")
-    draft.outcome = Stored(uid=uid, is_own_message=True, state="quarantined", message=draft.messages[0][ID_CELL])
+    end_message(transaction, pending_write, position=0, state="quarantined", reason=reason, cause="conflict")
+    pending_write.outcome = Stored(
+        uid=uid, is_own_message=True, state="quarantined", message=pending_write.messages[0][ID_CELL]
+    )
     return True
 
 
@@ -367,7 +387,7 @@ def _with_digest_in_id(acceptance: Acceptance) -> Acceptance:
 
 
 def _is_redelivered(
-    transaction: Transaction, first: Stored, keys: Sequence[ScopedKey], in_batch: Mapping[ScopedKey, Draft]
+    transaction: Transaction, first: Stored, keys: Sequence[ScopedKey], in_batch: Mapping[ScopedKey, PendingWrite]
 ) -> bool:
     """Whether a source repeats a message that it has not acknowledged yet.
 
@@ -382,14 +402,16 @@ def _is_redelivered(
     return name in in_batch or transaction.db.execute(FIND_ENTRY, name).fetchone() is not None
 
 
-def _keep_duplicate(transaction: Transaction, draft: Draft, first: Stored, acceptance: Acceptance) -> Stored:
+def _keep_duplicate(
+    transaction: Transaction, pending_write: PendingWrite, first: Stored, acceptance: Acceptance
+) -> Stored:
     """Keeps a duplicate as a message of its own that ends here, without its deliveries."""
-    message = MESSAGE_CELLS.read(draft.messages[0])
-    change_uid(draft, derived_uid(message.uid, "repeat", transaction.node, str(message.id)))
+    message = MESSAGE_CELLS.read(pending_write.messages[0])
+    change_uid(pending_write, derived_uid(message.uid, "repeat", transaction.node, str(message.id)))
     reason = f"duplicate of message {first.uid}"
     state = DUPLICATE_STATES[acceptance.duplicate]
-    end_message(transaction, draft, position=0, state=state, reason=reason, cause="duplicate")
-    message = MESSAGE_CELLS.read(draft.messages[0])
+    end_message(transaction, pending_write, position=0, state=state, reason=reason, cause="duplicate")
+    message = MESSAGE_CELLS.read(pending_write.messages[0])
     return Stored(uid=message.uid, duplicate=True, is_own_message=True, state=message.state, message=message.id)
 
 
@@ -406,33 +428,33 @@ def _key_conflict(key: str | None) -> Conflict:
     return Conflict(f"the key {key!r:.80} was already used with another payload")
 
 
-def _entry(draft: Draft, name: ScopedKey, now: float) -> KeyRow:
+def _entry(pending_write: PendingWrite, name: ScopedKey, now: float) -> KeyRow:
     """Builds the ledger's entry for one key of a message."""
-    acceptance = draft.acceptance
+    acceptance = pending_write.acceptance
     scope, key = name
     assert acceptance is not None
-    assert isinstance(draft.outcome, Stored)
+    assert isinstance(pending_write.outcome, Stored)
     if scope != SOURCE_ID_SCOPE:
         payload = acceptance.payload if _binds_body(acceptance, scope) else b""  # the nodes of a group compare it
-        return scope, key, payload, draft.outcome.uid, None, now + acceptance.once_for, "open"
+        return scope, key, payload, pending_write.outcome.uid, None, now + acceptance.once_for, "open"
     lifetime_s = max(acceptance.once_for, SOURCE_ID_LIFETIME_S if acceptance.position is None else 0.0)
-    uid = draft.outcome.uid
-    row = draft.outcome.message
+    uid = pending_write.outcome.uid
+    row = pending_write.outcome.message
     expires = now + lifetime_s
     digest = acceptance.payload[:DIGEST_BYTES] or None
-    if uid == acceptance.source_uid and not draft.outcome.duplicate:
+    if uid == acceptance.source_uid and not pending_write.outcome.duplicate:
         # The state counts only once the message is pruned. With the usual end, pruning need not write the entry again.
         return SOURCE_ID_SCOPE, row_key(acceptance.source, row), digest, uid, row, expires, "done"
     return scope, key, digest, uid, row or None, expires, "open"
 
 
-def resolve_known_uid(transaction: Transaction, draft: Draft) -> bool:
+def resolve_known_uid(transaction: Transaction, pending_write: PendingWrite) -> bool:
     """Handles a uid that is already on disk, after a batch failed because of it. True when the draft is a duplicate.
 
     A key that is used again after its lifetime gives the uid of its first message; while that one is still stored, the
     new one gets another uid. Any other uid names one message: the draft is its duplicate, unless it has another body.
     """
-    acceptance = draft.acceptance
+    acceptance = pending_write.acceptance
     if acceptance is None:
         return False
     uid = acceptance.message.uid
@@ -441,11 +463,11 @@ def resolve_known_uid(transaction: Transaction, draft: Draft) -> bool:
         return False
     if acceptance.key is None:
         number, state = cells
-        draft.outcome = Stored(uid=uid, duplicate=True, state=state, message=number)
-        is_quarantined = quarantine_if_reused(transaction, draft)
+        pending_write.outcome = Stored(uid=uid, duplicate=True, state=state, message=number)
+        is_quarantined = quarantine_if_reused(transaction, pending_write)
         if is_quarantined:
-            return resolve_known_uid(transaction, draft)  # its new uid may be on disk too
+            return resolve_known_uid(transaction, pending_write)  # its new uid may be on disk too
         return True
     if find_entry(transaction, keys_of(acceptance)[-1]) is None:
-        change_uid(draft, derived_uid(uid, "again", repr(acceptance.message.accepted_at)))
+        change_uid(pending_write, derived_uid(uid, "again", repr(acceptance.message.accepted_at)))
     return False

@@ -38,7 +38,7 @@ class Refused(Exception):
         self.detail = str(problem.get("detail", ""))
 
 
-class Notice(Struct, frozen=True):
+class ActionNotice(Struct, frozen=True):
     """The result of an action, shown once at the top of the next page."""
 
     tone: Literal["ok", "failing", "attention", "info"]
@@ -47,7 +47,7 @@ class Notice(Struct, frozen=True):
     detail: str = ""
 
 
-class Visit:
+class PageRequest:
     """One request of a browser. A view uses it to call the admin API as that user, to read the form, and to respond.
     `notices` wait for the browsers at this admin address.
     """
@@ -57,7 +57,7 @@ class Visit:
         site: Site,
         request: web.Request,
         menu: Sequence[MenuEntry],
-        notices: dict[str, Notice],
+        notices: dict[str, ActionNotice],
         *,
         is_live: bool = False,
     ) -> None:
@@ -144,11 +144,13 @@ class Visit:
         text = self.render_section(template, **values).html
         return web.Response(status=http_status, text=text, content_type="text/html")
 
-    def render_section(self, template: str, /, **values: object) -> Section:
+    def render_section(self, template: str, /, **values: object) -> RenderedSection:
         """Renders a template as a part that another page includes."""
-        return Section(render(template, now=self.site.now(), zone=self.site.zone(), visit=self, **values))
+        return RenderedSection(
+            render(template, now=self.site.now(), zone=self.site.zone(), page_request=self, **values)
+        )
 
-    def redirect(self, address: str, notice: Notice | None = None) -> web.Response:
+    def redirect(self, address: str, notice: ActionNotice | None = None) -> web.Response:
         """Sends the browser to a page, which shows the notice."""
         response = web.Response(status=303, headers={"Location": address})
         if notice is not None:
@@ -161,12 +163,12 @@ class Visit:
         return response
 
 
-class Count(Struct, frozen=True):
+class MenuCount(Struct, frozen=True):
     """The number beside an entry of the menu. Without `read` it is the one with this name in `/summary`."""
 
     name: str
     tone: Literal["", "attention", "failing"] = ""
-    read: Callable[[Visit], Awaitable[int]] | None = None
+    read: Callable[[PageRequest], Awaitable[int]] | None = None
 
 
 class MenuEntry(Struct, frozen=True):
@@ -177,7 +179,7 @@ class MenuEntry(Struct, frozen=True):
     icon: str
     group: MenuGroup = ""
     rank: int = 50
-    count: Count | None = None
+    count: MenuCount | None = None
     endpoint: tuple[str, str] | None = None
     """The entry is hidden from a person who may not call this method and path."""
     is_for_editors: bool = False
@@ -186,8 +188,8 @@ class MenuEntry(Struct, frozen=True):
     """The address of an earlier entry. This one is then a tab on its page, or replaces it where it is hidden."""
 
 
-class Section(Struct, frozen=True):
-    """A rendered template that another one shows, made by `Visit.render_section`."""
+class RenderedSection(Struct, frozen=True):
+    """A rendered template that another one shows, made by `PageRequest.render_section`."""
 
     html: str
 
