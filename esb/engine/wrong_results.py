@@ -110,7 +110,10 @@ class WrongResults:
 
 
 def name_notice(made: MadeGuess) -> str:
-    """The name of a notice in commands. It is the same in all workers and nodes."""
+    """The name of a notice in commands. It is the same in all workers and nodes.
+
+    The name is stored, and follows from the meaning of the guess. So a meaning must keep its wording between releases.
+    """
     identity = (made.route, made.within, made.text, made.guess.lacks or made.guess.meaning)
     return sha256(ascii(identity).encode()).hexdigest()[:8]
 

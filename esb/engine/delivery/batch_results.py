@@ -104,7 +104,7 @@ class BatchResults:
         except ExpressionError:
             length = None  # `each` decides what an absent list means
         if length != count and scope.get("status", 0) >= 300 and not self._each.reads("status"):
-            meaning = "each applies only to 2xx responses, because it does not read the status"
+            meaning = "each applies only to 2xx"
             note_guess(meaning, "let each read status too", self._each.text, is_information=True)
             raise _Unreadable(f"answered {scope['status']}, and `each` does not read the status")
         if length not in (None, count):

@@ -231,7 +231,7 @@ class OutcomeWriter:
 def _reject_not_found(row: StoredDelivery, route: str) -> Rejected:
     """Makes the error for a "not found" that `route` would take for a response, and notes the remedy."""
     remedy = f"read source.status in route {route}, so that this route gets such responses too"
-    meaning = '"not found" is a dead letter, and is not passed on as a response'
+    meaning = '"not found" is a dead letter, and no response'
     note_guess(meaning, remedy, f"target.{row.target}", is_information=True)
     return Rejected(f"not found, so there is no response for route {route}", code="D448")
 

@@ -81,7 +81,7 @@ class DatabaseZones(Struct, frozen=True):
         differ.
         """
         if self.is_in_doubt and rows and any(map(_lacks_offset, rows[0])):
-            meaning = "a time of the database is read in the time zone of the bus, though it may be in UTC"
+            meaning = "a time of the database is taken for one of the bus, though it may be in UTC"
             note_guess(meaning, "write the zone of the database in time_zone", is_information=True)
         return rows if self.bus is self.database else [list(map(self._with_offset, row)) for row in rows]
 

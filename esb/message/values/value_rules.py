@@ -61,7 +61,7 @@ def note_empty_key(value: Any, place: str = "", remedy: str = _GIVE_KEY, *, over
     """
     if _lacks_value(value):
         note_guess(
-            "a key without a value is shared by all items that have none",
+            "a key without a value is the same key for all that have none",
             remedy,
             place,
             is_notice=True,
