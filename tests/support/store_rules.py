@@ -4,9 +4,9 @@ rows by hand, or damages its store, has the mark `damages_store`."""
 from __future__ import annotations
 
 import pytest
+from support.store_invariants import find_broken_rules
 
 from esb.engine.store import opening
-from esb.engine.store.outbox.rules import find_broken_rules
 
 
 def pytest_configure(config):

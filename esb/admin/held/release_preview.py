@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, TypedDict
@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
-from esb.admin.held.changed_writes import describe_difference, read_sent_requests
 from esb.admin.messages.past_configs import ConfigUnavailable
 from esb.config.model import Config
 from esb.config.writes import target_may_change
@@ -34,7 +33,8 @@ from esb.engine.staged.resume import (
     to_progress,
 )
 from esb.engine.staged.sequential_requests import SequentialRequests
-from esb.engine.store.outbox.facts import PLAN_IN_TURN, TURN_PREFIX, Stage
+from esb.engine.store.outbox.facts import IS_REQUEST, PLAN_IN_TURN, TURN_PREFIX, Stage
+from esb.engine.store.outbox.transaction import read_deliveries
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
@@ -46,6 +46,8 @@ from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.staged.step_requests import ReleaseState, RequestState, RequestTurn
 from esb.errors import BodyDamaged, MessageError, NotReady, with_hint
 from esb.groups import group_by
+from esb.message.bodies.diff import TreeReader, describe_changes
+from esb.message.delivery_marks import planned_values
 from esb.message.masking import Mask
 from esb.plugin.remote_steps import Answer, requested_route
 
@@ -58,6 +60,7 @@ _BODIES: Final = [
 
 ShowDifference = Callable[[Callable[[Mask], list[str]]], list[str]]
 """Returns the lines of a difference, as far as the reader may see them."""
+_REQUESTS: Final = f"SELECT id FROM delivery WHERE message = ? AND {IS_REQUEST}"
 
 
 class WriteJson(TypedDict):
@@ -286,3 +289,30 @@ async def preview_releases(
         except ConfigUnavailable:
             add_previews(some, None)
     return [(message, preview) for message, preview in previews if preview["writes"]]
+
+
+def read_sent_requests(db: sqlite3.Connection, message: int) -> list[StoredDelivery]:
+    """Reads the requests that the steps of a message have made in all its runs, with their bodies."""
+    return read_deliveries(db, [row for (row,) in db.execute(_REQUESTS, (message,))])
+
+
+def describe_difference(
+    change: WriteChanged, sent: Iterable[StoredDelivery], received: bytes, read: TreeReader, mask: Mask
+) -> list[str]:
+    """Compares a write that has gone out with the request that would replace it, and returns one line for each
+    difference. `received` is the body of the message, for a request that has no body of its own.
+    """
+    earlier = change.earlier
+    new = change.delivery
+    old = next((item for item in sent if (item.target, item.nr) == (earlier.target, earlier.nr)), None)
+    lines = [] if earlier.about else ["its undo has failed"]
+    if new.target != earlier.target:
+        lines.append(f"it goes to {new.target} now")
+    elif old is not None and planned_values(old.values) != planned_values(new.values):
+        lines.append("another address, or other values of its placeholders")
+    after = received if new.body is None else new.body.data
+    if old is None or old.content is None or after is None:
+        lines.append("the body is not compared: it is too large, or deleted")
+    elif old.content != after:
+        lines += describe_changes(old.content, after, (old.media, new.media), read, mask)
+    return lines

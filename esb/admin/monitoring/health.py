@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
 from typing import Final, Literal, TypedDict
 
 from esb.admin.changes.approvals import ChangeState
@@ -11,8 +12,6 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.client_certificates import certificate_information, certificate_problems
 from esb.admin.monitoring.concurrency_limits import ConcurrencyLimits
 from esb.admin.monitoring.notice_entries import notice_information, notice_problems
-from esb.admin.monitoring.occupied_targets import occupancy_information, occupancy_problems
-from esb.admin.monitoring.planner_information import list_planner_information
 from esb.admin.monitoring.private_folders import private_folder_information, private_folder_problems
 from esb.admin.monitoring.source_problems import (
     list_hanging_polls,
@@ -27,8 +26,10 @@ from esb.admin.request_types import NoParameters
 from esb.admin.serializers import InformationJson, ProblemJson
 from esb.config.locations import rejection_reason
 from esb.engine.ingress.source_runner import sources_of
+from esb.engine.planner_pool.processes import ProcessPool
 from esb.errors import counted
 from esb.hooks import call_hook
+from esb.plugin.targets import Occupied
 
 _DOUBTED_COLUMN: Final = "D544"
 _DOUBTED_STREAM: Final = "D552"
@@ -181,3 +182,57 @@ def _maintenance_problems(control: ControlBus) -> list[ProblemJson]:
     """Background tasks of the bus that fail."""
     errors = {} if control.bus is None else control.bus.maintenance.errors
     return [{"component": "upkeep", "state": "degraded", "reason": f"{name}: {why}"} for name, why in errors.items()]
+
+
+def occupancy_information(control: ControlBus) -> list[InformationJson]:
+    """Returns the status entries for targets that wait for their receiver, as long as that is no problem."""
+    return [
+        {
+            "component": f"target.{name}",
+            "title": f"Target {control.names.shown('target', name)} waits for its receiver",
+            "reason": reason,
+            "command": f"esb waiting --target {control.names.shown('target', name)}",
+        }
+        for name, reason in _list_reasons(control, is_overdue=False)
+    ]
+
+
+def occupancy_problems(control: ControlBus) -> list[ProblemJson]:
+    """Returns the problems of targets that have waited too long for their receiver."""
+    return [
+        {
+            "component": f"target.{name}",
+            "state": "degraded",
+            "code": Occupied.code,
+            "title": f"Target {control.names.shown('target', name)} has waited too long for its receiver",
+            "reason": reason,
+            "command": f"esb waiting --target {control.names.shown('target', name)}",
+        }
+        for name, reason in _list_reasons(control, is_overdue=True)
+    ]
+
+
+def _list_reasons(control: ControlBus, *, is_overdue: bool) -> Iterator[tuple[str, str]]:
+    lanes = {} if control.bus is None else control.bus.outbound.lanes
+    for name, lane in lanes.items():
+        wait = lane.outcomes.failures.occupancy.wait_at(control.current_time)
+        if wait is not None and wait.is_overdue == is_overdue:
+            yield name, wait.reason
+
+
+def list_planner_information(pool: ProcessPool) -> list[InformationJson]:
+    """Returns the status entries about the planner processes. There are none while the bus needs no planners.
+
+    A failure of a planner costs only speed, so it is no problem.
+    """
+    entries = []
+    if pool.pids:
+        processes = counted(len(pool.pids), "further process", "further processes")
+        entries.append(_to_entry("The bus uses planners", f"costly messages are converted and routed in {processes}"))
+    if pool.failure:
+        entries.append(_to_entry("The bus works with fewer planners", pool.failure))
+    return entries
+
+
+def _to_entry(title: str, reason: str) -> InformationJson:
+    return {"component": "planners", "title": title, "reason": reason, "command": "esb docs deployment"}

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import groupby
 from pathlib import Path
-from typing import TypedDict
+from typing import TYPE_CHECKING, TypedDict, cast
 
 import click
 
@@ -21,14 +21,15 @@ from esb.admin.changes.config_plan import (
     parse_moves,
 )
 from esb.admin.changes.impact_view import ImpactJson
-from esb.admin.changes.plan_basis import NothingToCompare
+from esb.admin.changes.new_routes import RouteNote
+from esb.admin.changes.plan_basis import NothingToCompare, PlanBasis
+from esb.admin.changes.secret_trial import list_changed_secrets, try_as_command
 from esb.admin.changes.upgrade_plan import compare_with_stored, find_last_hash, read_upgrade_notes
 from esb.admin.store.data_folder import check_bus_keys
 from esb.cli.authoring.check import check_config
 from esb.cli.changes.plan_output import print_changes
 from esb.cli.changes.running_config import open_running_config
-from esb.cli.changes.secret_warnings import try_changed_secrets
-from esb.cli.client import record_view
+from esb.cli.client import call_http, record_view
 from esb.cli.config_files import load_config
 from esb.cli.message_names import print_impact
 from esb.cli.offline_store import read_other_nodes
@@ -42,9 +43,15 @@ from esb.cli.output import (
 )
 from esb.cli.terminal import print_line, print_lines
 from esb.config.durable_write import LEAVES_NO_FILES
+from esb.config.model import Config
 from esb.engine.register.naming import bind_offline
-from esb.errors import ConfigError, StoreError
+from esb.errors import ConfigError, EsbError, StoreError
 from esb.manual.upgrade_notes import UpgradeNote
+
+if TYPE_CHECKING:
+    from esb.admin.changes.config_plan import PlanHashes
+    from esb.admin.changes.plan_main import PlanErrors
+    from esb.admin.changes.plan_process import SignedPlan
 
 
 class ShownPlan(PlanJson):
@@ -197,3 +204,20 @@ def print_plan(response: ShownPlan) -> None:
     print_changes(response)
     if response["hash"] is not None:
         print_other_nodes(response["others"], "esb plan")
+
+
+def try_changed_secrets(running: PlanBasis, config: Config) -> list[RouteNote]:
+    """Returns a warning for each new or changed secret that cannot be read.
+
+    The running bus tries the secrets, because a command often has another user, other variables, and none of its
+    credentials. The command tries them itself if the bus is stopped, reads other files, or refuses the request.
+    """
+    names = list_changed_secrets(running.config, config)
+    if names and running.running:
+        with suppress(OSError, EsbError):
+            response: SignedPlan | PlanHashes | PlanErrors = asyncio.run(
+                call_http(config, "GET", "/plan", {"last": 1, "withhold": True})
+            )
+            if response.get("wanted") == config.hash and "notes" in response:
+                return [note for note in cast("SignedPlan", response)["notes"] if note.get("secret")]
+    return try_as_command(config, names)

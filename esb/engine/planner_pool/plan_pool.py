@@ -5,16 +5,16 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections import defaultdict, deque
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cached_property, partial
 from itertools import count
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.model import Config
-from esb.engine.planner_pool.arrival_order import ArrivalOrder
 from esb.engine.planner_pool.config_copy import encode_copy, without_code_of_others
 from esb.engine.planner_pool.demand import PoolDemand
 from esb.engine.planner_pool.process import NoAnswer
@@ -32,6 +32,52 @@ MAX_IN_QUESTION: Final = 8
 """The most messages of a batch that go to one process together."""
 
 _setup_numbers: Final = count(1)
+T = TypeVar("T")
+
+
+class _Ticket(Struct):
+    """One task's place in the order. `turn` is resolved when the task may go on."""
+
+    turn: asyncio.Future[None]
+    is_ready: bool = False
+
+
+class ArrivalOrder:
+    """Lets tasks work at the same time, and go on in the order in which they have begun.
+
+    So the messages of a route keep the order of their arrival, although the planners answer in any order.
+    """
+
+    def __init__(self) -> None:
+        self.in_flight = 0
+        """The tasks that have not gone on yet. A new message must not pass them, wherever it is planned."""
+        self._tickets: deque[_Ticket] = deque()
+
+    async def keep(self, work: Awaitable[T]) -> T:
+        """Awaits the work, and returns its result only after all earlier calls have ended."""
+        ticket = _Ticket(asyncio.get_running_loop().create_future())
+        self._tickets.append(ticket)
+        self.in_flight += 1
+        try:
+            result = await work
+            if self.in_flight == 1:
+                self._release(ticket)
+            else:  # an earlier task may have got its turn without having run yet
+                asyncio.get_running_loop().call_soon(self._release, ticket)
+            await ticket.turn
+            return result
+        finally:
+            self.in_flight -= 1
+            if not ticket.is_ready:
+                self._release(ticket)
+
+    def _release(self, ticket: _Ticket) -> None:
+        """Marks a ticket as ready, and wakes the tasks that now wait for no earlier one."""
+        ticket.is_ready = True
+        while self._tickets and self._tickets[0].is_ready:
+            turn = self._tickets.popleft().turn
+            if not turn.cancelled():
+                turn.set_result(None)
 
 
 class PooledConfig:

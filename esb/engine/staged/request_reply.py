@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from contextvars import copy_context
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -21,7 +21,6 @@ from esb.engine.routing.planner import Planner
 from esb.engine.routing.reply_correlation import PendingReplies, immediate_reply, limit_deliveries, limit_made_messages
 from esb.engine.routing.work_keeper import inputs_of
 from esb.engine.staged.kept_plans import KeptPlans
-from esb.engine.staged.known_sequences import KnownSequences
 from esb.engine.staged.parallel_requests import ParallelRequests
 from esb.engine.staged.request_protocol import StepRequests
 from esb.engine.staged.resume import (
@@ -42,7 +41,7 @@ from esb.engine.store.outbox.facts import PLAN_AGAIN, PLAN_IN_TURN, Stage
 from esb.engine.store.records import NewMessage, StoredDelivery, has_unplanned
 from esb.engine.store.staged import step_requests
 from esb.engine.store.staged.open_messages import asking_messages
-from esb.engine.store.staged.sequential_requests import SequenceState
+from esb.engine.store.staged.sequential_requests import KnownSequence, SequenceState
 from esb.engine.store.staged.stages import OpenMessage, StageProgress, stages_of
 from esb.engine.store.staged.step_requests import NOT_RELEASED, RequestState, RequestTurn, StepPlace, StepState
 from esb.errors import StoreError
@@ -61,6 +60,47 @@ MAX_LOOP_BYTES = 32_768
 """A request in memory that is larger, with its replies, is planned in a thread."""
 CLOCK_CHECK_S = 60.0
 """Interval of checks whether an operator has confirmed a jump of the clock."""
+MIN_ANSWERS: Final = 4
+MAX_BYTES: Final = 64_000_000
+_BYTES_PER_ANSWER: Final = 2000
+"""An estimate for all but the body."""
+
+
+class KnownSequences:
+    """A cache, limited in size, of the replies that each message has had so far in a step with sequential requests.
+
+    The oldest entries make room for new ones. A message without an entry reads all its answers again.
+    """
+
+    def __init__(self) -> None:
+        self._entries: dict[str, tuple[StepPlace, KnownSequence, int]] = {}
+        self._size = 0
+
+    def forget(self, uid: str) -> None:
+        if (entry := self._entries.pop(uid, None)) is not None:
+            self._size -= entry[2]
+
+    def get(self, uid: str, place: StepPlace) -> KnownSequence | None:
+        entry = self._entries.get(uid)
+        return entry[1] if entry is not None and entry[0] == place else None
+
+    def keep(self, place: StepPlace, found: StepState, turn: RequestTurn) -> None:
+        """Caches the replies that a message had before this round of planning, if they are many and the round does
+        nothing but send the only open request.
+        """
+        self.forget(turn.progress.message.uid)
+        state, release = found
+        number = turn.number
+        if not isinstance(state, SequenceState) or release is not NOT_RELEASED:
+            return
+        if number is None or turn.answers or state.waiting or len(state.answers) < MIN_ANSWERS:
+            return
+        (called,) = turn.requests
+        size = sum(len(answer.body) + _BYTES_PER_ANSWER for answer in state.answers.values())
+        self._entries[turn.progress.message.uid] = (place, KnownSequence(state, called, number), size)
+        self._size += size
+        while self._size > MAX_BYTES:
+            self.forget(next(iter(self._entries)))
 
 
 class Page(NamedTuple):

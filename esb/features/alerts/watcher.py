@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from esb.admin.api.members import Members
 from esb.admin.api.name_fields import show_subject
 from esb.admin.control_bus import create_control_bus
+from esb.admin.endpoints import find_endpoint
 from esb.clock import sleep_or_event
 from esb.config.model import Config
 from esb.engine.bus import Bus
@@ -29,6 +30,7 @@ from esb.features.alerts.conditions import Observation, check_conditions
 from esb.features.alerts.lifecycle import after_attempt, date_findings, update_incidents
 from esb.features.alerts.notification import describe_incident
 from esb.features.alerts.records import (
+    HELD_QUEUES,
     AlertFinding,
     AlertIncident,
     FindingKey,
@@ -38,10 +40,11 @@ from esb.features.alerts.records import (
     read_incidents,
     save_incidents,
 )
-from esb.features.alerts.refusals import read_refusals
 from esb.features.alerts.trends import Trends
 from esb.groups import batched
 from esb.message.part_names import Names
+from esb.plugin.remote_steps import requested_route
+from esb.redaction import one_line
 
 log = logging.getLogger("esb.alerts")
 
@@ -56,6 +59,10 @@ _JOB: Final = "alerts"
 
 ReadGroup = Callable[[str], Awaitable[Any]]
 """Returns the merged response of all workers and nodes to a GET request."""
+MAX_REASONS: Final = 3
+MAX_GROUPS: Final = 10
+"""The largest groups of a queue, among which refusals are looked for."""
+MAX_REASON_CHARS: Final = 500
 
 
 async def run_alerts(bus: Bus) -> None:
@@ -274,3 +281,29 @@ async def _store(bus: Bus, incidents: Sequence[AlertIncident]) -> None:
         await bus.store.write(partial(save_incidents, incidents=rows))
         if forgotten := list_forgotten(await read_incidents(bus.store.query)):
             await bus.store.write(partial(delete_incidents, ids=forgotten))
+
+
+async def read_refusals(members: Members, incident: AlertIncident, shown_subject: str) -> list[str]:
+    """Reads the masked reasons of the largest groups of refusals that an incident is about.
+
+    They are read when the notification is sent, so that no incident stores them. Other reasons of a message may quote
+    its payload. A failure to read them does not hold up the notification.
+    """
+    scope, _, name = shown_subject.partition(".")
+    kinds = {finding.kind for finding in incident.findings}
+    groups = []
+    for queue in (queue for kind, queue in HELD_QUEUES if kind in kinds):
+        with suppress(EsbError):
+            _, held = await members.ask_all(find_endpoint("GET", "/held/{kind}"), {"kind": queue, scope: name})
+            current = [item for item in held.get("groups", ()) if item["count"] > item.get("outdated", 0)]
+            largest = sorted(current, key=lambda item: -item["count"])[:MAX_GROUPS]
+            groups += [item for item in largest if item["target"] or await _is_refused(members, queue, item["example"])]
+    groups.sort(key=lambda item: -item["count"])
+    return [one_line(item["reason"], MAX_REASON_CHARS) for item in groups[:MAX_REASONS]]
+
+
+async def _is_refused(members: Members, queue: str, uid: str) -> bool:
+    """Whether a message is held for the failure of a request to a target."""
+    _, shown = await members.ask_all(find_endpoint("GET", "/held/{kind}/show"), {"kind": queue, "ids": [uid]})
+    calls = [call for item in shown.get("letters", ()) for call in item.get("failed_calls", ())]
+    return any(requested_route(call["target"]) is None for call in calls)

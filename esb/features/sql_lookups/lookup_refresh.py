@@ -9,13 +9,14 @@ import io
 import math
 import os
 import sqlite3
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import closing, suppress
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager, closing, nullcontext, suppress
 from datetime import date, time
 from decimal import Decimal
 from pathlib import Path
 from ssl import SSLContext
 from typing import Any, Final
+from urllib.parse import unquote, urlsplit
 from uuid import UUID, uuid4
 
 from msgspec.structs import replace
@@ -25,15 +26,24 @@ from esb.admin.changes.applying import PlanOutdated, apply_lookup_rows
 from esb.admin.endpoints import find_endpoint
 from esb.config.locations import rejection_reason
 from esb.config.model import Config
-from esb.config.sections.tables.lookups import SQLITE_PREFIX, LookupQuery, first_fault, postgres_servers, read_queries
+from esb.config.sections.tables.lookups import (
+    POSTGRES_PREFIXES,
+    SQLITE_PREFIX,
+    LookupQuery,
+    first_fault,
+    postgres_servers,
+    read_queries,
+)
 from esb.engine.bus import Bus
 from esb.errors import Busy, EsbError, Unavailable, cause_code, describe
 from esb.features.sql_lookups.lookup_logins import LookupLogins
-from esb.features.sql_lookups.lookup_pool import room_in_pool
 from esb.message.guesses import Guess, noting_guesses
 from esb.message.values.database_zones import DatabaseZones
+from esb.network.client_pool import ClientPool
 from esb.network.egress import check_egress
+from esb.network.server_pool import PoolServer
 from esb.network.tls import Tls
+from esb.plugin.context import Context
 from esb.plugin.extras import install_hint
 from esb.redaction import Secrets, shown
 
@@ -321,3 +331,38 @@ def _postpone_reason(bus: Bus) -> str:
     if len(bus.slots.planner_choice.config_hashes()) > 1:
         return "not read while another configuration is on trial"
     return ""
+
+
+@asynccontextmanager
+async def room_in_pool(bus: Bus, query: LookupQuery) -> AsyncIterator[None]:
+    """Waits until the pool has room for one more connection, and holds that room. The lookup opens the connection
+    itself, in a thread and with other settings. Lookups are read one at a time, so alone they need no pool."""
+    folder = bus.config.folder.absolute()
+    key = _pool_key(query, folder)
+    shared = bus.services.pools.pools.get(key)
+    if shared is None:
+        yield
+        return
+    figures = shared.figures()
+    server = PoolServer(key=key, title=figures.title, limit=figures.limit)
+    context = Context(name=f"lookup.{query.name}", folder=folder, services=bus.services, clock=bus.clock)
+    pool: ClientPool[None] = ClientPool(context, nullcontext, server=server, sharing="private")
+    async with pool, pool.borrow() as loan:
+        loan.discard()
+        yield
+
+
+def _pool_key(query: LookupQuery, folder: Path) -> tuple[object, ...]:
+    """The key that the adapter `sql` has for this database. It is empty for an address that only lookups take."""
+    options = query.options
+    if not options.url.startswith(POSTGRES_PREFIXES):
+        return ()
+    try:
+        parts = urlsplit(options.url)
+        port = parts.port or 5432
+    except ValueError:
+        return ()
+    name = unquote(parts.path.removeprefix("/"))
+    address = ("postgresql", name, unquote(parts.hostname or ""), port, unquote(parts.username or ""))
+    tls = None if options.tls is None else (options.tls, folder)
+    return address, options.password, tls, options.time_zone

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -30,7 +30,6 @@ from esb.features.workbench.excerpt import (
     merge_excerpt,
     split_sections,
 )
-from esb.features.workbench.folder_tables import describe_tables, list_lookup_files, select_within_limit
 from esb.features.workbench.process import TrialProcess, TrialStopped
 from esb.features.workbench.requests import (
     FolderTable,
@@ -51,6 +50,11 @@ MAX_TABLE_BYTES: Final = 50_000
 """A larger table is not edited here."""
 _TABLE_NAME: Final = re.compile(r"\w[\w.-]{0,80}\.csv")
 _WORK_FIELDS: Final = ("route", "file", "sections", "text", "tables", "samples", "schemas", "part", "is_input", "focus")
+MAX_SPARE_BYTES: Final = 1_000_000
+"""The page gets the rows of unused tables up to this size in all."""
+_HEAD_BYTES: Final = 4096
+_HEAD: Final = re.compile(r"(?:[\s,;|]*[\r\n]|sep=.[\r\n])*[^\r\n]*")
+_CSV_OPTION: Final = re.compile(r"""^\s*csv\s*=\s*["']([^"'\n]+)""", re.MULTILINE)
 
 
 class FileText(Struct, frozen=True):
@@ -278,3 +282,34 @@ def _merge(request: SaveRequest, text: str) -> tuple[str, str]:
         raise BadRequest(f"{request['file']} already has {header}, which is not shown here. Edit it in the file")
     route = choose_route(request["route"], excerpt)
     return route, merge_excerpt(text, request["sections"], with_line_ends(excerpt, text))
+
+
+def list_lookup_files(sections: Iterable[TomlSection]) -> dict[str, str]:
+    """The CSV file of each lookup; "" for a lookup without one."""
+    lookups = (item for item in sections if item.kind == "lookup" and item.name)
+    files: dict[str, str] = {}
+    for item in lookups:
+        files[item.name] = found[1] if (found := _CSV_OPTION.search(item.text)) else files.get(item.name, "")
+    return files
+
+
+def select_within_limit(paths: Iterable[Path], most_bytes: int) -> Iterator[str]:
+    """Yields the names of the files of at most `most_bytes`, as far as their sum fits `MAX_SPARE_BYTES`."""
+    left = MAX_SPARE_BYTES
+    for path in paths:
+        with suppress(OSError):
+            if (size := path.stat().st_size) <= min(most_bytes, left):
+                left -= size
+                yield path.name
+
+
+def describe_tables(paths: Iterable[Path], texts: Mapping[str, str]) -> dict[str, FolderTable]:
+    """Describes each CSV file by its header. A file that is in `texts` also gets its text and version."""
+    tables: dict[str, FolderTable] = {}
+    for path in paths:
+        with suppress(OSError), path.open("rb") as file:
+            head = _HEAD.match(file.read(_HEAD_BYTES).decode("utf-8-sig", "replace"))
+            tables[path.name] = {"head": head[0] if head else ""}
+            if (text := texts.get(path.name)) is not None:
+                tables[path.name] |= {"text": text, "version": version_of(text.encode())}
+    return tables

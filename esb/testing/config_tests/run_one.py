@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import nullcontext
 from functools import partial
+from http import HTTPStatus
+from typing import Any, Final
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.config.model import Config
 from esb.config.specs.checks import ScenarioSpec, TestSpec
 from esb.config.specs.routes import RouteSpec
 from esb.engine.notices import notice_reason
+from esb.engine.routing.component_services import BusServices
 from esb.engine.store.journeys import (
     MESSAGE,
     DeliveryRow,
@@ -30,15 +34,17 @@ from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import Conflict, Invalid
 from esb.plugin.option_types import Duration
 from esb.plugin.sources import Accepted
-from esb.testing.config_tests.answers import script_of
+from esb.plugin.targets import Reply
 from esb.testing.config_tests.crash import MAX_VIRTUAL_S, run_with_crash
 from esb.testing.config_tests.wanted_files import folder_of_test
-from esb.testing.harness import Harness, Received
+from esb.testing.harness import Answer, Harness, Received
 
 MAX_HELD = 10_000
 """Held messages that a run counts."""
 _GROUPS = """SELECT DISTINCT gathered_into FROM message
 WHERE (id = :row OR (parent = :row AND made = 'part')) AND gathered_into <> ''"""
+_NOT_FOUND: Final = (HTTPStatus.NOT_FOUND, HTTPStatus.GONE)
+"""In a test these mean "not found" for every kind of target."""
 
 
 class MessageOutcome(Struct, frozen=True, kw_only=True):
@@ -177,3 +183,31 @@ async def _collect_outcome(
 def _read_quarantined(db: sqlite3.Connection, first_row: int) -> list[MessageRow]:
     query = f"{MESSAGE} WHERE m.state = 'quarantined' AND m.id >= ? ORDER BY m.id LIMIT {MAX_HELD}"
     return [message_row(row) for row in db.execute(query, (first_row,))]
+
+
+def script_of(services: BusServices, target: str, answers: Sequence[Any], *, is_literal: bool) -> Iterator[Answer]:
+    """Converts the `answers` of a test into the script of a target's double.
+
+    An answer that is a table is read as the real target would read that response. With `is_literal`, a table without an
+    error status is a success in JSON.
+    """
+    for answer in answers:
+        if isinstance(answer, str):
+            yield answer
+            continue
+        reply = Reply(status=answer.get("status", 200), body=str(answer.get("text", "")).encode())
+        yield reply if is_literal and not _is_error(reply) else _read_by_target(services, target, reply)
+
+
+def _is_error(reply: Reply) -> bool:
+    return reply.status >= HTTPStatus.BAD_REQUEST and reply.status not in _NOT_FOUND
+
+
+def _read_by_target(services: BusServices, target: str, reply: Reply) -> Answer:
+    """Returns a scripted answer that has the effect which this response would have at the real target."""
+    if reply.body.lstrip().startswith(b"<"):
+        reply = replace(reply, media_type="application/xml")
+    spec = services.config.targets[target]
+    if spec.component.reads_response is None or reply.status in _NOT_FOUND:
+        return str(reply.status) if _is_error(reply) else reply
+    return partial(spec.component.reads_response(spec.options, services.context(spec, f"target.{target}")), reply)

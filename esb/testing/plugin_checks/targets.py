@@ -6,13 +6,14 @@ import asyncio
 import re
 import time
 from collections import defaultdict
-from collections.abc import AsyncIterator, Coroutine, Mapping
+from collections.abc import AsyncIterator, Coroutine, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from functools import partial
 from typing import Any, Final
 
 import msgspec
-from msgspec.structs import replace
+from msgspec import field
+from msgspec.structs import asdict, replace
 
 from esb.config.toml.keys import struct_keys
 from esb.engine.delivery.delivery_builder import compile_templates
@@ -25,7 +26,6 @@ from esb.message.message import Delivery, Headers, Message
 from esb.plugin.samples import Move, Script
 from esb.plugin.targets import BatchTarget, Receipt
 from esb.testing.no_connections import refuse_connections
-from esb.testing.plugin_checks.delivery_ids import WatchedDelivery, compare_attempts
 from esb.testing.plugin_checks.findings import NotTried, Violation
 from esb.testing.plugin_checks.trial import ENDS, LOGIN, NO_SERVER, ComponentTrial, NotOpened
 from esb.testing.plugin_checks.waiting import END_S, QUIET_S, WORK_S, wait_until
@@ -47,6 +47,51 @@ MOVE_RULES: Final[Mapping[Move, tuple[str, tuple[type[DeliveryError], ...]]]] = 
     "other": ("the answer to another message is MaybeSent", (MaybeSent,)),
 }
 """The rule for each move of the peer, and the errors that satisfy it."""
+_HINT: Final = 'Send delivery.id with each attempt, or declare idempotent as "yes" or "no"'
+_FIELDS_WITH_ID: Final = ("id", "message_id", "values")
+
+
+class WatchedDelivery(Delivery, frozen=True, kw_only=True):
+    """A delivery that notes when its id is read, directly or in a filled template. Its copies share the notes.
+
+    The peer's record alone cannot prove `idempotent="by id"`. A right target may hash the id, add the time, or send the
+    id in a header that its peer does not record.
+    """
+
+    id_reads: list[str] = field(default_factory=list)
+
+    @classmethod
+    def of(cls, delivery: Delivery) -> WatchedDelivery:
+        return cls(**asdict(delivery))
+
+    def __getattribute__(self, name: str) -> Any:
+        value = super().__getattribute__(name)
+        if name in _FIELDS_WITH_ID and super().__getattribute__("message_id") in str(value):
+            self.id_reads.append(name)
+        return value
+
+
+def compare_attempts(delivery_id: str, first: Sequence[bytes], repeat: Sequence[bytes], *, is_read: bool) -> str:
+    """Describes the id in the messages that the peer got in two attempts. Raises Violation if the id changes."""
+    if not first or not repeat:
+        return '"by id" is not confirmed: no peer has recorded both attempts'
+    first_ids = _find_ids(delivery_id, first)
+    repeat_ids = _find_ids(delivery_id, repeat)
+    if first_ids & repeat_ids:
+        return "the peer gets the same id"
+    if first_ids and repeat_ids:
+        raise Violation(f"the id {min(first_ids)!r} became {min(repeat_ids)!r}. {_HINT}")
+    if is_read or first_ids or repeat_ids:
+        return '"by id" is not confirmed: the id is not in both records of the peer'
+    if not any(message in first for message in repeat):
+        raise Violation(f"it never reads the id, and {first[0]!r:.60} became {repeat[0]!r:.60}. {_HINT}")
+    return '"by id" is not confirmed: it never reads the id, so the body must have one'
+
+
+def _find_ids(delivery_id: str, messages: Sequence[bytes]) -> set[str]:
+    """Finds the id in the messages, together with the number of an attempt behind it, such as `-2`."""
+    pattern = re.escape(delivery_id) + r"(?:[-_]\d\b)?"
+    return set(re.findall(pattern, repr(messages)))  # some peers record strings or objects
 
 
 class TargetSession:

@@ -9,25 +9,26 @@ from __future__ import annotations
 import io
 import logging
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
 import aiohttp
+import msgspec
 from aiobotocore.awsrequest import AioAWSResponse
 from aiobotocore.config import AioConfig
 from aiobotocore.credentials import AioContainerProvider, AioCredentials, AioInstanceMetadataProvider
+from aiobotocore.parsers import AioResponseParserFactory, AioRestXMLParser
 from aiobotocore.session import AioSession
 from aiobotocore.utils import AioInstanceMetadataFetcher
 from botocore.credentials import ReadOnlyCredentials
 from botocore.exceptions import BotoCoreError, ClientError, ParamValidationError
 from botocore.loaders import Loader
-from botocore.parsers import ResponseParserError
-from esb_plugins.adapters.aws.foreign_answers import is_foreign_page, lacks_messages
+from botocore.parsers import ResponseParserError, RestXMLParser
 from esb_plugins.adapters.aws.options import AwsOptions, Place
-from esb_plugins.adapters.aws.response_parsers import ParserFactory
 from esb_plugins.adapters.aws.service import Response, Service, answered_error
+from esb_plugins.file_kit.large_listings import process_listing
 from yarl import URL
 
 from esb import (
@@ -58,6 +59,24 @@ _MODELS: Final = Loader(extra_search_paths=[Loader.BUILTIN_DATA_PATH], include_d
 
 for _name in ("botocore", "aiobotocore"):
     logging.getLogger(_name).setLevel(logging.CRITICAL)  # they log requests with their tokens and bodies
+_ERROR_NAMES: Final = frozenset({"error", "errors", "message", "__type"})
+
+
+class S3Parser(AioRestXMLParser):  # type: ignore[misc]
+    """Parses a long listing in a thread, because a page of 1,000 objects takes a tenth of a second."""
+
+    async def parse(self, response: Any, shape: Any) -> Any:
+        if shape is None or shape.name != "ListObjectsV2Output":
+            return await super().parse(response, shape)
+        count = response["body"].count(b"Key>") // 2
+        return await process_listing(count, RestXMLParser().parse, response, shape)
+
+
+class ParserFactory(AioResponseParserFactory):  # type: ignore[misc]
+    """Creates the response parsers of aiobotocore, with `S3Parser` for S3."""
+
+    def create_parser(self, protocol_name: str) -> Any:
+        return S3Parser() if protocol_name == "rest-xml" else super().create_parser(protocol_name)
 
 
 @dataclass(eq=False, repr=False)
@@ -265,3 +284,25 @@ async def open_client(session: Any, place: Place, options: AwsOptions, context: 
     ):
         client.meta.events.register("before-send", transport.send)
         yield Client(client, place, options)
+
+
+def is_foreign_page(headers: Mapping[str, str], body: bytes | None) -> bool:
+    """Whether a response is a web page that does not come from the service, such as the maintenance page of a proxy.
+
+    The library would read it as an empty queue, as an object, or as a finished copy. `body` is None for an object. An
+    object that is HTML itself has an ETag or a header of the service.
+    """
+    if not headers.get("content-type", "").lower().startswith("text/html"):
+        return False
+    if body is None:
+        return not any(name.startswith(("etag", "x-amz")) for name in headers)
+    return not body.lstrip().startswith(b"{") and b"<html" in body.lower()  # some servers call everything text/html
+
+
+def lacks_messages(body: bytes) -> bool:
+    """Whether a response to ReceiveMessage is another document. An empty queue may omit its list."""
+    try:
+        fields = msgspec.json.decode(body.strip() or b"{}", type=dict[str, msgspec.Raw])
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return b'"Messages"' not in body  # the library reads more, such as half of a surrogate pair
+    return "Messages" not in fields and any(name.lower() in _ERROR_NAMES for name in fields)

@@ -7,6 +7,7 @@ from typing import NamedTuple, get_args
 import pytest
 from support import held_items
 from support.encryption import encrypting
+from support.store_invariants import find_broken_rules
 from support.table_bus import open_table_bus
 from support.users import USERS, user_section
 from support.waiting import until
@@ -20,7 +21,6 @@ from esb.admin.operation.topics import replay_subscription
 from esb.config.route_graph import Edge
 from esb.config.ways import Link
 from esb.engine.store.journal_chain import OperatorAction
-from esb.engine.store.outbox.rules import find_broken_rules
 from esb.features.replay.handlers import list_replays, preview_replay, start_replay
 from esb.testing.harness import open_harness
 

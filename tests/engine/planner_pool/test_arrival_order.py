@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from esb.engine.planner_pool.arrival_order import ArrivalOrder
+from esb.engine.planner_pool.plan_pool import ArrivalOrder
 
 
 async def pause(turns: int) -> None:

@@ -13,7 +13,7 @@ from support.table_bus import open_table_bus
 from support.waiting import until
 
 from esb import Incoming
-from esb.admin.monitoring.planner_information import list_planner_information
+from esb.admin.monitoring.health import list_planner_information
 from esb.config.loader import load
 from esb.config.locations import write_files
 from esb.engine.bus import open_bus

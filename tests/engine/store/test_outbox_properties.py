@@ -24,12 +24,12 @@ from hypothesis.stateful import (
 )
 from support import held_items
 from support.store_builders import NOW, attempt, check_books, delivery, message, opened
+from support.store_invariants import find_broken_rules
 
 from esb.admin.store.dead_letter_queries import Selection
 from esb.clock import VirtualClock
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.engine_queries import read_due
-from esb.engine.store.outbox.rules import find_broken_rules
 from esb.engine.store.records import Acceptance, Settlement, Stored, StoredDelivery
 from esb.engine.store.staged.stages import StageProgress
 from esb.engine.store.store import Store

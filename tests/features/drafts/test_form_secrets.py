@@ -9,8 +9,7 @@ import pytest
 from esb import ConfigError
 from esb.config.loader import load
 from esb.config.specs.routes import TemplateParameter, TemplateSpec
-from esb.features.drafts.text.form_secrets import check_secret_names
-from esb.features.drafts.text.template_form import write_form_route
+from esb.features.drafts.text.template_form import check_secret_names, write_form_route
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 

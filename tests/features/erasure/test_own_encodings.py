@@ -16,7 +16,7 @@ from esb.engine.routing.stored_variables import encode_variables
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
 from esb.features.drafts.draft import ConfigDraft, save_draft
 from esb.features.erasure.store.content_search import ContentMatch, ContentSearch
-from esb.features.erasure.store.own_encodings import search_draft
+from esb.features.erasure.store.full_search import search_draft
 from esb.features.erasure.store.subject import Subject
 from esb.features.tables.draft import DraftRows
 from esb.message.delivery_marks import VARIABLES_KEY

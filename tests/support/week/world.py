@@ -10,6 +10,7 @@ from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple, Self
 
+from support.store_invariants import find_broken_rules
 from support.week.judge import Judge, Row, Write, find_ids
 from support.week.kinds import Settings, Source, Target, config_text, list_names
 from support.week.systems import PLACES
@@ -22,7 +23,6 @@ from esb.cli.run import _select_config
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.config.locations import save_last_good
-from esb.engine.store.outbox.rules import find_broken_rules
 from esb.features.tables.changes import restore_stored
 from esb.testing.harness import open_config_harness, write_config
 

@@ -6,7 +6,7 @@ Read the way of a message in this order:
 2. `lifecycle.py`: `accept` stores drafts, and `settle` stores the outcome of a delivery.
 3. `transaction.py`: inserts the rows, and collects the work for the end of the transaction.
 4. `engine_queries.py`: reads the deliveries that are due.
-5. `transitions.py`: every other change of state. `rules.py` lists the invariants that all changes keep.
+5. `transitions.py`: every other change of state. `tests/support/store_invariants.py` lists what all changes keep.
 
 The other modules have one topic each:
 

@@ -11,8 +11,10 @@ from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.engine.store.body_rows import BodyRows, has_large_bodies
+from esb.engine.store.outbox import transitions
+from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, STEP_OF_REQUEST, Stage
 from esb.engine.store.outbox.newer_values import NewerValues
-from esb.engine.store.outbox.rows import PendingWrite, RowNumbers, pack, unpack_values
+from esb.engine.store.outbox.rows import HELD_STATES, PendingWrite, RowNumbers, pack, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
 from esb.engine.store.records import NewMessage, StoredDelivery
@@ -28,13 +30,14 @@ from esb.engine.store.staged import (
 )
 from esb.engine.store.staged.aggregates import AggregationCommit
 from esb.engine.store.staged.continuation import commit_progress, prepare_ahead
-from esb.engine.store.staged.failed_calls import supersede_failures
 from esb.engine.store.staged.open_messages import message_with_answers, open_messages, rejected_parts
+from esb.engine.store.staged.part_keys import change_held
 from esb.engine.store.staged.stages import OpenMessage, SplitFile, StageProgress
 from esb.engine.store.writer import Writer
 from esb.message.csv.joined_rows import ORIGINALS_KEY
 from esb.message.delivery_marks import RELEASED_KEY, ROWS_KEY, UNATTENDED_KEY, without_release
 from esb.message.guesses import note_guess
+from esb.plugin.remote_steps import ROUTE_PREFIX, UNDO_PREFIX
 from esb.plugin.sources import RefusedRows
 
 GUARD_LIFETIME_S: Final = 60.0
@@ -42,6 +45,13 @@ GUARD_LIFETIME_S: Final = 60.0
 
 Origin = tuple[int, Mapping[str, Any]]
 """The row of a message that gets deliveries or parts, and their `source`."""
+_FAILED: Final = f"""SELECT c.id, c.reason, d.error FROM message c JOIN delivery d
+ON d.message = c.parent AND d.target = '{ROUTE_PREFIX}' || c.route AND d.nr = c.part
+WHERE c.parent = ? AND c.made = 'call' AND d.{STEP_OF_REQUEST} = ? AND d.state <> 'delivered'
+AND d.nr NOT IN (SELECT nr FROM answer WHERE message = c.parent AND nr IS NOT NULL AND target GLOB '{UNDO_PREFIX}*')"""
+"""A failed undo is a failure of its own."""
+_REFUSED: Final = f"""SELECT id, error FROM delivery
+WHERE message = ? AND {IS_TO_RECIPIENT} AND state = 'dead' AND NOT maybe_sent AND NOT crashes"""
 
 
 @dataclass(eq=False, repr=False)
@@ -150,7 +160,7 @@ class StagedMessages:
         if originals in ([], [returned_files.BEFORE_ALL]):
             remedy = "send the newest file again if it has the same keys"
             note_guess(
-                "returned rows count as older than all files, because their own file is gone",
+                "returned rows count as older than all files, because theirs is gone",
                 remedy,
                 is_information=True,
             )
@@ -252,3 +262,23 @@ def _contents_of_files(made: Sequence[NewMessage], written: Sequence[NewMessage]
             if file:
                 contents[file] = (item.body or part.body).data
     return contents
+
+
+def supersede_failures(transaction: Transaction, progress: StageProgress) -> list[StoredDelivery]:
+    """Ends the called messages and dead letters whose failure has become the reason of their held caller. Returns the
+    deliveries that these had blocked.
+
+    The texts are compared as a whole, and no word is read. A called message can fail in several places, and the caller
+    shows only one of them: another failure must stay in the lists, or nobody would see it.
+    """
+    promoted: list[StoredDelivery] = []
+    if not progress.has_failed or progress.state not in HELD_STATES:
+        return promoted
+    place = progress.message.row, int(Stage.parse(progress.message.stage).detail)
+    for called, reason, call_error in transaction.db.execute(_FAILED, place).fetchall():
+        if reason and call_error.endswith(reason):
+            change_held(transaction, called, "superseded", reason)
+        for row, error in transaction.db.execute(_REFUSED, (called,)).fetchall():
+            if call_error.endswith(error):
+                promoted += transitions.end_delivery(transaction, row, "superseded")
+    return promoted

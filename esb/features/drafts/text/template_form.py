@@ -7,13 +7,14 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from esb.config.model import Config
-from esb.config.sections.files.templates import format_template_route
+from esb.config.sections.files.templates import fill_placeholders, format_template_route
 from esb.config.sections.option_values import leaves
 from esb.config.specs.routes import TemplateParameter, TemplateSpec
+from esb.config.toml.keys import CONNECTION
 from esb.config.toml.structs import NAME_PATTERN
 from esb.errors import ConfigError, Problem
+from esb.expressions.secret_references import REFERENCE
 from esb.features.drafts.text.form_addresses import check_addresses
-from esb.features.drafts.text.form_secrets import check_secret_names
 from esb.features.drafts.text.outline import read_outline
 from esb.plugin.option_types import Expression
 from esb.plugin.registry import Registry
@@ -25,6 +26,10 @@ _NUMBER: Final = re.compile(r"-?[0-9]{1,15}(\.[0-9]{1,15})?")
 _NO_VALUE: Final = re.compile(r"[{}]|^(secret|env|file|credential):|(^|/)\.\.(/|$)")
 _STRINGS: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'""")
 _PROBE: Final = "zqprobezq"
+_FIRST_MARK: Final = 0xE000
+"""Characters for private use stand for the fields. A form takes none, since they are not printable."""
+_BEGUN_BY_TEMPLATE: Final = re.compile(r"\{?secret:.*[A-Za-z0-9]")
+"""The template itself writes `secret:` and a part of the name, as in `secret:partner-${name}`."""
 
 
 def write_form_route(config: Config, registry: Registry, template: str, route: str, fields: Mapping[str, str]) -> str:
@@ -143,3 +148,38 @@ def _check_in_expressions(name: str, text: str, expressions: list[str]) -> Itera
         yield Problem("C951", "the template computes with this field, so it must be a number", place=name)
     elif expressions and re.search(r"""["'\\]""", text):
         yield Problem("C951", "this field cannot have quotes or backslashes", place=name)
+
+
+def check_secret_names(spec: TemplateSpec, given: Mapping[str, Any]) -> Iterator[Problem]:
+    """Returns a problem for each field of a form that names a secret, alone or together with the template's text around
+    it.
+
+    `given` are the values of the form, without defaults.
+    """
+    defaults = {name: parameter.default for name, parameter in spec.params.items()}
+    marks = {name: chr(_FIRST_MARK + at) for at, name in enumerate(given)}
+    masked = {name: _mask(value, marks[name]) for name, value in given.items()}
+    choosing: set[str] = set()
+    # A connection stands for its secrets.
+    connections = [f"secret:{name}" for path, name in leaves(spec.route) if (path[0], path[-1]) == ("from", CONNECTION)]
+    for text in _list_texts({"route": spec.route, "test": spec.test, CONNECTION: connections}):
+        filled, shape = (_list_texts([fill_placeholders(text, {**defaults, **values})]) for values in (given, masked))
+        for real, origins in zip(filled, shape, strict=True):
+            parts = (origins[found.start() : found.end()] for found in REFERENCE.finditer(real))
+            choosing.update(*(part for part in parts if not _BEGUN_BY_TEMPLATE.match(part)))
+    for name in (name for name, mark in marks.items() if mark in choosing):
+        yield Problem(
+            "C951", "this field cannot name a secret or a connection", "only the template may name one", place=name
+        )
+
+
+def _mask(value: Any, mark: str) -> Any:
+    """Replaces each character of a value that could be part of a secret's name by `mark`. The length stays."""
+    if isinstance(value, list):
+        return [_mask(item, mark) for item in value]
+    return re.sub(r"[\w.:-]", mark, value) if isinstance(value, str) else value
+
+
+def _list_texts(value: Any) -> list[str]:
+    """The texts of a section or a list, with its keys."""
+    return [text for path, leaf in leaves(value) for text in (*path, leaf) if isinstance(text, str)]

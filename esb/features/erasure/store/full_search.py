@@ -6,17 +6,21 @@ from __future__ import annotations
 
 import os
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
 from msgspec import Struct
 
 from esb.admin.api.addresses import PORT_FILE
 from esb.config.locations import bus_data_folder
 from esb.config.pseudonyms import KEY_FILE
+from esb.config.sealed_files import DEAD_FRAMES_FOLDER, is_sealed_file, read_sealed
+from esb.config.store_key import find_cipher
+from esb.config.stored_tables import EDITS_FOLDER, STORED_FOLDER
 from esb.engine.store.encryption.columns import KEY_TABLES
 from esb.engine.store.encryption.key_names import open_name
 from esb.engine.store.encryption.sealing import cipher_of, open_cell, read_stored
@@ -25,8 +29,8 @@ from esb.engine.store.sqlite.body_file import BODIES_FOLDER, ENCRYPTED_SUFFIX, b
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, connect_read_only
 from esb.errors import EsbError
-from esb.features.erasure.store.content_search import ContentMatch, ContentSearch, is_binary
-from esb.features.erasure.store.own_encodings import describe_draft, search_draft, search_file
+from esb.features.drafts.draft import ConfigDraft
+from esb.features.erasure.store.content_search import ContentMatch, ContentSearch, is_binary, pieces_of
 
 ROWS_PER_STEP: Final = 200
 MAX_EXAMPLES: Final = 10
@@ -293,3 +297,40 @@ def _find_owner(db: sqlite3.Connection, table: str, row: Row) -> tuple[int, str,
             owner: tuple[int, str, str] | None = db.execute(_OWNERS[name], (number,)).fetchone()
             return owner
     return None
+
+
+def search_draft(content: ContentSearch, row: Mapping[str, Any]) -> ContentMatch:
+    """Searches the files of a draft, which are Base64, or the cells of a table behind the names of their columns."""
+    if row["kind"] == "config":
+        draft = msgspec.json.decode(row["content"], type=ConfigDraft)
+        return content.search_all({*draft.files.values(), *draft.created.values()})
+    if row["kind"] == "table" and row["content"]:
+        table = msgspec.msgpack.decode(row["content"])
+        pairs = (zip(table["columns"], cells, strict=False) for _, cells in (*table["base"], *table["rows"]))
+        text = "\n".join(f"{column}: {cell}" for some in pairs for column, cell in some)
+        return ContentMatch.FOUND if content.is_in(text.encode()) else ContentMatch.NOTHING
+    return ContentMatch.NOTHING
+
+
+def describe_draft(row: Mapping[str, Any]) -> str:
+    """The id of a draft, with the people who can discard it."""
+    if row["kind"] == "config":
+        return f"{row['id']} by {msgspec.json.decode(row['about'], type=ConfigDraft).author}"
+    if row["kind"] == "table":
+        return f"{row['id']} by {' and '.join(msgspec.msgpack.decode(row['about'])['authors'])}"
+    return str(row["id"])
+
+
+def search_file(content: ContentSearch, path: Path) -> ContentMatch:
+    """Searches any file. Raises OSError, and EsbError when it cannot be decrypted."""
+    from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
+
+    if path.parent.name == DEAD_FRAMES_FOLDER:
+        frame = FrameCipher(find_cipher(path)).open(read_sealed(path))
+        return content.search_cell(frame.data) if frame.is_whole else ContentMatch.UNREADABLE
+    if is_sealed_file(path) or path.match(f"{STORED_FOLDER}/*.table") or path.match(f"{EDITS_FOLDER}/*.edits"):
+        return ContentMatch.FOUND if content.is_in_cell(read_sealed(path)) else ContentMatch.NOTHING
+    if path.match(f"{BODIES_FOLDER}/*{ENCRYPTED_SUFFIX}"):
+        return content.search(body_file_of(path.parent.parent, path.name.removesuffix(ENCRYPTED_SUFFIX)).pieces())
+    with path.open("rb") as file:
+        return content.search(pieces_of(file))

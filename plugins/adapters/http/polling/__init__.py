@@ -4,10 +4,10 @@ Read in this order:
 
 1. `poll_options.py` and `poll.py`: the options, and the declaration of the source.
 2. `poll_rounds.py`: starts a poll at each interval.
-3. `poller.py`: goes through the pages of one poll, and moves the position (`Progress` in `../paging.py`).
+3. `poller.py`: goes through the pages of one poll, and gives their items to the bus. The position (`Progress` in
+   `../paging.py`) is committed with the last item of a page.
 4. `page_fetcher.py`: requests a page, whose address and body come from `poll_request.py`.
 5. `page_reader.py`: finds the items of the page, and the next page.
-6. `handover.py`: gives the items to the bus. The position is committed with the last one.
 
 The other modules have one topic each:
 

@@ -9,7 +9,6 @@ from typing import Any, Final
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.paging import DoubtedPoll, Doubts, Progress, source_message_ids
 from esb_plugins.adapters.http.polling import poll_doubts
-from esb_plugins.adapters.http.polling.handover import accept_all
 from esb_plugins.adapters.http.polling.page_fetcher import PageFetcher
 from esb_plugins.adapters.http.polling.page_reader import Page, PageReader
 from esb_plugins.adapters.http.polling.poll_documents import PollDocuments, UnexpectedPage
@@ -22,7 +21,18 @@ from esb_plugins.steps.paging import digests_of
 from msgspec import to_builtins
 from msgspec.structs import replace
 
-from esb import Accept, Context, DeliveryError, Incoming, MessageError, Rejected, Throttled, note_guess
+from esb import (
+    Accept,
+    Busy,
+    Context,
+    DeliveryError,
+    Incoming,
+    MessageError,
+    Rejected,
+    StoreError,
+    Throttled,
+    note_guess,
+)
 
 MAX_GROWTH_S: Final = 86400
 """Without `longest`, a window with an unexpected page grows up to this length."""
@@ -30,6 +40,10 @@ MAX_EQUAL_STATES: Final = 3
 """How often unexpected pages must give the same new state before it is taken.
 
 An error with the current time gives another state each time."""
+RETRY_DELAY_S: Final = 1.0
+"""Wait before items that were refused temporarily are submitted again."""
+MAX_BATCH_ITEMS: Final = 200
+"""Maximum number of items in one commit."""
 
 
 class HttpPoller:
@@ -403,3 +417,42 @@ class HttpPoller:
         ]
         messages[-1] = replace(messages[-1], checkpoint=self._encode_checkpoint(position))
         return messages
+
+
+async def accept_all(accept: Accept, messages: Sequence[Incoming], context: Context) -> None:
+    """Submits the messages of a page, and returns when all are on disk or finally refused.
+
+    The last one carries the checkpoint, so it is submitted after the others."""
+    for begin in range(0, len(messages) - 1, MAX_BATCH_ITEMS):
+        waiting: Sequence[Incoming] = messages[begin : min(begin + MAX_BATCH_ITEMS, len(messages) - 1)]
+        while waiting:
+            outcomes = await accept.many(waiting)
+            waiting = _sort_out(waiting, outcomes, context)
+            if waiting:
+                await context.clock.sleep(RETRY_DELAY_S)
+    while True:
+        try:
+            await accept(messages[-1])
+            return
+        except MessageError as error:
+            _log_refusal(error, context)
+            return
+        except (Busy, StoreError):
+            await context.clock.sleep(RETRY_DELAY_S)
+
+
+def _sort_out(messages: Sequence[Incoming], outcomes: Sequence[object], context: Context) -> list[Incoming]:
+    """Returns the messages that must be submitted again, and logs the final refusals. Raises any other error."""
+    waiting = []
+    for message, outcome in zip(messages, outcomes, strict=True):
+        if isinstance(outcome, MessageError):
+            _log_refusal(outcome, context)
+        elif isinstance(outcome, (Busy, StoreError)):
+            waiting.append(message)
+        elif isinstance(outcome, Exception):
+            raise outcome
+    return waiting
+
+
+def _log_refusal(error: MessageError, context: Context) -> None:
+    context.logger("http").warning("%s: its route refused an item: %s %s", context.name, error.code, error)

@@ -9,7 +9,7 @@ import pytest
 from aiobotocore.parsers import AioRestXMLParser
 from botocore.model import ServiceModel
 from botocore.parsers import RestXMLParser
-from esb_plugins.adapters.aws.response_parsers import ParserFactory
+from esb_plugins.adapters.aws.client import ParserFactory
 from esb_plugins.file_kit import large_listings
 
 SHAPES = {
