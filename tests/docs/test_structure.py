@@ -49,8 +49,8 @@ def test_the_readme_shows_the_commands_and_a_picture_on_its_first_screen() -> No
     screen = "\n".join(text.splitlines()[:25])
     wanted = ("pip install .", "make demo", "make test", "esb run")
     assert [part for part in wanted if part not in screen] == []
-    assert "(docs/web-page.png)" in text.partition("\n## ")[0]
-    assert (DOCS / "web-page.png").stat().st_size < 100_000
+    assert "(docs/healthy-bus.png)" in text.partition("\n## ")[0]
+    assert (DOCS / "healthy-bus.png").stat().st_size < 100_000
 
 
 def test_the_changelog_has_an_entry_for_the_version() -> None:
