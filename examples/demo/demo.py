@@ -294,7 +294,7 @@ class Demo:
     def dead_letter(self) -> None:
         (group,) = json.loads(esb("held", "list", "--target", "shop", "--json"))["groups"]
         say("7. The shop also refused an order of a new customer. The order is held (esb held list):")
-        say(f"       the shop {group['reason']}: {json.loads(group['answer'])['error']}")
+        say(f"       the shop {group['reason']}")
         if "X5" in self.taken(self.shop):
             raise SystemExit("the order of an unknown customer should have been refused")
         call(f"http://127.0.0.1:{self.shop}/learn", b"")
