@@ -443,7 +443,9 @@ class Bus:
 
 @hook_spec
 def esb_register(config: Config) -> Awaitable[Register] | None:
-    """Reads the register of the other nodes, before the bus is built. It is empty if they cannot be asked."""
+    """Reads from the other nodes their register, which records the stored names of routes, targets and sources. It is
+    called before the bus is built. The register is empty if the nodes cannot be asked.
+    """
 
 
 @hook_spec

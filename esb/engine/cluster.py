@@ -96,7 +96,7 @@ class Placement(Protocol):
     """Selects the process for work that only one may do."""
 
     def __call__(self, state: SourceState, /) -> AbstractAsyncContextManager[Share]:
-        """Waits while another process runs the source, then yields the share of this one."""
+        """Waits while another process runs the source, then yields this process's share of the source's work."""
 
     def exclusive(self, name: str, on_release: Callable[[], None], /) -> AbstractAsyncContextManager[object]:
         """Runs the block in one worker of one node. `on_release` is called when another worker is to take over;
@@ -104,7 +104,7 @@ class Placement(Protocol):
 
 
 class GroupRegister:
-    """The copy of the register that all nodes share.
+    """The copy that all nodes share of the register, which records the stored names of routes, targets and sources.
 
     This base class serves a bus without a broker, and keeps nothing.
     """

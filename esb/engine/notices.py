@@ -35,8 +35,11 @@ log = logging.getLogger("esb.config")
 
 
 class Notices:
-    """Collects the notices in memory, and logs each once. Problems and information each have their own limit.
-    `wrong_results` also stores the problems among the guesses."""
+    """Collects in memory the notices, which tell operators that a guess of esb may have given a wrong result. It logs
+    each once. Problems and information each have their own limit.
+
+    `wrong_results` also stores the problems among the guesses.
+    """
 
     def __init__(self, running: RunningConfig, store: Store) -> None:
         self._running = running

@@ -68,7 +68,7 @@ class LocalPlacement:
 
 
 class StandaloneNode:
-    """The `Node` of a bus without a broker: deliveries go from the outbox straight to their lanes."""
+    """The `ClusterNode` of a bus without a broker: deliveries go from the outbox straight to their lanes."""
 
     is_clustered = False
 

@@ -77,7 +77,7 @@ class WrongResults:
             self._unsaved.append(Occurrence(row, ""))
 
     def list_open(self, section: Place) -> list[Guess]:
-        """The guesses of one source, step or target that `end` has not ended."""
+        """The guesses behind the stored notices of one source, step or target, without those that `end` has ended."""
         return [restore_guess(row).guess for row in list(self._open.values()) if row.section == section]
 
     def _is_waived(self, made: MadeGuess) -> bool:

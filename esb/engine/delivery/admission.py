@@ -176,7 +176,7 @@ class Admission:
             attempt.end()
 
     async def _send_watched(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
-        """Sends deliveries that another crash may park, under the watch of the journal of running attempts.
+        """Sends deliveries that another crash may park, and records in the in-flight journal whenever their code runs.
 
         A delivery from the broker has no row in this store, so the journal gets its id.
         """

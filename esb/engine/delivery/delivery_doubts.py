@@ -22,7 +22,9 @@ FindStoredDoubts = Callable[[Sequence[StoredDelivery]], Awaitable[Sequence[tuple
 
 
 class DeliveryDoubts:
-    """Turns doubts about deliveries into errors that park them, by the running configuration."""
+    """Turns doubts about deliveries into errors that park them, by the running configuration. A doubt is a guess of esb
+    whose result is probably wrong.
+    """
 
     def __init__(self, running: RunningConfig, clock: Clock) -> None:
         self._running = running

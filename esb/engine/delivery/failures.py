@@ -247,7 +247,9 @@ class FailureWriter:
         return self.policy.age(max(row.since or row.accepted_at, self.occupancy.seen_at), now)
 
     def _wait_until_free(self, row: StoredDelivery, error: Occupied) -> None:
-        """Puts off a delivery whose target is occupied. The target has answered, so an outage is over."""
+        """Puts off a delivery because its receiver has not yet taken an earlier message. The target has answered, so an
+        outage is over.
+        """
         now = self._context.clock.now()
         recorder = self._recorder
         recorder.take_exchange(row, self._context.mask.secret_values())

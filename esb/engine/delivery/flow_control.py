@@ -205,7 +205,9 @@ class FlowControl:
             self._share_pause()
 
     def _share_pause(self) -> None:
-        """Passes a pause for refused logins on to the login, which watches its secrets and may hold its other uses."""
+        """Passes a pause for refused logins on to the shared `Login`, which watches its secrets and may pause the other
+        components that use it.
+        """
         pause = self.pause
         if pause is not None and pause.is_for_login:
             self.login.watch_secrets()

@@ -40,7 +40,7 @@ def may_repeat_values(row: StoredDelivery, error: BaseException) -> bool:
 
 
 def has_answer(error: object) -> bool:
-    """Whether an error has words of the target for the reason of a dead letter."""
+    """Whether an error has text from the target's response that can be quoted in the reason of a dead letter."""
     return isinstance(error, (Rejected, Unavailable)) and bool(error.evidence) and error.words != ""
 
 

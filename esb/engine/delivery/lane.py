@@ -275,7 +275,9 @@ class Lane:
                 await asyncio.sleep(0)
 
     async def _without_doubted(self, batch: Batch) -> Batch:
-        """Parks the deliveries that a doubt keeps from overwriting a value. Returns the others."""
+        """Parks the deliveries of a batch that might wrongly overwrite a value at the target. Returns a batch of the
+        others.
+        """
         try:
             held = await self._context.doubts.find_held(batch.rows)
         except BaseException:
@@ -289,7 +291,7 @@ class Lane:
         return self._grouping.regroup([row for row in batch.rows if row.id not in parked])
 
     def _park_doubted(self, row: StoredDelivery, error: Exception) -> None:
-        """Parks a delivery for a doubt.
+        """Parks a delivery that might wrongly overwrite a value at the target.
 
         A part with many rows is taken apart instead, so that only its doubtful rows are parked.
         """
@@ -457,7 +459,9 @@ class Lane:
         return self.flow.admit_for_group()
 
     async def send_for_group(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
-        """Sends a delivery of a group, or the question of another target, within the rate limit of this target."""
+        """Sends a delivery on behalf of a group of targets, or another target's `ask_first` request, within the rate
+        limit of this target.
+        """
         self.load.in_flight += 1
         outer_work = WORK.get()
         try:

@@ -12,7 +12,10 @@ SHOWN_FOR_S: Final = 3 * MAX_WAIT_S
 
 
 class Wait(NamedTuple):
-    """`is_overdue`: the delivery is older than the `max_age` of its retry policy."""
+    """The reason why one delivery waits for an occupied target, and the time at which the target last gave it.
+
+    `is_overdue`: the delivery is older than the `max_age` of its retry policy.
+    """
 
     reason: str
     seen_at: float
@@ -20,7 +23,10 @@ class Wait(NamedTuple):
 
 
 class Occupancy:
-    """`waits` has the deliveries for which the target of a lane has raised `Occupied`, by id, the latest last."""
+    """Tracks the deliveries that wait because their receiver has not yet taken an earlier message.
+
+    `waits` has the deliveries for which the target of a lane has raised `Occupied`, by id, the latest last.
+    """
 
     def __init__(self) -> None:
         self.seen_at = 0.0
@@ -44,5 +50,5 @@ class Occupancy:
 
 
 def wait_for_age(age_s: float) -> float:
-    """The seconds until a delivery of this age asks again."""
+    """The seconds until a delivery of this age tries its occupied target again."""
     return min(max(MIN_WAIT_S, age_s / 10), MAX_WAIT_S)

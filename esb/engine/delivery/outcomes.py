@@ -151,8 +151,9 @@ class OutcomeWriter:
     def _answer_for_step(
         self, row: StoredDelivery, receipt: Receipt | None, note: str, exchange: Exchange | None
     ) -> Answer:
-        """A miss that may come from a wrong URL is no response, so `enrich` neither drops nor refuses its message.
+        """Converts a target's response into the answer for the step that has sent the request.
 
+        A "not found" that may come from a wrong URL is no response, so `enrich` neither drops nor refuses its message.
         A caller that only reads has no message to lose.
         """
         is_unproven = isinstance(receipt, ExpectedMiss) and not self._data_evidence.exists
@@ -164,9 +165,9 @@ class OutcomeWriter:
         return answer
 
     def _count_response(self, row: StoredDelivery, receipt: Receipt | None) -> None:
-        """Counts a success of the target. Until it has returned data, its misses count as rejections.
+        """Counts a success of the target. Until it has returned data, each "not found" counts as a rejection.
 
-        The keys of waiting callers never count, because any caller could pause the target.
+        A "not found" for the key of a waiting caller never counts so, because any caller could pause the target.
         """
         if isinstance(receipt, ExpectedMiss):
             if CALLER_HEADER not in row.headers and not self._data_evidence.exists:

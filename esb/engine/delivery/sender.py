@@ -32,7 +32,7 @@ class Unmounted(NotAttempted):
 
 
 class Unnumbered(NotAttempted):
-    """The delivery waits for the counters."""
+    """Raised to postpone a delivery until the counters, which hand out control numbers, are available."""
 
     code = "D800"
     cause = "unnumbered"
@@ -66,7 +66,7 @@ class SendWrapper:
         self._health = services.health
 
     def applies_to(self, media_type: str) -> bool:
-        """Whether a delivery can lack numbers, or can wait for an acknowledgement."""
+        """Whether a delivery of this media type can lack control numbers, or can wait for an acknowledgement."""
         return media_type in self.formats or self.within_s is not None
 
     async def send(self, delivery: Delivery, rows: Sequence[StoredDelivery], deliver: Deliver) -> Receipt | None:

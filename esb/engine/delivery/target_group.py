@@ -33,7 +33,7 @@ MEMBER_HOLDS: Final = "D493"
 
 
 class MemberAttempt(Struct, frozen=True):
-    """The member that a delivery is sent to."""
+    """Names the member of a group of targets that a delivery is sent to."""
 
     member: str
     repeated: bool = False
@@ -223,7 +223,9 @@ class TargetGroup:
         return self._settings.spec.members if named is None else self._as_stored(named)
 
     def _as_stored(self, members: Iterable[str]) -> list[str]:
-        """The group's plugin names its members as they are written."""
+        """Converts the names of members from those in the configuration, which the group's plugin uses, to their stored
+        names.
+        """
         return [self._settings.spec.names.stored("target", name) for name in members]
 
     def _as_written(self, member: str) -> str:

@@ -303,7 +303,9 @@ def _note_batch_costs(plannings: Sequence[Planning], processor_s: float) -> None
 
 
 def _run_measured(planning: Planning, plan: Callable[[], Plan], *, is_second_run: bool) -> Plan:
-    """Calls `plan` in this thread, and tells the placement of the route how long it has taken."""
+    """Calls `plan` in this thread, and reports its processor time to the route's `Placement`, which chooses where later
+    plans run.
+    """
     began = time.thread_time()
     try:
         return rerun(plan) if is_second_run else plan()

@@ -171,7 +171,9 @@ class ReadingRequests:
         return gateway_timeout_reply(uid, is_unsent=True)
 
     async def _find_reading(self, route: str, config_hash: str) -> ReadingRoute:
-        """Returns the rules for the callers of a route in a configuration; "" is the running one."""
+        """Returns a route's rules for read-only and passed-on requests, in the configuration with this hash. The hash
+        "" means the running one.
+        """
         planner = await self._planners.planner(route, config_hash)
         return ReadingRoute() if planner is None else planner.route.reading
 
@@ -340,7 +342,9 @@ class ReadingRequests:
         return FailedRead(at=self._clock.now(), uid=uid, code=code, reason=f"{code} {reason}")
 
     async def _expire(self, uid: str, reading: ReadingRoute, reason: str) -> Iterable[str]:
-        """Ends the work in the store and in the lanes. Returns the targets of that work."""
+        """Expires the unfinished messages and deliveries of a request, in the store and in the lanes. Returns the
+        targets of those deliveries.
+        """
         expire = partial(unfinished_work.expire_unfinished, uid=uid, routes=reading.routes, reason=reason)
         try:
             ended, promoted = await self._store.write(expire)

@@ -43,12 +43,14 @@ _OUTER_LOGIN: Final[ContextVar[object]] = ContextVar("outer_login", default=None
 
 
 class LoginClient(Protocol):
-    """A source, target or lookup that logs in, as its `Login` sees it: it can be paused and continued."""
+    """A source, target or lookup that logs in, as its `Login` sees it: it can be paused and continued. It is also
+    called a use of that login.
+    """
 
     component: str
 
     def hold(self) -> None:
-        """Pauses the use, which must make no attempt before `Login.due_at`."""
+        """Pauses this source, target or lookup, which must make no attempt before `Login.due_at`."""
 
     def proceed(self, *, is_renewed: bool) -> None:
         """Continues the use, because the login may work again. With `is_renewed` this also ends a pause for the
@@ -109,7 +111,7 @@ class Login:
         return len(self.uses) > 1 and monotonic() >= self._proven_until and self._session_refusal is None
 
     def due_at(self, use: LoginClient) -> float:
-        """The time from which the use may make an attempt."""
+        """The time from which this source, target or lookup may try the login."""
         if self._session_refusal is None:
             return self._login_due_at(use) if len(self.uses) > 1 else 0.0
         may_be_open = self._logged_in_at > 0 or self._peers.count > 1
@@ -124,7 +126,7 @@ class Login:
         return self._probe_at if self.holds_all else 0.0
 
     def is_holding(self, use: LoginClient) -> bool:
-        """Whether the use must still wait before its next attempt."""
+        """Whether this source, target or lookup must still wait before it tries the login again."""
         return self._clock.now() < self.due_at(use)
 
     async def acquire_permit(self, use: LoginClient, attempt: object, *, is_urgent: bool = False) -> bool:
@@ -312,7 +314,7 @@ class Login:
             use.hold()
 
     def release(self) -> None:
-        """Forgets the refusals, and lets the uses continue that were held for them."""
+        """Forgets the refused logins, and lets the components continue that were paused for them."""
         failed = self._without_session.union(self._refused)
         held = [use for use in self.uses if self.holds_all or use in failed]
         self._reset()
@@ -320,7 +322,9 @@ class Login:
             use.proceed(is_renewed=False)
 
     def renew(self) -> None:
-        """Lets all uses continue, because a secret has changed or an operator's probe has succeeded."""
+        """Lets all components with this login continue, because a secret has changed or an operator's probe has
+        succeeded.
+        """
         self._reset()
         self._lacking_rights.clear()
         self._refused_secrets = None

@@ -56,7 +56,7 @@ class BusMounts:
         return MountGuard(component, self)
 
     async def release(self, target: str) -> None:
-        """Makes the deliveries due that have waited for a share. Raises StoreError."""
+        """Makes the target's deliveries due that have waited for a network share to be mounted. Raises StoreError."""
         if self._store.backlog.has_waiting(target):
             await self._store.write(partial(release_unmounted, target=target))
             self._wake([target])
@@ -122,7 +122,7 @@ class MountGuard(Mounts):
         return [place for place in self._known.list_folders(self._component) if folder in place.parents]
 
     def accept_moves(self) -> None:
-        """Takes the present mounts of the lost folders as the right ones."""
+        """Accepts the present mounts of the folders whose network share is gone, so that they can be used again."""
         for folder, loss in self._losses.copy().items():
             extra = {"component": self._component}
             log.warning("%s uses %s without its share from now on", self._component, folder, extra=extra)

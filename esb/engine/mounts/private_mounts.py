@@ -23,7 +23,7 @@ _PARENT_LINE: Final = re.compile(rb"^PPid:\s*(\d+)", re.MULTILINE)
 
 
 class MountView(Struct, frozen=True):
-    """The mounts of a bus, and the mount points among them that are private."""
+    """The file system mounts of a bus, and the private mount points among them, which only the bus can see."""
 
     table: MountTable
     private: frozenset[Path] = frozenset()

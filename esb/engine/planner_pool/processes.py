@@ -32,7 +32,9 @@ MAX_PAUSE_S: Final = 300.0
 
 
 class _Setup(NamedTuple):
-    """The program that a process runs for one setup, and the function that makes its argument."""
+    """A state that pool processes load to answer questions: the program that opens it, and the function that makes the
+    program's argument.
+    """
 
     program: str
     make_argument: Callable[[], object]
@@ -82,7 +84,7 @@ class ProcessPool:
 
     @property
     def size(self) -> int:
-        """The number of processes under load, if they fit."""
+        """The number of processes that the pool runs under load, if the machine has room for them."""
         wanted = self._wanted_size()
         if self.is_forced:
             return wanted or self._forced_size
@@ -94,7 +96,7 @@ class ProcessPool:
 
     @property
     def pids(self) -> list[int]:
-        """The processes that have loaded a setup."""
+        """The ids of the processes that have loaded a state from `add_setup`."""
         return [process.child.pid for process in self._processes if process.keys]
 
     def add_setup(self, key: str, program: str, make_argument: Callable[[], object]) -> None:
@@ -106,12 +108,16 @@ class ProcessPool:
         self._setups[key] = _Setup(program, make_argument)
 
     def drop_setup(self, key: str) -> None:
-        """Frees a setup. Questions that were asked are still answered."""
+        """Lets the processes unload the state that `add_setup` has declared under this key. Questions that were asked
+        are still answered.
+        """
         self._setups.pop(key, None)
         self._notify()
 
     def start(self, key: str) -> None:
-        """Reports a need for a setup. Processes start and load it in the background."""
+        """Reports a need for the state that `add_setup` has declared under this key. Processes start and load it in the
+        background.
+        """
         if key not in self._setups or not self.size:
             return
         if key not in self._needed_at:

@@ -123,7 +123,9 @@ class RegisterKeeper:
         return replace(named, sources=routes)
 
     async def _would_cross(self, route: str, known: Register, shared: Register) -> bool:
-        """Whether the group's numbers would give a source the position that another one has saved at this node."""
+        """Whether taking over the other nodes' source numbers would give a source the read position that another source
+        has saved at this node.
+        """
         for number in find_reassigned(known.sources.get(route, RouteSources()), shared.sources[route]):
             if await self._running.services.has_position(source_name(route, number)):
                 return True
@@ -140,7 +142,9 @@ class RegisterKeeper:
         self._current = register
 
     def had_common_ids(self, route: str) -> bool:
-        """Whether several sources of a route have made their message ids alike, before 0.9."""
+        """Whether the route had several sources before 0.9, when equal source message ids of two sources gave the same
+        message id.
+        """
         return route in self._current.sources and self._current.sources[route].had_common_ids
 
     def removed_sources(self, route: str) -> dict[str, Marks]:

@@ -81,7 +81,9 @@ def find_left_behind(
 
 
 def count_losses(losses: Sequence[OrphanedState], folders: Sequence[Path], now: float) -> list[LeftBehind]:
-    """Counts the stored state of each loss in the stores in `folders`, and leaves out the losses that have none."""
+    """Counts the stored state, such as positions and keys, that each `OrphanedState` names in the stores in `folders`.
+    It leaves out those that have none.
+    """
     found = [LeftBehind(loss.kind, loss.name, _count(loss, folders, now), loss.hint) for loss in losses]
     return [item for item in found if item.counts != {}]
 

@@ -72,8 +72,8 @@ def _list_of_changed_names(before: Config, after: Config) -> Iterator[OrphanedSt
 
 
 def list_unused(register: Register, config: Config) -> list[OrphanedState]:
-    """Lists a loss for each route and target of the register that the configuration lacks. It serves a start that does
-    not know the configuration before it.
+    """Lists an `OrphanedState` for each route and target that has run earlier, but is not in the configuration. It
+    serves a start that does not know the configuration before it.
     """
     losses = []
     for stored in sorted(register.routes.keys() - config.routes.keys() - config.stopped_routes.keys()):

@@ -89,7 +89,9 @@ class Register(Struct, frozen=True):
 
     @property
     def displaced_targets(self) -> dict[str, str]:
-        """The targets that ran before a late `was`, each with the target that gets its deliveries."""
+        """The targets that ran under a new name before `was` declared the rename, each with the target that gets its
+        deliveries.
+        """
         return {stored: naming.displaced_by for stored, naming in self.targets.items() if naming.is_displaced}
 
 
@@ -128,7 +130,9 @@ def find_renumbered(own: Register, group: Register) -> set[str]:
 
 
 def find_reassigned(before: RouteSources, after: RouteSources) -> list[int]:
-    """Returns the numbers that pass to another source, although the source that had them is still there."""
+    """Returns the permanent numbers of a route's sources that pass to another source, although the source that had them
+    is still there.
+    """
     found = []
     for entry in before.present:
         numbers = [other.number for other in after.present if other.marks.options == entry.marks.options]
@@ -176,7 +180,9 @@ def find_matches(before: RouteSources, wanted: Sequence[Marks]) -> dict[int, Mat
 
 
 def find_rule(old: Marks, new: Marks) -> Rule:
-    """The rule that would match two sources if each were the only one of a route."""
+    """The rule by which a changed source would be recognised as the old one, if each were the only source of its
+    route.
+    """
     return find_matches(RouteSources(present=(RegisteredSource(0, old),)), [new])[0].rule
 
 

@@ -60,13 +60,15 @@ def match_names(known: Namings, wanted: Wanted, earlier: Mapping[str, str] = {})
 
 
 def with_unrenamed(known: Namings, names: Iterable[str]) -> dict[str, Naming]:
-    """Returns the known names with an entry added for each of `names` that they have never had."""
+    """Returns the known names of routes or targets, with an entry added for each of `names` that none of them has ever
+    had.
+    """
     seen = list_names(known)
     return {**known, **{name: Naming(name) for name in names if name not in seen}}
 
 
 def list_names(known: Namings) -> set[str]:
-    """The stored, present and former names of all parts."""
+    """The stored, present and former names of all these routes or targets."""
     return {name for stored, naming in known.items() for name in (stored, naming.name, *naming.former)}
 
 
@@ -89,7 +91,7 @@ def merge_names(own: Namings, group: Namings) -> dict[str, Naming]:
 
 
 def find_misnamed(own: Namings, group: Namings) -> list[str]:
-    """The stored names of this node's parts that have another stored name in the group."""
+    """The stored names of this node's routes or targets that have another stored name in the group of nodes."""
     merged = merge_names(own, group)
     return [stored for stored, naming in own.items() if merged[stored].is_displaced and not naming.is_set_aside]
 

@@ -106,7 +106,9 @@ class OwnIdsAccept:
         return results
 
     async def _set_apart(self, messages: Sequence[Incoming]) -> Sequence[Incoming]:
-        """Returns the messages with the `id_seed` and `twins` that keep them apart from those of other sources."""
+        """Prepares messages so that their ids do not collide with those of the route's other sources. It sets
+        `id_seed`, which goes into the id, and `twins`, the sources that may bring the same message.
+        """
         route = self._state.route
         is_alone = len(route.sources) == 1 and not self._register.removed_sources(route.name)
         if self._is_first and is_alone and not self._register.had_common_ids(route.name):

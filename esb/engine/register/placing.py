@@ -51,7 +51,9 @@ def place_routes(owners: Owners, config: Config, count: int, now: float) -> Owne
 
 
 def is_apart(owners: Owners, config: Config, group: RouteGroup) -> bool:
-    """Whether an earlier release has divided the group among stores, and it has not changed since."""
+    """Whether an earlier release has spread this group of routes over the stores of several workers, and the group has
+    not changed since.
+    """
     if _digest(config, group) not in owners.apart:
         return False
     return all(owners.routes[name].place != _NOWHERE for name in group.routes)
@@ -97,14 +99,14 @@ def _with_lifetime(route: RoutePlaces, config: Config, name: str) -> RoutePlaces
 
 
 def release_group(owners: Owners, group: RouteGroup, now: float) -> Owners:
-    """Returns the record in which a group has no store, so that it is placed like a new one."""
+    """Returns `owners` with this group of routes assigned to no worker's store, so that it is placed like a new one."""
     released = {name: _move(owners.routes[name], _NOWHERE, now) for name in owners.find_stores(group.routes)}
     resources = {name: store for name, store in owners.resources.items() if name not in group.resources}
     return replace(owners, routes=owners.routes | released, resources=resources)
 
 
 def keep_stores(owners: Owners, stores: Collection[int]) -> Owners:
-    """Returns the record without the places in other stores than these."""
+    """Returns `owners` without the assignments of routes and resources to other workers' stores than these."""
 
     def exists(place: OwningStores) -> bool:
         return place.store is None or place.store in stores

@@ -146,7 +146,9 @@ class CompiledTarget(Struct, frozen=True, kw_only=True):
 
     @property
     def merges_rows(self) -> bool:
-        """Whether it gets the rows of a split as parts, and their list only to delete the others."""
+        """Whether the target gets the rows of a split as parts, and the whole list only to delete the rows that are not
+        in it.
+        """
         return self.list_key is not None and bool(self.list_key.fields)
 
 
@@ -281,7 +283,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def row_targets(self) -> Mapping[str, CompiledTarget]:
-        """The targets that get parts of many rows."""
+        """The targets that get many rows of a split with `size` in one delivery."""
         if not any(step.effect.rows > 1 for step in self.steps):
             return {}
         recipients = all_recipients(self.cases, self.always)
@@ -289,7 +291,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def list_targets(self) -> Mapping[str, CompiledTarget]:
-        """The targets that take whole lists."""
+        """The targets that take all rows of a split message in one delivery, as a whole list."""
         recipients = all_recipients(self.cases, self.always)
         return {to.name: to.target for to in recipients if to.target is not None and to.target.list_key is not None}
 
@@ -300,7 +302,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def has_keys_by_value(self) -> bool:
-        """Whether the route has an idempotency key by the rules of format 2."""
+        """Whether the route has an idempotency key that is compared by value, as in format 2 of the configuration."""
         return self.once is not None and self.once.is_by_value
 
     @cached_property

@@ -441,7 +441,7 @@ class BusServices(Services):
 
     @cached_property
     def numberings(self) -> Mapping[str, Numbering]:
-        """The numbering of each format that has one, by media type."""
+        """The rules for control numbers of each format that has such numbers, by media type."""
         return self.registry.numberings()
 
     def lacks_numbers(self, body: bytes, media_type: str, /) -> bool:

@@ -15,9 +15,10 @@ from esb.engine.store.outbox.record_keys import TargetRecords
 
 
 def find_guarded_time(config: Config, routes: Sequence[RouteSpec], targets: Sequence[TargetSpec]) -> float:
-    """Returns the seconds for which the store knows the values that these routes have sent to these targets.
+    """Returns for how many seconds the store remembers the values that these routes have sent to these targets, so that
+    a late message can be kept from overwriting them.
 
-    It is 0 if the order counts at a place that the guard does not cover.
+    It is 0 if the order counts at a place that this check does not cover.
     """
     is_all_ordered = any(map(has_order, routes))
     ordered = [target for target in targets if is_all_ordered or target.keeps_order]
@@ -36,7 +37,9 @@ def _has_records(config: Config, target: TargetSpec) -> bool:
 
 
 def _bypasses_guard(config: Config, route: RouteSpec) -> bool:
-    """Whether the route mixes late and new messages, delays its deliveries, or forgets the parts that it has sent."""
+    """Whether a late message of the route could escape the check for newer values at its targets. That is so if the
+    route mixes late and new messages, delays its deliveries, or forgets the parts that it has sent.
+    """
     steps = steps_of(route, config.targets)
     return not keeps_all_parts(route) or any(
         step.component.stateful or step.effect.timing == "delays" for step in steps

@@ -25,7 +25,9 @@ from esb.plugin.component import ListKey
 
 
 class HeldRowKey(NamedTuple):
-    """The means to compute the key that a held row has at one target."""
+    """Computes the key of a held row at a target that syncs a whole list, so that the target does not treat the row as
+    missing.
+    """
 
     find: Callable[[Mapping[str, Any]], Any]
     """Takes the variables of a row, and returns a tree with the fields of the key. Raises MessageError."""

@@ -200,14 +200,15 @@ class Placement:
     # The parts of a split
 
     def are_parts_worth_pool(self) -> bool:
-        """Whether the next batch should go to the pool. A process reads each part again, which must not outweigh
-        its plan."""
+        """Whether the next batch of a split's parts should be planned in the process pool. A process reads each part
+        again, which must not outweigh its plan.
+        """
         if self._resting_plans or self._unmeasured_parts >= MEASURE_AFTER_PARTS:
             return False
         return self.part_cost_s > max(COSTLY_S, self._part_read_s)
 
     def note_parts(self, count: int, *, read_s: float, plan_s: float) -> None:
-        """Notes the times of a batch that the bus has read and planned."""
+        """Records how long the bus has taken to read and to plan a batch of a split's parts."""
         self._part_read_s = read_s / count
         self.part_cost_s = plan_s / count
         self._unmeasured_parts = 0

@@ -84,7 +84,9 @@ def with_first_notes(trace: bytes, notes: Sequence[str]) -> bytes:
 
 
 def with_known_to(trace: bytes, steps: Sequence[str], held_in: str | None = None) -> bytes:
-    """Adds steps to `known_to` of encoded decisions, and sets `held_in` if it is given."""
+    """Records in an encoded decision log that these steps remember the message (`known_to`), so that it is no duplicate
+    there after a release. It also sets `held_in` if that is given.
+    """
     decisions = decode_decisions(trace)
     decisions.known_to = tuple(dict.fromkeys((*decisions.known_to, *steps)))
     if held_in is not None:
@@ -199,5 +201,5 @@ class PlanContext(Struct):
     """The turn for which the message waits, in a route with `order_by`."""
 
     def note_version(self, version: Version) -> None:
-        """Records the version that a check has found, unless an earlier check has found one."""
+        """Records the version of a contract that a check has found, unless an earlier check has found one."""
         self.version = self.version or version

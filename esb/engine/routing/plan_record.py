@@ -152,7 +152,9 @@ class PlanRecorder:
         refusal.errors = tuple(replace(error, message=mask.values(error.message)) for error in refusal.errors)
 
     def _note_reason(self, pending: Unplanned, outcome: PlanningOutcome) -> str:
-        """Adds the step and the errors of a fate to the decisions, and returns its reason. Hidden values are masked."""
+        """Adds the step and the errors of a planning outcome to the decision log, and returns its reason. Hidden values
+        are masked.
+        """
         mask = mask_for(self._route, pending.message, pending.context.failed_message)
         decisions = pending.context.decisions
         decisions.step = outcome.step or ""

@@ -274,7 +274,7 @@ class PlannerChoice:
 
     @property
     def is_idle(self) -> bool:
-        """Whether no message waits to be compared."""
+        """Whether no message waits to be compared with a configuration on trial."""
         return True
 
     def choose_planner(self, planner: Planner, message: Message, size: int, *, compared: bool = False) -> Planner:

@@ -41,10 +41,11 @@ def decide_outcome(
     recipient_outcomes: Mapping[str, PlanningOutcome],
     sent: PlanningOutcome | None,
 ) -> PlanningOutcome:
-    """The fate of a message: a hold wins over a delivery, and a delivery over a drop.
+    """The planning outcome of a message: a hold wins over a delivery, and a delivery over a drop.
 
     `case_outcomes` come from cases without `to`, and `recipient_outcomes` from recipients that get nothing. `sent` is
-    OPEN with deliveries, DONE with only messages for other routes, and None with neither."""
+    OPEN with deliveries, DONE with only messages for other routes, and None with neither.
+    """
     if any(outcome.is_held for outcome in (*case_outcomes, *recipient_outcomes.values())):
         case_outcomes = [outcome for outcome in case_outcomes if outcome.is_held]
         recipient_outcomes = {name: outcome for name, outcome in recipient_outcomes.items() if outcome.is_held}

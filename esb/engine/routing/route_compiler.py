@@ -221,7 +221,7 @@ class RouteCompiler:
 
     @cached_property
     def _counting_routes(self) -> set[str]:
-        """The routes that reach a text of the configuration with `part.count`."""
+        """The routes whose messages pass an expression or template that reads `part.count`."""
         readings = route_readings(self._config)
         return {route.name for route, (text, *_) in readings if isinstance(text, str) and _PART_COUNT.search(text)}
 

@@ -88,7 +88,9 @@ class Carry:
         return self._with_values(parts, self._trees_in(self._message.body))
 
     def of_own_outer(self, parts: Iterable[Part | BadPart]) -> Parts:
-        """Yields the parts with their carried values, when the `outer` of each has all that the expressions read."""
+        """Yields the parts with the values of `carry`, where the expressions read only the fields that come before each
+        part in the body (its `outer`).
+        """
         return self._with_values(parts, repeat(()))
 
     def of_stream(self, parts: Parts, content: Callable[[], Iterable[bytes]], whole: Callable[[], Message]) -> Parts:

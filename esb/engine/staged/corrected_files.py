@@ -135,7 +135,9 @@ async def find_correction(store: Store, row: OpenMessage, reader: PartReader, th
 
 
 def _guard_writes(db: sqlite3.Connection, found: Correction, returned: bytes) -> Correction:
-    """Changes the correction so that it parks its new rows, if a bad row has made a write that its corrected row cannot
+    """Keeps the corrected rows of a file from repeating the writes to other systems that their bad rows have made.
+
+    It changes the correction so that it parks its new rows, if a bad row has made a write that its corrected row cannot
     inherit. `returned` is the head of a file of returned rows, which the sender may have sorted.
     """
     is_pruned = any(has_pruned_writes(db, row) for row in found.faults)

@@ -66,7 +66,9 @@ class KeptPlans:
         return changes
 
     def _is_simple(self, plan: object) -> bool:
-        """Whether a plan only adds deliveries, and needs no file, reply, guard or span."""
+        """Whether a plan only adds deliveries, and needs no body file, reply, check for newer values or span of a
+        trace.
+        """
         return (
             isinstance(plan, NewMessage)
             and plan.made == "source"

@@ -34,8 +34,8 @@ class PartDoubts:
         self.of_parts: dict[int, tuple[Doubt, ...]] = {}
 
     def keep(self, guess: Guess) -> None:
-        """Records a guess of the reader, to be assigned with the next part. A guess that is no notice yet only leaves
-        the sign for which the rest of the body is searched.
+        """Records a guess that was made while the body was read, to be assigned with the next part. Of a guess that is
+        no notice yet it keeps only the pattern (`sign`) for which the rest of the body is searched.
         """
         if guess.rows is not None and self._knows_all_rows:
             return

@@ -132,7 +132,9 @@ class PartReader:
         self.body.close()
 
     def _guard(self, work: Work, call: Callable[..., T], *arguments: Any) -> T:
-        """Calls a function within the time limit. The `work` gets its guesses."""
+        """Calls a function within the watchdog's time limit, with `work` as the context to which it reports its
+        guesses.
+        """
         guard: Callable[..., T] = self._watchdog.guard_in_thread
         return call_with(WORK, work, guard, f"route {self._row.route}", self._row.size, call, *arguments)
 

@@ -200,8 +200,8 @@ def _overwrites(target: CompiledTarget | None) -> bool:
 
 
 def with_any_key(route: CompiledRoute, part: NewMessage) -> NewMessage:
-    """Gives a part's ordered deliveries to targets that overwrite the order key ANY_KEY. So it stays in order with all
-    other parts of a split with `size`.
+    """Sets the order key ANY_KEY on a part's ordered deliveries to those targets that overwrite records. So the part
+    stays in order with all other parts of a split with `size`.
     """
     targets = route.row_targets or route.list_targets
     deliveries = [

@@ -62,8 +62,8 @@ class SubscriptionReader(Events):
         return [incoming_event(event, state) for event in found]
 
     async def _without_needless_guard(self, event: TopicEvent, state: SubscriptionState) -> TopicEvent:
-        """Removes the release mark from an event that was already delivered before a rewind. Such an event is not
-        outdated, because the later events follow it again.
+        """Exempts a released event from the check for newer values, if it was already delivered before the subscription
+        was set back. Such an event is not outdated, because the later events follow it again.
         """
         if RELEASED_KEY not in event.source:
             return event

@@ -18,7 +18,7 @@ def read_owner(db: sqlite3.Connection) -> str:
 
 
 def is_owner(db: sqlite3.Connection) -> bool:
-    """Whether this store owns the counters."""
+    """Whether this store is the one that owns the counters, which hand out consecutive numbers."""
     return bool(read_owner(db) == db.execute("SELECT id FROM node").fetchone()[0])
 
 

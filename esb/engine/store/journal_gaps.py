@@ -48,7 +48,7 @@ def read_gaps(db: sqlite3.Connection) -> list[JournalGap]:
 
 
 def are_recorded(db: sqlite3.Connection, gaps: Sequence[JournalGap]) -> bool:
-    """Whether these are the gaps that the last run of retention has recorded."""
+    """Whether these gaps in the journal of actions are those that the last run of retention has recorded there."""
     condition = f"{IS_CHAIN_ACTION} AND what = ?"
     last = next(chain.read_records(db, condition, RETENTION_ACTION, limit=1, newest_first=True), None)
     return not gaps if last is None else last.why == _digest(gaps)
@@ -97,7 +97,7 @@ def _link_before(db: sqlite3.Connection, record: Record) -> Link:
 
 
 def _merge(gaps: Iterable[JournalGap]) -> list[JournalGap]:
-    """Joins gaps that touch, unless the chain is broken between them."""
+    """Joins adjacent ranges of removed journal records, unless the hash chain is broken between them."""
     merged: list[JournalGap] = []
     for gap in sorted(gaps, key=lambda gap: gap.first):
         if merged and merged[-1].link == Link(gap.first - 1, gap.before):

@@ -20,7 +20,7 @@ def read_evidence(db: sqlite3.Connection) -> dict[str, Evidence]:
 
 
 def save_evidence(changes: Mapping[str, Evidence | None], transaction: Transaction) -> None:
-    """Replaces the evidence of these partners. None deletes it."""
+    """Replaces the record of what the good documents of these partners have looked like. None deletes it."""
     db = transaction.db
     for key, evidence in changes.items():
         db.execute("DELETE FROM partner WHERE key = ?", (key,))

@@ -143,7 +143,9 @@ class WriteQueue:
 
     @property
     def holds_outcomes(self) -> bool:
-        """Whether any plain outcome would wait now, instead of joining the next commit."""
+        """Whether the outcome of a plainly successful delivery would be delayed now, instead of joining the next
+        commit.
+        """
         return self._is_busy() and not self._has_followers()
 
     def _continues_line(self, pending_writes: Sequence[PendingWrite]) -> bool:

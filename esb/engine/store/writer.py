@@ -172,7 +172,7 @@ class Writer:
         except CommitUnknown as unknown:
             await self._resolve_unknown_commit(batch, unknown)
             self.on_unknown_commit()
-        except ConcurrentChange:  # raised before any draft was touched
+        except ConcurrentChange:  # raised before any pending write was touched
             await self._commit(
                 Batch(batch.pending_writes, delivered=[], settlements=[*batch.delivered, *batch.settlements])
             )
@@ -459,7 +459,7 @@ def unstorable_error(error: Exception) -> EsbError:
 
 
 def _refuse_followers(pending_writes: Sequence[PendingWrite]) -> list[PendingWrite]:
-    """Refuses the drafts that must follow a draft that was not stored, and returns the others."""
+    """Refuses the pending writes that must follow a pending write that was not stored, and returns the others."""
     admitted = []
     for pending_write in pending_writes:
         earlier = pending_write.after

@@ -126,7 +126,7 @@ class DoubtReview:
         return value in written if isinstance(written, list | tuple) else bool(written == value)
 
     def _is_foot(self, doubt: Doubt) -> bool:
-        """Whether the read would now leave out the row that this part was made of."""
+        """Whether the read's option `foot` would now skip, as a footer line, the row that this part was made of."""
         if doubt.rows is None or not doubt.is_of_part:
             return False
         return bool(0 < doubt.rows.foot <= self._read_options().get("foot", 0))

@@ -47,7 +47,9 @@ def hash_settings(notice: MadeGuess, config: Config) -> str:
 
 
 def _list_sections(notice: MadeGuess, config: Config) -> Iterator[Place]:
-    """The section of the guess, and those of the routes that its messages have passed."""
+    """Yields the section of the configuration in which a guess was made, and those of the routes that its messages have
+    passed.
+    """
     if notice.within:
         yield notice.within[:2]
     if notice.text == f"target.{notice.target}":  # about a response, which no route can correct
@@ -99,6 +101,6 @@ def _choose_settings(notice: MadeGuess, section: Place, settings: Settings) -> S
 
 
 def _is_operating(place: Place) -> bool:
-    """Whether a setting is one of the `OPERATING_KEYS` of a route, a source or a target."""
+    """Whether a setting only says how a route, a source or a target is operated, as `retry` does (`OPERATING_KEYS`)."""
     keys = [key for key in place[2:] if isinstance(key, str) and key != "from"]
     return place[0] in ("route", "target") and not OPERATING_KEYS.isdisjoint(keys[:1])

@@ -47,7 +47,9 @@ class PointWatch:
 
     @property
     def is_awake(self) -> bool:
-        """Whether this point still has something to learn, and so must inspect the next message."""
+        """Whether the next message at this point of the route must be inspected, to learn whether it has the fields
+        that are read there.
+        """
         return bool(self.reads or self.typed) or any(run.is_awake for run in self.runs)
 
     def searches(self, ahead: int = 0) -> bool:

@@ -51,7 +51,9 @@ class NameRun:
 
     @property
     def is_awake(self) -> bool:
-        """Whether it must see the messages that have the name: until they make a long run, and to end a gap."""
+        """Whether messages that have the tracked field must be counted: until many in a row have had it, and to end a
+        series of messages without it.
+        """
         if self._short_runs >= _SHORT_RUNS_OF_OPTIONAL:
             return False
         is_learning = self._run_length < LONG_RUN and self._idle < _MAX_IDLE_MESSAGES
@@ -59,7 +61,9 @@ class NameRun:
 
     @property
     def may_be_gone(self) -> bool:
-        """Whether the next message without this name, which is no list, may be reported."""
+        """Whether the next message without the tracked field, which is no list, may cause the notice that senders have
+        stopped sending it.
+        """
         is_optional = self._short_runs >= _SHORT_RUNS_OF_OPTIONAL
         return not is_optional and self._run_length >= LONG_RUN and self._gap_length + 1 >= SEVERAL
 
@@ -123,7 +127,9 @@ class NameRun:
         return self._short_runs < _SHORT_RUNS_OF_OPTIONAL and self._find_evidence(tree, rules) is not None
 
     def _find_evidence(self, tree: Any, rules: TreeRules) -> Guess | None:
-        """The notice that the name has gone; None while it may be optional."""
+        """Returns the notice that senders have stopped sending the tracked field, or None while the field may just be
+        optional.
+        """
         remedy = f"{MISSING_REMEDY} {'default(x, [])' if self.is_list else 'has(x) or default(x, ...)'}"
         other = self._find_other_list(tree, rules) if self.is_list else ""
         if other:
@@ -170,7 +176,7 @@ class NameRun:
         return ""
 
     def _report_gap(self, guess: Guess) -> None:
-        """Reports each message of the present gap that no notice names yet."""
+        """Reports each message of the present series without the field, unless a notice names it already."""
         for uid in self._unreported.copy():
             self._report(guess, uid)
         self._unreported.clear()

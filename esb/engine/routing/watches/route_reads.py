@@ -67,7 +67,9 @@ class RouteReads:
         *,
         is_condition: bool = False,
     ) -> None:
-        """Adds reads to a point, and to each body that a message may have there."""
+        """Records the fields that are read at a point of the route, also for each body that a message may have
+        there.
+        """
         for body in bodies:
             body.add(reads)
         earlier = self.points.get(key)

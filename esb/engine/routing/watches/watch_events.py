@@ -22,8 +22,8 @@ Names = tuple[str, ...]
 
 
 class Reached(NamedTuple):
-    """The event that a message has reached a point of its route. Points and their runs have the same numbers in each
-    process.
+    """The event that a message has reached a point of its route at which expressions read the body. Points and their
+    `NameRun`s have the same numbers in each process.
     """
 
     point: int
@@ -103,8 +103,8 @@ class WatchTally:
         return events
 
     def can_add(self, events: list[Event]) -> bool:
-        """Whether the events are enough for the bus. They are not if it must search the message, or may have to report
-        it.
+        """Whether the bus can update its watch on absent fields from these events alone, without the message. It cannot
+        if it must search the message, or may have to report it.
         """
         visits: dict[int, int] = {}
         for event in events:

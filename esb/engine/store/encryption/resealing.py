@@ -92,7 +92,7 @@ class Table:
         return [row[:width] for row in rows]
 
     def _converted(self, cipher: Cipher, cells: Sequence[Any]) -> list[Any]:
-        """The new value of each sealed column; None for one that stays."""
+        """Returns each encrypted column of a row with the current key applied, or None for one that stays as it is."""
         new: list[Any] = []
         if self.name in KEY_TABLES:
             scope, key, *_ = cells

@@ -134,7 +134,7 @@ def _open_row(cipher: Cipher, cursor: sqlite3.Cursor, row: tuple[Any, ...]) -> t
 
 
 def seal_cells(cipher: Cipher, seal: Sealer, cells: Sequence[Any]) -> Sequence[Any]:
-    """Seals one column of many rows. A value that they all share is sealed once."""
+    """Encrypts one column of many rows. A value that they all share is encrypted once."""
     if cells[0] == cells[-1] and cells.count(cells[0]) == len(cells):
         return (seal(cipher, cells[0]),) * len(cells) if cells[0] else cells
     return [seal(cipher, cell) for cell in cells]

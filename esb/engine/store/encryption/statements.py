@@ -47,6 +47,8 @@ class Statement(NamedTuple):
 
 
 class _Token(NamedTuple):
+    """One token of an SQL statement, with its start and end in the text."""
+
     text: str
     start: int
     end: int

@@ -2,8 +2,8 @@
 
 Read the way of a message in this order:
 
-1. `rows.py`: builds the rows of a planned message in memory, as a `Draft`.
-2. `lifecycle.py`: `accept` stores drafts, and `settle` stores the outcome of a delivery.
+1. `rows.py`: builds the rows of a planned message in memory, as a `PendingWrite`.
+2. `lifecycle.py`: `accept` stores pending writes, and `settle` stores the outcome of a delivery.
 3. `transaction.py`: inserts the rows, and collects the work for the end of the transaction.
 4. `engine_queries.py`: reads the deliveries that are due.
 5. `transitions.py`: every other change of state. `tests/support/store_invariants.py` lists what all changes keep.

@@ -73,7 +73,7 @@ class AccountingEntries(Struct, eq=False):
         self.add(("deliveries", target, hour_of(created), entry), n)
 
     def add(self, key: Entry, n: int = 1) -> None:
-        """Adds to an entry of any book."""
+        """Adds `n` to the count with this key, which may belong to any book of the accounting."""
         self.sums[key] = self.sums.get(key, 0) + n
 
     def change_state(self, target: str, created: float, size: int, before: str, after: str) -> None:

@@ -62,7 +62,9 @@ class LateArrival(NamedTuple):
 
 
 def read_originals(db: sqlite3.Connection, row: int) -> list[int]:
-    """Returns the rows of the bad parts that a returned file corrects; none for any other message."""
+    """Returns the rows of the bad parts that this message corrects, if it is a file of rejected rows that their sender
+    has sent back. Any other message has none.
+    """
     trace = select_value(db, "SELECT trace FROM message WHERE id = ?", (row,))
     return list(unpack_values(trace).get(ORIGINALS_KEY, ()))
 
@@ -73,7 +75,9 @@ def original_of(originals: Sequence[int], part: int) -> int | None:
 
 
 def inherit_age(transaction: Transaction, uid: str, row: int) -> None:
-    """Gives a new message the age of the one in this row: of the failed part that it corrects, or of its event."""
+    """Gives a new message the age of the one in this row: of the failed part that it corrects, or of its event. The age
+    is a message's place in the order of arrival.
+    """
     age_of = age_reader(transaction.db)
     save_age(transaction, uid, age_of(row))
 
@@ -96,8 +100,8 @@ def save_age(transaction: Transaction, uid: str, age: Age) -> None:
 
 
 def delete_expired(transaction: Transaction, limit: int) -> int:
-    """Deletes up to `limit` expired ages whose messages are gone, and renews the others. Returns how many it has
-    handled.
+    """Deletes up to `limit` expired records of a message's age (its place in the order of arrival) whose messages are
+    gone, and renews the others. Returns how many it has handled.
     """
     uids = transaction.db.execute(_RENEW_EXPIRED, (transaction.now + _LIFETIME_S, transaction.now, limit)).fetchall()
     transaction.db.executemany(_DELETE_UNUSED, uids)
@@ -105,7 +109,9 @@ def delete_expired(transaction: Transaction, limit: int) -> int:
 
 
 def age_reader(db: sqlite3.Connection) -> Callable[[int], Age]:
-    """Returns a function that gives the age of a message by its row."""
+    """Returns a function that gives the age of a message by its row: its place in the order of arrival, which decides
+    which of two values is newer.
+    """
 
     @cache
     def read_whole(row: int) -> tuple[Age, Sequence[int]]:

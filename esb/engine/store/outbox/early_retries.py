@@ -88,7 +88,7 @@ def release_untried(transaction: Transaction, rows: Sequence[int]) -> None:
 
 
 def release_unmounted(transaction: Transaction, target: str) -> None:
-    """Makes the rows due that have waited for a share."""
+    """Makes the target's deliveries due that have waited for a network share to be mounted."""
     transaction.db.execute(
         "UPDATE delivery SET due = :now"
         " WHERE target = :target AND state = 'due' AND due IS NOT NULL AND due > :now AND cause = 'unmounted'",
@@ -97,5 +97,5 @@ def release_unmounted(transaction: Transaction, target: str) -> None:
 
 
 def _packed(flag: str) -> bytes:
-    """Returns a flag as it is in the stored parameters."""
+    """Returns the MessagePack bytes by which this flag is found, set to true, in stored parameters."""
     return msgspec.msgpack.encode(flag) + msgspec.msgpack.encode(True)

@@ -49,9 +49,8 @@ def read_members(db: sqlite3.Connection) -> bytes | None:
 
 
 def is_queue_name(holder: str | None) -> bool:
-    """Whether a delivery's holder is a queue (or is not set): then this node delivered it.
-
-    Else the holder is the node that did.
+    """Whether the `holder` stored with a delivery names a queue of the broker, or is not set. Then this node has
+    delivered it. Any other holder is the node that did.
     """
     return holder is None or "." in holder
 

@@ -64,7 +64,7 @@ AND entry = '{PRUNED_PREFIX}delivered' LIMIT 1"""
 
 
 class Planned(NamedTuple):
-    """A delivery that a repair would make."""
+    """A delivery that a repair, such as a release or a replay, would make."""
 
     target: str
     order_key: str | None
@@ -101,12 +101,15 @@ class Outdated(NamedTuple):
 
     @classmethod
     def of_mark(cls, name: str) -> Outdated:
-        """Returns the finding for an item that has the mark of `outdated_marks.py`."""
+        """Returns the finding for a held item that is marked as outdated, because all its targets have got a newer
+        value.
+        """
         return cls(id=name, newer="", is_needless=True)
 
 
 class NewerValues:
-    """Checks whether the items of one repair would overwrite newer values at their targets.
+    """The guard for newer values: checks whether the items of one repair, such as a release or a replay, would
+    overwrite newer values at their targets.
 
     Make the first check outside a transaction: see `ValueIndex`.
     """
@@ -217,7 +220,9 @@ class NewerValues:
     def _clear_agreeing(
         self, db: sqlite3.Connection, writes: Sequence[Write], verdicts: Sequence[WriteVerdict]
     ) -> list[WriteVerdict]:
-        """Returns the verdicts without the doubts about columns that have the same values in all later writes."""
+        """Changes the verdict "unknown" to "newer" for each upsert whose columns have the same values in all later
+        writes.
+        """
         cleared = []
         for write, verdict in zip(writes, verdicts, strict=True):
             is_harmless = verdict.kind == "unknown" and self.index.agrees_with_later(db, write)
@@ -232,7 +237,9 @@ class NewerValues:
         return {it.id: found[it.message]._replace(id=_name(it)) for it in held if it.message in found}
 
     def find_uncorrected(self, db: sqlite3.Connection, messages: Sequence[int]) -> dict[int, Outdated]:
-        """Returns, by row, the messages that `strict` holds because their caller has a newer content."""
+        """Returns, by row, the messages of called routes that `strict` holds because the calling message was corrected
+        after it made them.
+        """
         if not self._is_strict_anywhere:
             return {}
         corrections = MissedCorrections(db, self.records.config)
@@ -315,7 +322,8 @@ class NewerValues:
         return ValueIndex(self.records)
 
     def find_left_behind(self, db: sqlite3.Connection, rows: Sequence[int]) -> dict[int, Outdated]:
-        """Returns the ones among these deliveries whose messages were here when their target's home moved away.
+        """Returns the ones among these deliveries whose messages were here when another node became the home (the
+        owner) of their target.
 
         Only the new home knows the later values.
         """
@@ -510,7 +518,9 @@ def sort_by_age(db: sqlite3.Connection, rows: Sequence[int]) -> list[int]:
 
 
 def _has_pruned_since(db: sqlite3.Connection, target: str, age: Age) -> bool:
-    """Whether the store may lack a value that the target has got after one of this age."""
+    """Whether the store may have pruned a value that the target has got after a message with this place in the order of
+    arrival.
+    """
     accepted_at = select_value(db, "SELECT accepted_at FROM message WHERE id = ?", age[:1])
     now = select_value(db, "SELECT accepted_at FROM message ORDER BY id DESC LIMIT 1")
     if accepted_at is None or hour_of(now) - hour_of(accepted_at) >= HOURLY_HOURS:
@@ -523,5 +533,7 @@ def _name(delivery: Any) -> str:
 
 
 def _read_departures(db: sqlite3.Connection) -> dict[str, int]:
-    """Returns the row of the last message that was here when a home moved away, by its resource."""
+    """Returns for each resource whose home (its owner) has moved to another node the row of the last message that was
+    here at that time.
+    """
     return {resource: claim.departure.last_message for resource, claim in read_claims(db).items() if claim.departure}

@@ -86,9 +86,9 @@ class Head(Struct, frozen=True):
 
 
 def read_head(db: sqlite3.Connection, target: str, key: str) -> Head | None:
-    """Returns the first row of a line.
+    """Returns the first delivery of a line, which is the queue of one order key at a target.
 
-    The stops of a slip are one line, whatever their targets.
+    The stops of a routing slip are one line, whatever their targets.
     """
     if is_slip(key):
         cells = db.execute(_SLIP_HEAD, (uid_of_slip(key), key)).fetchone()
@@ -144,7 +144,7 @@ def _line_ends(db: sqlite3.Connection, lines: Sequence[tuple[str, str | None]]) 
 
 
 def assign_positions(db: sqlite3.Connection, pending_writes: Sequence[PendingWrite]) -> None:
-    """Gives the ordered deliveries of these drafts their positions in their lines.
+    """Gives the ordered deliveries of these pending writes their positions in their lines.
 
     Each goes behind the deliveries on disk, and behind the earlier ones of the batch.
     """
@@ -179,7 +179,9 @@ def assign_positions(db: sqlite3.Connection, pending_writes: Sequence[PendingWri
 
 
 def _with_position(row: Row, line_state: int, seq: int) -> Row:
-    """Returns the row in its line: due as the first one, else waiting, or parked behind a stuck one."""
+    """Returns a delivery's row with its position in the queue of its order key: due as the first one, else waiting, or
+    parked behind a stuck one.
+    """
     cells = list(row)
     cells[_SEQ] = seq
     cells[_LINE] = IN_LINE
@@ -260,14 +262,14 @@ def end_lines(transaction: Transaction, target: str) -> int:
 
 
 def next_position(transaction: Transaction, target: str, key: str | None) -> int:
-    """Returns a position behind all rows of a line."""
+    """Returns a position behind all deliveries in the queue of this order key."""
     number = transaction.numbers.next_delivery()
     _, last = _line_end(transaction.db, target, key)
     return max(number, last + 1)
 
 
 def is_head(db: sqlite3.Connection, row: int, target: str, key: str) -> bool:
-    """Whether no row is before this one in its line."""
+    """Whether no delivery is before this one in the queue of its order key."""
     head = read_head(db, target, key)
     return head is None or head.row == row
 

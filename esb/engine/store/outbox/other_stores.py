@@ -74,6 +74,8 @@ def read_time(db: sqlite3.Connection, row: int) -> float:
 
 
 def find_age(db: sqlite3.Connection, at: float) -> Age | None:
-    """Returns the age that a message of this time would have in this store; None if it would be the newest."""
+    """Returns the age (the place in the order of arrival) that a message of this time would have in this store, or None
+    if it would be the newest.
+    """
     first = select_value(db, _FIRST_AFTER, (at,))
     return None if first is None else (first - 1, sys.maxsize, sys.maxsize)

@@ -66,7 +66,7 @@ def save_positions(transaction: Transaction, pending_writes: Sequence[PendingWri
 
 
 def without_repeats(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> Sequence[PendingWrite]:
-    """Returns the drafts that are not stored already. The others get their outcome.
+    """Returns the pending writes that are not stored already. The others get their outcome.
 
     A message with a position has no row in the ledger, and is recognised by its uid. Only messages up to the position
     are looked up. Any other repeat fails the insert, and `registration.resolve_known_uid` finds it.

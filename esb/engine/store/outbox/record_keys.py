@@ -110,8 +110,8 @@ class TargetRecords:
 
     @cached_property
     def _names(self) -> tuple[list[str], list[str]]:
-        """The names of the placeholders that make up an address's key, and of those that make up its detail. The detail
-        has all data in a request, because any of it may name a tenant.
+        """The names of the placeholders in a target's address that make up a `Write.key`, and of those that make up a
+        `Write.detail`. The detail has all data in a request, because any of it may name a tenant.
         """
         if callable(self._key):
             return [], []

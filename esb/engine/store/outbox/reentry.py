@@ -252,7 +252,9 @@ def _stays_back(db: sqlite3.Connection, outdated: FoundDelivery, guard: NewerVal
 
 
 def _find_obstacles(db: sqlite3.Connection, items: Sequence[Item], guard: NewerValues) -> dict[int, Outdated]:
-    """Returns the findings for the messages that must stay held, by row."""
+    """Returns, by row, the messages that must stay held instead of being planned again, each with the finding that its
+    content may be outdated.
+    """
     messages = [item for item in items if isinstance(item, PlanAgain)]
     obstacles = guard.find_uncorrected(db, [item.row for item in messages])
     if not guard.targets:
@@ -278,7 +280,7 @@ def _find_outdated(db: sqlite3.Connection, items: Sequence[Item], guard: NewerVa
 
 
 def _moves(outputs: Sequence[ReplacementContent]) -> bool:
-    """Whether these outputs go to other targets."""
+    """Whether this replacement content sends a delivery to other targets than its own."""
     return bool(outputs and outputs[0].target)
 
 

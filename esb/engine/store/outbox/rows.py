@@ -52,7 +52,7 @@ MESSAGE_CELLS = Columns("""id, uid, made, parent, part, last, root, caller, rout
 state, reason, open, worst, body, headers, source, keys, trace, expires, fingerprint, closed_at, cause""")
 DELIVERY_CELLS = Columns("""id, message, target, nr, state, due, order_key, seq, line, body, size, params, expires,
 error, fingerprint, ended_at, since, maybe_sent""")
-"""The rows of a draft, as `add_messages` and `add_deliveries` build them."""
+"""The rows of a pending write, as `add_messages` and `add_deliveries` build them."""
 _ID, _UID, _STATE = MESSAGE_CELLS.positions("id", "uid", "state")
 
 END_SEVERITY = {"superseded": 1, "dropped": 2, "delivered": 3, "expired": 4, "dead": 5}
@@ -154,7 +154,7 @@ class PendingWrite(Struct, eq=False):
     former_order_keys: list[tuple[int, str]] | None = None
     """Order keys as format 1 spells them, each with the row of its delivery."""
     after: asyncio.Future[Stored] | None = None
-    """The future of an earlier draft. When that is not stored, this one is refused."""
+    """The future of an earlier pending write. When that is not stored, this one is refused."""
 
 
 def prepare_acceptance(
@@ -269,7 +269,7 @@ def _handover_key(message: NewMessage, key: str) -> HandoverKey:
 
 
 def _extended(items: list[T] | None, more: list[T]) -> list[T]:
-    """Extends a list of a draft that may still be None, and returns it."""
+    """Extends a list of a pending write that may still be None, and returns it."""
     if items is None:
         return more
     items += more

@@ -169,7 +169,7 @@ class Transaction:
         return expires <= self.now and not self.clock_unconfirmed
 
     def insert(self, pending_writes: Sequence[PendingWrite], created: Mapping[int, float] = {}) -> None:
-        """Inserts all rows of these drafts in bulk, and adds them to the accounting.
+        """Inserts all rows of these pending writes in bulk, and adds them to the accounting.
 
         `created` has the times of acceptance, by row, of messages that are on disk already and get deliveries.
         """

@@ -77,7 +77,9 @@ def has_any(db: sqlite3.Connection) -> bool:
 
 
 def advance(transaction: Transaction) -> None:
-    """Puts the new messages of a transaction into their lines, and lets each message begin whose turn has come."""
+    """Puts the new messages of a transaction into the queues of their `order_by` keys, and lets each message begin
+    whose turn has come.
+    """
     db = transaction.db
     lines: list[Line] = []
     if transaction.new_turns:
@@ -95,7 +97,9 @@ def advance(transaction: Transaction) -> None:
 
 
 def advance_behind(transaction: Transaction, rows: Sequence[int]) -> None:
-    """Ends the turns of these messages if their kept plans have left nothing to wait for."""
+    """Lets the next messages of the same `order_by` keys begin, if the cached plans of these messages have left nothing
+    to wait for.
+    """
     lines = _lines_of(transaction.db, rows)
     begun = _advance_lines(transaction, lines)
     transaction.begun_stages.update(begun)
@@ -114,7 +118,8 @@ class Sweep:
 
 
 def _join(db: sqlite3.Connection, new_turns: Sequence[tuple[int, Turn]]) -> list[Line]:
-    """Puts messages at the ends of their lines, and returns the lines that have changed.
+    """Puts messages at the ends of their lines, the queues of their `order_by` keys, and returns the lines that have
+    changed.
 
     A corrected message may have another key now, and then leaves its former line.
     """
@@ -129,12 +134,12 @@ def _join(db: sqlite3.Connection, new_turns: Sequence[tuple[int, Turn]]) -> list
 
 
 def _lines_of(db: sqlite3.Connection, rows: Sequence[int]) -> list[Line]:
-    """Returns the lines of these messages, and of the messages that they were made of."""
+    """Returns the `order_by` queues of these messages, and of the messages that they were made of."""
     return db.execute(_LINES_OF, (msgspec.json.encode(rows),)).fetchall()
 
 
 def _advance_lines(transaction: Transaction, lines: Iterable[Line]) -> dict[str, list[int]]:
-    """Advances each line once. Returns the rows of the messages that begin, by their stage."""
+    """Advances each `order_by` queue once. Returns the rows of the messages that begin, by their stage."""
     begun: dict[str, list[int]] = {}
     for line in dict.fromkeys(lines):
         _advance_line(transaction, line, begun)
@@ -142,7 +147,9 @@ def _advance_lines(transaction: Transaction, lines: Iterable[Line]) -> dict[str,
 
 
 def _advance_line(transaction: Transaction, line: Line, begun: dict[str, list[int]]) -> None:
-    """Ends the turns that are over. Adds the row of a message that begins to `begun`, by its stage."""
+    """Removes the messages whose turns are over from the front of one `order_by` queue. Adds the row of a message that
+    begins to `begun`, by its stage.
+    """
     db = transaction.db
     has_ended = False
     while True:
@@ -161,7 +168,7 @@ def _advance_line(transaction: Transaction, line: Line, begun: dict[str, list[in
 
 
 def _keeps_turn(db: sqlite3.Connection, first: First) -> bool:
-    """Whether the next message of the line must still wait for this one."""
+    """Whether the next message with the same `order_by` key must still wait for this one."""
     if first.mode == "split":
         return bool(first.stage)
     if first.is_busy:
@@ -170,7 +177,7 @@ def _keeps_turn(db: sqlite3.Connection, first: First) -> bool:
 
 
 def read_first(db: sqlite3.Connection, line: Line) -> First | None:
-    """Returns the message whose turn it is."""
+    """Returns the first message in the queue of an `order_by` key, or None if the queue is empty."""
     name, key = line
     cells = db.execute(_FIRST, (name, index_of(db, key))).fetchone()
     return None if cells is None else First(*cells)

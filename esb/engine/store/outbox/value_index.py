@@ -154,7 +154,7 @@ def digest_words(text: str) -> str:
 
 
 def pack_age(age: Age) -> bytes:
-    """Returns bytes that are ordered as the ages are."""
+    """Encodes an age, which is a place in the order of arrival, as bytes that sort in the same order."""
     return struct.pack(f">{len(age)}Q", *age)
 
 
@@ -169,7 +169,9 @@ def describe_target(db: sqlite3.Connection, records: RecordKeys, target: str) ->
 def read_entries(
     db: sqlite3.Connection, records: RecordKeys, states: dict[int, str], wanted: Collection[str] = ()
 ) -> Iterator[tuple[str, IndexedWrite]]:
-    """Yields the keys and entries of the deliveries with these rows and states, at least the `wanted` ones."""
+    """Yields the record keys and index entries for the writes of the deliveries with these rows and states, at least
+    for the `wanted` keys.
+    """
     age_of = age_reader(db)
     for delivery in iter_deliveries(db, states):
         name = delivery.id
@@ -478,7 +480,7 @@ def _is_in_other_line(write: Write, later: IndexedWrite) -> bool:
 
 
 def keys_of(write: Write) -> Iterable[str]:
-    """Returns the keys under which a later value may be."""
+    """Returns the keys under which the index of newest values may have a later write to the same record."""
     if write.key == NO_KEY and write.scope == ANY_KEY:
         return ()
     return dict.fromkeys(filter(None, (write.key, write.former_key, write.scope, ANY_KEY)))
@@ -491,6 +493,8 @@ def _list_forms(db: sqlite3.Connection, keys: Iterable[str]) -> str:
 
 
 def has_later_message(db: sqlite3.Connection, rows: Iterable[int], age: Age) -> bool:
-    """Whether one of these messages came in after this age. It serves keys that name no record, and are not indexed."""
+    """Whether one of these messages came in after this `age`, a place in the order of arrival. It serves keys that name
+    no record, and are not indexed.
+    """
     age_of = age_reader(db)
     return any(age_of(row) > age for row in rows)

@@ -113,7 +113,9 @@ class IndexFilling:
         """The large deliveries whose wanted keys are added, each with the row of its message. They stay pending."""
 
     def rewind(self, since: int) -> None:
-        """Lets the large deliveries be searched again, from the message in this row, for a new held item."""
+        """Forgets which large deliveries were searched, from the message in this row on, so that they are searched
+        again for the keys of a new held item.
+        """
         self._searched = {row: message for row, message in self._searched.items() if message < since}
 
     async def fill(self, writes: Sequence[Write]) -> int:
@@ -205,7 +207,9 @@ def _read_newest(
 
 
 def _save(db: sqlite3.Connection, target: str, entries: Sequence[tuple[str, IndexedWrite]]) -> None:
-    """Saves entries in place of the older ones. The index is not unique, since a rotation gives a key two forms."""
+    """Saves entries in the index of newest values, in place of the older ones. The index is not unique, since a change
+    of the encryption key gives a record's key two forms.
+    """
     last = select_value(db, "SELECT coalesce(max(id), 0) FROM newest_value")
     _SAVE.insert(db, [(target, digest(key), *entry[:-1]) for key, entry in entries])
     db.execute(_DELETE_REPLACED, (last,))
@@ -269,7 +273,9 @@ class IndexPruning:
         return rows
 
     def _find_oldest(self, db: sqlite3.Connection, target: str, pruned: Sequence[int]) -> Age:
-        """Returns the age of the oldest item that can be sent again to this target, or to a neighbour."""
+        """Returns the age of the oldest item that can be sent again to this target, or to another target that changes
+        the same records.
+        """
         age_of = age_reader(db)
         ages: list[Age] = [(sys.maxsize,)]
         targets = {target, *self._records.list_neighbours(target)}
@@ -324,7 +330,9 @@ def _delete(transaction: Transaction, condition: str, rows: Collection[int]) -> 
 
 
 def _blur(transaction: Transaction, condition: str, rows: Collection[int]) -> None:
-    """Replaces entries by one without a key for each target, so that the verdict on older writes is "unknown"."""
+    """Replaces entries in the index of newest values by one without a key for each target, so that it is "unknown"
+    whether older writes are outdated.
+    """
     query = f"SELECT target, max(age), delivery, name FROM newest_value WHERE {condition} GROUP BY target"
     newest = transaction.db.execute(query, _listed(rows)).fetchall()
     _delete(transaction, condition, rows)

@@ -31,12 +31,14 @@ def read(db: sqlite3.Connection, owner: str, name: str = "") -> bytes | None:
 
 
 def read_all(db: sqlite3.Connection, owner: str, *, limit: int = -1) -> dict[str, bytes]:
-    """The values of an owner, by name."""
+    """Returns by name the values that an owner, a source or a part of the bus, has saved in the table `cursor`."""
     return dict(db.execute("SELECT name, value FROM cursor WHERE source = ? LIMIT ?", (owner, limit)))
 
 
 def read_unnamed(db: sqlite3.Connection, prefix: str = "", containing: bytes | None = None) -> dict[str, bytes]:
-    """The value with the empty name of each owner that begins with `prefix`, by owner."""
+    """Returns by owner the value that is saved under the name "" in the table `cursor`, for each owner that begins with
+    `prefix`.
+    """
     return dict(db.execute(_OF_PREFIX, {"prefix": prefix, "part": containing}))
 
 
@@ -49,12 +51,12 @@ def save(db: sqlite3.Connection, owner: str, name: str, value: bytes) -> None:
 
 
 def delete(db: sqlite3.Connection, owner: str, *names: str) -> None:
-    """Deletes these values of an owner."""
+    """Deletes the values that an owner has saved under these names in the table `cursor`."""
     db.executemany("DELETE FROM cursor WHERE source = ? AND name = ?", [(owner, index_of(db, name)) for name in names])
 
 
 def delete_all(db: sqlite3.Connection, owner: str) -> bool:
-    """Deletes all values of an owner, and returns whether it had any."""
+    """Deletes all values that an owner has saved in the table `cursor`, and returns whether it had any."""
     return db.execute("DELETE FROM cursor WHERE source = ?", (owner,)).rowcount > 0
 
 

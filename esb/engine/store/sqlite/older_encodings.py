@@ -46,7 +46,9 @@ _SHORTENED: Final = b"\x01"
 
 
 def add_functions(db: sqlite3.Connection, cipher: Cipher) -> None:
-    """Adds the SQL functions that read the encodings. They take cells as they are stored."""
+    """Adds the SQL functions that read the facts which format 22 of the store had encoded in other columns. They take
+    cells as they are stored.
+    """
     db.create_function("has_tab", 1, lru_cache(partial(_has_tab, cipher)))
     db.create_function("without_tab", 1, lru_cache(partial(_without_tab, cipher, read_current_cipher(db, cipher))))
     db.create_function("plain_text", 1, partial(_plain_text, cipher))
@@ -54,7 +56,9 @@ def add_functions(db: sqlite3.Connection, cipher: Cipher) -> None:
 
 
 def convert(db: sqlite3.Connection, cipher: Cipher) -> None:
-    """Moves the facts to their own columns and fields, within the open transaction."""
+    """Moves the facts that format 22 of the store had encoded in other columns to their own columns and fields, within
+    the open transaction.
+    """
     for statement in _CONVERSIONS:
         run_sealed(db, statement)
     current = read_current_cipher(db, cipher)

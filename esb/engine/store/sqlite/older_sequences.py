@@ -26,7 +26,9 @@ _LATE: Final = "late: number "
 
 
 def convert(db: sqlite3.Connection, cipher: Cipher) -> None:
-    """Sets `known_to` or else `held_in` for the messages that may have passed the step."""
+    """Records in the decision log of older messages that they may have passed a `resequence` step, as `known_to` or
+    else as `held_in`.
+    """
     current = read_current_cipher(db, cipher)
     for row, reason, trace, listed in iter_stored(db, _MAY_BE_COUNTED, ()):
         with suppress(StoreCorrupt):  # each query of the row reports the damage

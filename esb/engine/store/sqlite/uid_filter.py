@@ -27,7 +27,7 @@ _PREFIXES = f"SELECT {_IN_SLICE.format('hashed_uid')} || {_IN_SLICE.format('rece
 
 
 def is_large(db: sqlite3.Connection) -> bool:
-    """Whether the store needs a filter."""
+    """Whether the store has so many hashed uids that it needs a `UidFilter`."""
     return select_value(db, "SELECT 1 FROM hashed_uid LIMIT 1 OFFSET ?", (MIN_ENTRIES,)) is not None
 
 

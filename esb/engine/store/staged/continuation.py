@@ -320,8 +320,8 @@ def _check_position(progress: StageProgress, parent: Parent) -> None:
 
 
 def _mark_only_delivery(chunk: PendingWrite, row: int, *, alone: bool) -> None:
-    """Sets `is_only` on the new deliveries of a message. `alone` comes from the new plan, because the message as it was
-    read is outdated.
+    """Marks a message's new delivery with `is_only` if settling it closes the message. `alone` comes from the new plan,
+    because the message as it was read is outdated.
     """
     for delivery in chunk.rows:
         if delivery.message == row:

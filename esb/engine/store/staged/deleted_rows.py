@@ -57,7 +57,9 @@ def save(
 def _add_follow_ups(
     transaction: Transaction, whole: StoredDelivery, made: Sequence[NewDelivery]
 ) -> list[StoredDelivery]:
-    """Adds deliveries with the age of a list and its place in the line, so that none deletes a row of a later list."""
+    """Adds deliveries for the rows that a whole list has left undone at its target. They get the age of the list and
+    its place in the queue of its order key, so that none deletes a row of a later list.
+    """
     db = transaction.db
     now = transaction.now
     pending_write = PendingWrite(None, None)

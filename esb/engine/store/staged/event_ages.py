@@ -35,7 +35,9 @@ WHERE id > ? AND +route = ? AND +made = 'source' AND a.uid IS NULL ORDER BY id L
 
 
 def has_passed_guard(db: sqlite3.Connection, uids: Sequence[str]) -> bool:
-    """Whether one of these messages of an event is stored, and everything that was made of it is delivered."""
+    """Whether a subscriber has delivered a topic's event before: one of these messages of the event is stored, and
+    everything that was made of it is delivered.
+    """
     rows = [find_row(db, uid) for uid in uids]
     return any(row is not None and not select_value(db, _UNSENT, (row,)) for row in rows)
 
@@ -43,7 +45,9 @@ def has_passed_guard(db: sqlite3.Connection, uids: Sequence[str]) -> bool:
 def guard_accepted(
     transaction: Transaction, pending_writes: Sequence[PendingWrite], new_guard: Callable[[], NewerValues]
 ) -> None:
-    """Saves the ages of the older messages among these inserted drafts, and holds back outdated deliveries."""
+    """Saves the true place in the order of arrival (the age) of the subscribers' messages and late messages that were
+    just inserted. Holds back their deliveries if these would overwrite newer values.
+    """
     older = {it: it.acceptance for it in pending_writes if it.acceptance and _may_be_older(it.acceptance)}
     if not older:
         return
@@ -92,7 +96,9 @@ def _save_event_age(
 
 
 def _inherit_from_others(transaction: Transaction, message: NewMessage, stores: Sequence[OtherStore]) -> None:
-    """Saves the age of a message whose event another worker has published."""
+    """Gives a subscriber's message the place in the order of arrival (the age) of its event, which another worker has
+    published.
+    """
     age = None
     for store in stores:
         with suppress(StoreError), store.reading() as other:  # the guard reports a store that cannot be read
@@ -102,7 +108,9 @@ def _inherit_from_others(transaction: Transaction, message: NewMessage, stores: 
 
 
 def _translate_age(db: sqlite3.Connection, other: sqlite3.Connection, message: NewMessage) -> Age | None:
-    """Returns the age in this store for an event of the other one: after the earlier events, which may have lagged."""
+    """Converts an event's place in the order of arrival (its age) from another worker's store to this one. It comes
+    after the earlier events, which may have lagged.
+    """
     age = _read_event_age(other, message.source)
     by_time = None if age is None else find_age(db, read_time(other, age[0]))
     if age is None or by_time is None:
@@ -125,8 +133,8 @@ def _read_event_age(db: sqlite3.Connection, source: Mapping[str, object]) -> Age
 
 
 def _replace_due(pending_writes: Sequence[PendingWrite], due: dict[int, StoredDelivery]) -> None:
-    """Replaces the deliveries that the drafts pass to their lanes by those that are still `due`. The last draft gets
-    those that a held one had blocked.
+    """Replaces the deliveries that the pending writes pass to their lanes by those that are still `due`. The last
+    pending write gets those that a held one had blocked.
     """
     for pending_write in pending_writes:
         pending_write.rows[:] = [due.pop(delivery.row) for delivery in pending_write.rows if delivery.row in due]

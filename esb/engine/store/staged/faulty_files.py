@@ -167,8 +167,8 @@ def _returned_text(reason: str, trace: bytes) -> bytes:
 
 
 def _entry_name(name: str) -> str:
-    """Returns the name under which the ledger has the faulty files of an origin, or the entries of one file. It differs
-    from the uid, whose entries get the sender's reply.
+    """Returns the name under which the table `ledger` has the faulty files of one route and folder, or the entries of
+    one file. It differs from the uid, whose entries get the sender's reply.
     """
     return f"faulty:{name}"
 

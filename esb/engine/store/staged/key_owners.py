@@ -18,7 +18,9 @@ MAX_OWNER_HOPS = 3
 
 
 def forwarded_id(delivery: str) -> str:
-    """The id of a message at the node that owns its key, derived from the id of the delivery that brought it."""
+    """The id that a message gets at the node that owns its key in a stateful step, such as `gather`. It is derived from
+    the id of the delivery that brought it there.
+    """
     return derived_uid("owner", delivery)
 
 
@@ -32,7 +34,9 @@ def replan_waiting(transaction: Transaction, target: str, limit: int) -> int:
 
 
 def forwarded_ids(uid: str, targets: Iterable[str]) -> Iterator[str]:
-    """The ids that a message may have at the nodes that owned its keys."""
+    """Yields the ids that a message may have at other nodes, to which it was forwarded because they owned its keys in
+    stateful steps.
+    """
     for target in filter(is_owner_target, targets):
         here = uid
         for _ in range(MAX_OWNER_HOPS):
@@ -41,5 +45,7 @@ def forwarded_ids(uid: str, targets: Iterable[str]) -> Iterator[str]:
 
 
 def is_owner_target(target: str) -> bool:
-    """Whether a target leads to the owners of a route's keys."""
+    """Whether this is an internal target that forwards messages to the node which owns their key in a stateful step,
+    such as `gather`.
+    """
     return target.startswith(KEY_OWNER_PREFIX)

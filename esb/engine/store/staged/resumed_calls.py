@@ -78,7 +78,9 @@ def resume_call(
 
 
 def _pass_release_on(db: sqlite3.Connection, row: int, new: NewMessage) -> None:
-    """Lets the called message pass the guard for newer values if its caller does, and only then."""
+    """Copies the release marks of a new call to the stored message in the called route. So that message is checked for
+    newer values at its targets if its caller is, and only then.
+    """
     stored = unpack_values(select_value(db, f"SELECT {inherited.SOURCE} FROM message m WHERE id = ?", (row,)))
     source = without_release(stored) | release_marks(new.source)
     inherited.copy_to_parts(db, row, "source")

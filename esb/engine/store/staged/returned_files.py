@@ -76,7 +76,7 @@ def _pair_by_cells(cells: Mapping[int, set[bytes]], head: bytes) -> list[int]:
 
 
 def _stem(name: str) -> str:
-    """The part of a name that a file and its bad rows have in common."""
+    """The part of a file name that an original file and the returned file of its bad rows have in common."""
     return _ENDINGS.sub("", name.replace("/", "-").casefold())
 
 

@@ -169,7 +169,7 @@ class StagedMessages:
         return replace(file, source={**without_release(file.source), RELEASED_KEY: number})
 
     def list_guarded(self) -> Sequence[str]:
-        """The targets at which a corrected row is held back for a newer value."""
+        """The targets at which a corrected row is held back if it would overwrite a newer value."""
         return self.new_guard().exact_targets if self.new_guard else ()
 
     async def find_repeated(self, chunk: StageProgress) -> dict[str, int]:

@@ -23,11 +23,11 @@ from esb.message.values.value_rules import SharedKey
 
 
 def register_handovers(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> Mapping[int, str]:
-    """Applies the idempotency keys of messages that drafts hand to other routes.
+    """Applies the idempotency keys of messages that pending writes hand to other routes.
 
     A known one is not made again, or is kept as the route says; one with another body needs attention; new ones get
     their keys written. The reason is noted at the message that would have made it. Returns these reasons, by row, for
-    messages that are in no draft.
+    messages that are in no pending write.
     """
     notes: dict[int, str] = {}
     for pending_write in pending_writes:

@@ -1,4 +1,4 @@
-"""Changes a draft that has a repeat or a conflict: ends that message, removes it, or gives it another uid."""
+"""Changes a pending write that has a repeat or a conflict: ends that message, removes it, or gives it another uid."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _OF_MESSAGE, _DELIVERY_BODY = DELIVERY_CELLS.positions("message", "body")
 
 
 def find_message(pending_write: PendingWrite, column: int, value: object) -> int | None:
-    """Returns the position in the draft of the first message that has this value in a column."""
+    """Returns the position in the pending write of the first message that has this value in a column."""
     for position, cells in enumerate(pending_write.messages):
         if cells[column] == value:
             return position
@@ -28,7 +28,7 @@ def find_message(pending_write: PendingWrite, column: int, value: object) -> int
 def end_message(
     transaction: Transaction, pending_write: PendingWrite, position: int, state: str, reason: str, cause: Cause
 ) -> None:
-    """Ends a message of the draft in this state, with its body and without its deliveries and hand-overs."""
+    """Ends a message of the pending write in this state, with its body and without its deliveries and hand-overs."""
     row = pending_write.messages[position][ID_CELL]
     _remove_children(transaction, pending_write, row, reason="", notes={})
     cells = MESSAGE_CELLS.replace(
@@ -52,7 +52,7 @@ def end_message(
 
 
 def _remove_deliveries(transaction: Transaction, pending_write: PendingWrite, message: int, bodies: set[int]) -> None:
-    """Removes a message's deliveries, and these bodies, from the draft."""
+    """Removes a message's deliveries, and these bodies, from the pending write."""
     files = {row[body_table.FILE] for row in pending_write.bodies if row[body_table.ID] in bodies} - {None}
     transaction.removed_files += files
     pending_write.body_files = (
@@ -66,9 +66,9 @@ def _remove_deliveries(transaction: Transaction, pending_write: PendingWrite, me
 def remove_message(
     transaction: Transaction, pending_write: PendingWrite, position: int, reason: str, notes: dict[int, str]
 ) -> None:
-    """Removes the rows of a message, and of the messages that it hands on, from the draft.
+    """Removes the rows of a message, and of the messages that it hands on, from the pending write.
 
-    Its parent gets the reason: in the draft, or else in `notes`.
+    Its parent gets the reason: in the pending write, or else in `notes`.
     """
     cells = pending_write.messages.pop(position)
     removed = MESSAGE_CELLS.read(cells)
@@ -89,7 +89,7 @@ def remove_message(
 def _remove_children(
     transaction: Transaction, pending_write: PendingWrite, parent: int, reason: str, notes: dict[int, str]
 ) -> None:
-    """Removes the messages that were made of the message in the row `parent` from the draft."""
+    """Removes the messages that were made of the message in the row `parent` from the pending write."""
     while True:
         position = find_message(pending_write, _PARENT, parent)
         if position is None:
@@ -98,7 +98,7 @@ def _remove_children(
 
 
 def change_uid(pending_write: PendingWrite, uid: str) -> None:
-    """Gives the draft's own message another uid."""
+    """Gives the pending write's own message another uid."""
     set_uid(pending_write, position=0, uid=uid)
     if isinstance(pending_write.outcome, Stored):
         before = pending_write.outcome
@@ -108,7 +108,7 @@ def change_uid(pending_write: PendingWrite, uid: str) -> None:
 
 
 def set_uid(pending_write: PendingWrite, position: int, uid: str) -> None:
-    """Sets the uid of the message at this position in the draft, also in its due deliveries."""
+    """Sets the uid of the message at this position in the pending write, also in its due deliveries."""
     row = MESSAGE_CELLS.replace(pending_write.messages[position], uid=uid)
     pending_write.messages[position] = row
     for delivery in pending_write.rows:

@@ -88,9 +88,9 @@ def behind_refused() -> Busy:
 
 
 def register(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> list[PendingWrite]:
-    """Writes the keys of the drafts that must be inserted, and returns these drafts.
+    """Writes the keys of the pending writes that must be inserted, and returns these pending writes.
 
-    Each other draft gets its outcome: the message that it repeats, or an error.
+    Each other pending write gets its outcome: the message that it repeats, or an error.
     """
     _use_stored_spellings(transaction, pending_writes)
     _adopt_group_keys(transaction, map(_acceptance_of, pending_writes))
@@ -129,9 +129,10 @@ def _register_each(
     known: set[ScopedKey],
     row_keys: Mapping[ScopedKey, ScopedKey],
 ) -> list[PendingWrite]:
-    """Registers the drafts of a batch one by one, because it may have repeats.
+    """Registers the pending writes of a batch one by one, because it may have repeats.
 
-    `all_keys` has the keys of each draft, `known` those that are on disk, and `row_keys` is from `find_row_keys`.
+    `all_keys` has the keys of each pending write, `known` those that are on disk, and `row_keys` is from
+    `find_row_keys`.
     """
     fresh: list[PendingWrite] = []
     in_batch: dict[ScopedKey, PendingWrite] = {}
@@ -218,7 +219,8 @@ def _names_on_disk(transaction: Transaction, acceptance: Acceptance) -> list[Sco
 def _find_at_twins(
     transaction: Transaction, acceptance: Acceptance, in_batch: dict[ScopedKey, PendingWrite]
 ) -> Stored | None:
-    """Returns the message that a twin of the source has brought with the same source message id and body.
+    """Returns the message that another source of the route (one of `twins`) has brought with the same source message id
+    and body.
 
     Where a message has an idempotency key, that key decides alone.
     """
@@ -237,7 +239,8 @@ def _find_at_twins(
 
 
 def _refuse_unless_repeated(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> list[PendingWrite]:
-    """Refuses each draft that may only be a repeat, and has no key that is on disk. Returns the other drafts.
+    """Refuses each pending write that may only be a repeat, and has no key that is on disk. Returns the other pending
+    writes.
 
     A known key is refused too where the route would store its duplicate.
     """
@@ -449,10 +452,12 @@ def _entry(pending_write: PendingWrite, name: ScopedKey, now: float) -> KeyRow:
 
 
 def resolve_known_uid(transaction: Transaction, pending_write: PendingWrite) -> bool:
-    """Handles a uid that is already on disk, after a batch failed because of it. True when the draft is a duplicate.
+    """Handles a uid that is already on disk, after a batch failed because of it. True when the pending write is a
+    duplicate.
 
     A key that is used again after its lifetime gives the uid of its first message; while that one is still stored, the
-    new one gets another uid. Any other uid names one message: the draft is its duplicate, unless it has another body.
+    new one gets another uid. Any other uid names one message: the pending write is its duplicate, unless it has another
+    body.
     """
     acceptance = pending_write.acceptance
     if acceptance is None:
