@@ -33,7 +33,7 @@ def check_path_length(place: Path) -> None:
     left = MAX_SOCKET_PATH_BYTES - len(f"/{SOCKET_NAME}")
     if len(os.fsencode(place)) > left:
         reason = f"the path {place} is longer than {left} bytes: no socket can be opened in it"
-        raise StoreError(f"{reason}; set [bus] data to a folder with a shorter path", code="S585")
+        raise StoreError(f"{reason}. Set [bus] data to a folder with a shorter path", code="S585")
 
 
 def read_worker_count(data: Path) -> int:

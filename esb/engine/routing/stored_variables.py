@@ -42,7 +42,8 @@ def encode_variables(local: Mapping[str, Any]) -> str:
     try:
         data = msgspec.msgpack.encode(_tagged(local))
     except (RecursionError, UnicodeEncodeError) as error:
-        raise MessageError(f"the variables cannot be stored: {type(error).__name__}", code="M820") from None
+        fault = "is nested too deeply" if isinstance(error, RecursionError) else "has text that is not valid Unicode"
+        raise MessageError(f"the variables cannot be stored, because one of them {fault}", code="M820") from None
     if len(data) > MAX_STORED_BYTES:
         largest = max(local, key=lambda name: len(msgspec.msgpack.encode(_tagged(local[name]))))
         text = (

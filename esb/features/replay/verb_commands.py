@@ -242,7 +242,7 @@ def replay_command(kind: str) -> click.Command:
             raise click.UsageError(f"--{choice} releases at once: leave out --through, --diff and --rate")
         if delivered and (plans_again or has_rate):
             unused, used = ("--delivered", "--through or --diff") if plans_again else ("--rate", "--delivered")
-            print_line(f"! {unused} has no effect with {used}; for delivered items: esb messages replay", err=True)
+            print_line(f"! {unused} has no effect with {used}. For delivered items, use esb messages replay", err=True)
         elif has_rate and not plans_again and not cast("BusStatus", call_api(file, "GET", "/status"))["running"]:
             print_line("! --rate has no effect while the bus is stopped: all are sent when it starts", err=True)
             has_rate = False

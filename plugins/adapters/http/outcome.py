@@ -309,7 +309,8 @@ class OutcomeClassifier:
         evidence = response.body[:MAX_EVIDENCE_BYTES]
         try:
             if self._evaluate(later, response, outcome):
-                raise Unavailable(f"answered {response.status}, and `later` is true", evidence=evidence)
+                reason = f"answered {response.status}, which by the target's option `later` means: try again later"
+                raise Unavailable(reason, evidence=evidence)
         except ExpressionError as error:
             if outcome == "delivered" and self._ok is None and not isinstance(error, MissingField):
                 reason = f"answered {response.status}, but `later` cannot be decided: {error}"
