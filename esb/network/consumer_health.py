@@ -55,9 +55,9 @@ class ConsumerHealth:
             self._context.logger("sources").warning("%s: %s", self._name, describe_returns(self.returns.count, reason))
 
     def note_stored(self, *, has_returned: bool) -> None:
-        """Updates the notice of returned items when items are stored.
+        """Updates the warning that items keep going back to the broker, because some items are now stored.
 
-        With `has_returned` they are the returned ones.
+        With `has_returned` they are the items that had gone back.
         """
         before = self.returns.notice
         self.returns.note_stored(has_returned=has_returned)
@@ -65,12 +65,15 @@ class ConsumerHealth:
             self._report()
 
     def repeat_notice(self) -> None:
-        """Shows the notice of returns again, after a session has reported that its own problem is over."""
+        """Shows again the warning that items keep going back to the broker, after a session's own problem is over."""
         if self.returns.notice:
             self._report()
 
     async def expire_notice(self) -> None:
-        """Ends the notice of returns after its time. If it has ended earlier, the session's own report stays."""
+        """Waits until the warning that items keep going back to the broker has expired, and removes it from the health.
+
+        If it has ended earlier, the session's own report stays.
+        """
         await self._context.clock.sleep(self.returns.notice_left_s)
         self.returns.reset_count()
         if self._shows_notice:

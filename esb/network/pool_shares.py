@@ -40,7 +40,10 @@ class PoolClient(Struct, eq=False, kw_only=True):
 
 
 class Slot(Struct, eq=False):
-    """A place in a pool for one client, which is None before the login. `use` had it last, until `idle_since`."""
+    """A place for one connection (`client`) in a pool. The client is None before the login.
+
+    `use` is the source, target or lookup that had it last, until `idle_since`.
+    """
 
     use: PoolClient
     client: PooledClient | None = None
@@ -49,7 +52,10 @@ class Slot(Struct, eq=False):
 
 
 class SlotRequest(Struct, eq=False, kw_only=True):
-    """A request for a slot. `since` is the start of the wait, and later of the loan."""
+    """A request (claim) of a source, target or lookup to borrow a connection from a pool.
+
+    `since` is the start of the wait, and later of the loan.
+    """
 
     use: PoolClient
     is_urgent: bool
@@ -60,10 +66,10 @@ class SlotRequest(Struct, eq=False, kw_only=True):
 
 
 class Shares:
-    """Decides from the current loans whether a claim may take a slot of the pool without starving others.
+    """Decides from the lent connections of a pool whether a request may take another one without starving others.
 
-    Long loans get half of the limit, and so do slow uses. The last quarter is for subjects without a loan, and the
-    last tenth for callers. So a locked table leaves room for other work.
+    Long loans get half of the limit, and so do slow borrowers. The last quarter is for subjects, such as tables, that
+    have no loan, and the last tenth for waiting callers. So a locked table leaves room for other work.
     """
 
     def __init__(self, loans: Collection[SlotRequest], limit: int, *, extra: int) -> None:
@@ -74,7 +80,9 @@ class Shares:
         self._free = limit + extra - len(self._counted)
 
     def exempts(self, claim: SlotRequest) -> bool:
-        """Whether the claim may exceed the limit, because its task has a client already and might wait for itself."""
+        """Whether a request may exceed the pool's limit, because its task has a connection and might wait for
+        itself.
+        """
         return claim.task in self._tasks
 
     def allows(self, claim: SlotRequest) -> bool:
@@ -89,9 +97,10 @@ class Shares:
         return True
 
     def _count_kept_from(self, claim: SlotRequest) -> int:
-        """Returns how many slots this claim must leave free for other subjects and for urgent claims.
+        """Returns how many connections this request must leave free for urgent requests and for other subjects.
 
-        Urgent claims that hold half of the pool get no further room.
+        A subject is what the borrower works on, such as a table. Urgent requests that hold half of the pool get no
+        further room.
         """
         limit = self._limit
         for_callers = math.ceil(limit / 10) if limit > 2 else 0
@@ -103,9 +112,10 @@ class Shares:
 
 
 def rank(claim: SlotRequest, now: float) -> tuple[bool, int]:
-    """Returns the sort key of a waiting claim: urgent and overdue claims come first, then the uses with fewer loans.
+    """Returns the sort key of a waiting request for a pooled connection.
 
-    A claim that has waited long ranks as an urgent one, because steady callers would otherwise starve it.
+    Urgent and overdue requests come first, then those of borrowers with fewer connections. A request that has waited
+    long ranks as an urgent one, because steady callers would otherwise starve it.
     """
     is_overdue = now - claim.since > (claim.use.context.timeout if claim.use.is_slow else SLOW_S)
     return not (claim.is_urgent or is_overdue), claim.use.loans

@@ -79,9 +79,10 @@ class RepeatedReturns:
             self._begin_notice(self.count, reason)
 
     def note_stored(self, *, has_returned: bool) -> None:
-        """Resets the count because items are stored, and ends the notice unless items may be missing.
+        """Resets the count of returns to the broker, because items are stored.
 
-        With `has_returned` they are the counted items, so the broker has not deleted those.
+        The warning ends too, unless the broker may have deleted items. With `has_returned` the stored items are the
+        counted ones, so it has not deleted those.
         """
         if self.count >= RISKY_RETURNS and not has_returned:
             self._missing_until = self._notice_ends_at

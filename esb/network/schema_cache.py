@@ -41,7 +41,10 @@ class _Refusal(NamedTuple):
 
 
 class _Request:
-    """An answer that is being fetched. `first_attempt` ends with that attempt; `failure` is the reason of the last."""
+    """A pending request to the schema registry, which is repeated until it is answered.
+
+    `first_attempt` ends with that attempt; `failure` is the reason of the last.
+    """
 
     def __init__(self) -> None:
         self.first_attempt: Future[None] = Future()

@@ -60,15 +60,21 @@ class Registered(Struct, frozen=True, kw_only=True, rename={"kind": "schemaType"
 
 
 class _Id(Struct):
+    """The registry's response to the registration of a schema."""
+
     id: int
 
 
 class _Failure(Struct):
+    """The JSON body of the registry's error response."""
+
     error_code: int = 0
     message: str | None = None
 
 
 class _Verdict(Struct):
+    """The registry's response to a compatibility check of a schema."""
+
     is_compatible: bool
     messages: list[str] = []
 

@@ -73,14 +73,16 @@ class ServerPools:
         self.workers = 1
 
     def set_sizes(self, sizes: Mapping[str, int], *, with_raised_concurrency: Collection[str] = ()) -> None:
-        """Applies `pool_size`, which is given by the name of each use, also to the pools that are open."""
+        """Applies the `pool_size` of each source, target and lookup, by its name, also to the pools that are open."""
         self._sizes = sizes
         self._with_raised_concurrency = with_raised_concurrency
         for pool in self.pools.values():
             pool.update_limit()
 
     def limit_of(self, server: PoolServer, uses: list[PoolClient]) -> int:
-        """Returns a pool's limit in this worker: its share of the smallest `pool_size` of the uses, or of the
+        """Returns how many connections a pool may have in this worker.
+
+        It is the worker's share of the smallest `pool_size` among the pool's sources, targets and lookups, or of the
         default.
         """
         stated = [self._sizes[use.context.name] for use in uses if use.context.name in self._sizes]
@@ -89,10 +91,10 @@ class ServerPools:
         return max(server.limit // self.workers, min(server.limit, MIN_DEFAULT_LIMIT), 1)
 
     def is_outside_limit(self, use: PoolClient, uses: list[PoolClient]) -> bool:
-        """Whether the clients of a use are exempt from the limit of the pool.
+        """Whether the connections of a source, target or lookup (`use`) are exempt from the limit of its pool.
 
-        Reserved clients are. A use without a size has a client for each delivery. If its `concurrency` was raised, only
-        a stated size limits it.
+        Reserved connections are. A use without a size has a connection for each delivery. If its `concurrency` was
+        raised, only a stated size limits it.
         """
         if use.is_always_reserved:
             return True
@@ -105,7 +107,9 @@ class ServerPools:
         return pools
 
     def join(self, server: PoolServer, use: PoolClient) -> ServerPool:
-        """Adds a use to the pool of its server, which is created if needed, and returns the pool."""
+        """Adds a source, target or lookup to the pool of its server, which is created if needed, and returns the
+        pool.
+        """
         if server.key not in self.pools:
             self.pools[server.key] = ServerPool(server, self)
         pool = self.pools[server.key]
@@ -149,8 +153,9 @@ class ServerPool:
         self.update_limit()
 
     async def remove(self, use: PoolClient) -> None:
-        """Takes a use out of the pool: fails its claims, closes the clients that it had last, and waits for their
-        end.
+        """Takes a source, target or lookup out of the pool.
+
+        It fails its waiting requests, closes the connections that it had last, and waits for their end.
         """
         self._uses.remove(use)
         claims = [claim for claim in self._claims if claim.use is use]
@@ -182,7 +187,10 @@ class ServerPool:
         )
 
     def claim(self, use: PoolClient, *, is_urgent: bool, is_long: bool) -> SlotRequest:
-        """Asks for a slot. If that has no client, the caller logs in, and reports the end of the login."""
+        """Requests a connection from the pool for a source, target or lookup, and returns the pending request.
+
+        If the granted slot has no client, the caller logs in, and reports the end of the login.
+        """
         granted = asyncio.get_running_loop().create_future()
         claim = SlotRequest(use=use, is_urgent=is_urgent, is_long=is_long, granted=granted)
         has_paused = claim.since - use.returned_at > min((use.context.every or 0) / 2, POLL_PATIENCE_S)
@@ -192,7 +200,7 @@ class ServerPool:
         return claim
 
     def withdraw(self, claim: SlotRequest) -> None:
-        """Ends a claim whose caller was cancelled, perhaps just after it has got its slot."""
+        """Ends the request for a connection whose caller was cancelled, perhaps just after it was granted."""
         if claim in self._claims:
             self._claims.remove(claim)
         elif not claim.granted.cancelled() and claim.granted.exception() is None:
@@ -233,7 +241,7 @@ class ServerPool:
         self._end_login(slot)
 
     def has_client_for(self, claim: SlotRequest) -> bool:
-        """Whether the claim needs no login, because a client that it may take is idle or will soon come back."""
+        """Whether a request needs no login, because a connection that it may take is idle or will soon come back."""
         returning = [
             slot
             for slot, loan in self._lent.items()
@@ -242,9 +250,11 @@ class ServerPool:
         return any(_may_take(claim.use, slot) for slot in self._idle + returning)
 
     async def make_room_at_server(self) -> bool:
-        """Closes the longest idle client that is kept for a group, and waits for its end. Returns False without one.
+        """Closes the longest idle private connection of a `group`, so that the server may accept a new login.
 
-        The server may allow fewer clients than the pool, and steady uses would never let theirs expire."""
+        It waits for its end, and returns False if there is none. The server may allow fewer connections than the pool,
+        and steady borrowers would never let theirs expire.
+        """
         oldest = next((slot for slot in self._idle if slot.use.group is not None), None)
         if oldest is None or oldest.client is None:
             return False
@@ -323,9 +333,7 @@ class ServerPool:
         slot.client.task.add_done_callback(on_closed)
 
     def _serve(self) -> None:
-        """Grants slots to the waiting claims: first to urgent ones, then to the uses with the fewest loans, then by
-        age.
-        """
+        """Grants connections to the waiting requests: urgent ones first, then by fewest loans, then by age."""
         if not self._claims:
             return
         now = time.monotonic()
@@ -404,8 +412,9 @@ class ServerPool:
         return None
 
     def _take_from_group(self, use: PoolClient) -> Slot | None:
-        """Takes the longest idle client of the use's group, if the pool is full and would otherwise have to close
-        one.
+        """Takes over the longest idle private connection of a borrower with the same `group`.
+
+        It does so only if the pool is full, and would otherwise have to close one.
         """
         if use.group is None or use.is_reserved or self._count_open() < self._limit:
             return None
@@ -421,7 +430,10 @@ class ServerPool:
         return self._pools.logins[self._address] < MAX_LOGINS and (self._is_login_proven or not self._logins)
 
     def _defer_poll(self, claim: SlotRequest) -> bool:
-        """Lets a poll wait for a client that is likely to come back. Returns whether it waits."""
+        """Lets a polling source wait for a lent connection that is likely to come back, in place of a new login.
+
+        Returns whether it waits.
+        """
         every = claim.use.context.every
         if every is None or claim.use.is_private or all(slot.use.is_private for slot in self._lent):
             return False

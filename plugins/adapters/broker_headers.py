@@ -91,7 +91,7 @@ def lasting_digest(headers: Iterable[tuple[str, str]], *changing_prefixes: str) 
 
 
 def add_bus_marks(headers: dict[str, str], delivery: Delivery) -> None:
-    """Adds the headers by which a bus that receives the message recognises a circle, a replay and a probe."""
+    """Adds the headers by which a receiving esb recognises a routing loop, a replay and a probe message."""
     headers["esb-hops"] = str(delivery.hops + 1)
     if delivery.replayed:
         headers["esb-replay"] = "1"

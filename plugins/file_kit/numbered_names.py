@@ -25,8 +25,10 @@ class TooManyFiles(OSError):
 
 
 class _Search:
-    """Finds a free number behind a used one, by doubling and halving. Further files never lower the result, so a
-    repeat finds its file below it, also in a folder with gaps."""
+    """A binary search for a free number to add to a file name that is in use.
+
+    Further files never lower the result, so a repeat finds its file below it, also in a folder with gaps.
+    """
 
     def __init__(self) -> None:
         self.used = FIRST_NUMBERS[-1]
@@ -47,7 +49,7 @@ class _Search:
             self._free = number
 
     def skipped(self, earlier: Earlier) -> range:
-        """Returns the numbers below the free one that the caller still wants to see, as `earlier` selects them."""
+        """Returns the file numbers that the search has jumped over, and that `earlier` selects to be tried anyway."""
         numbers = range(FIRST_NUMBERS.stop, self.used + 1)
         choices = {"none": range(0), "last": numbers[-1:], "recent": numbers[-MAX_RECENT_FILES:], "all": numbers[::-1]}
         return choices[earlier]

@@ -68,7 +68,10 @@ def format_rejected(rejected: Sequence[tuple[int | None, bytes, str]]) -> bytes:
 
 
 def _added_names(names: Sequence[str]) -> list[str]:
-    """Returns `line` and `reason`, with a number if the file has such a column itself."""
+    """Returns the names of the columns `line` and `reason` that are added to rejected CSV rows.
+
+    They get a number if the file has such a column itself.
+    """
     taken = {name.strip(' "').lower() for name in names}
     endings = (f"_{number}" if number > 1 else "" for number in count(1))
     pairs = ([f"line{end}", f"reason{end}"] for end in endings)
@@ -101,8 +104,10 @@ def _detect_encoding(raws: Sequence[bytes]) -> str:
 
 
 def _split_document(text: str) -> tuple[str, str]:
-    """Splits a document into header and row. The header is "" if there is only a row. Quoted line breaks are
-    ignored."""
+    """Splits the CSV text of one rejected row into its header and the row.
+
+    The header is "" if there is only a row. Quoted line breaks are ignored.
+    """
     text = text.rstrip("\r\n")
     found = _FIRST_RECORD.match(text)
     return (found[1], text[found.end() :]) if found else ("", text)
@@ -155,7 +160,7 @@ def _in_own_format(name: str, rejected: Sequence[tuple[int | None, bytes, str]],
 
 
 def _is_made_by_step(line: int | None, raw: bytes) -> bool:
-    """Whether a part is an item of a tree. Such a part is JSON, and has no line in the file."""
+    """Whether a rejected part was split from parsed content, and so is JSON and has no line in the file."""
     with suppress(ValueError, RecursionError):
         return line is None and bool(msgspec.json.decode(raw, type=msgspec.Raw))
     return False

@@ -83,7 +83,7 @@ class KeySet:
                 await asyncio.wait([fetching], timeout=MAX_REFRESH_WAIT_S)
 
     async def refresh(self, requests: int) -> None:
-        """Fetches the keys until a request with a higher number than `requests` has been answered.
+        """Fetches the provider's public keys by a request that was started after the first `requests` ones.
 
         A request that is already on its way may lack the newest key. Raises ProviderUnavailable.
         """

@@ -12,8 +12,11 @@ _DN_TOKEN: Final = re.compile(rb"\\[0-9a-fA-F]{2}|\\.| *[,+=] *", re.DOTALL)
 
 
 def account_key(typed: str) -> str:
-    """One key for the ways to type a name: directories ignore capitals, blanks, accents, and the domain before or
-    behind it. Different people may have one key, so that it is only good for delays."""
+    """Normalises a typed user name, so that the refused logins of all its spellings are counted together.
+
+    Directories ignore capitals, blanks, accents, and the domain before or behind the name. Different people may have
+    one key, so it is only good for delays.
+    """
     name = unicodedata.normalize("NFKD", typed).rpartition("\\")[2].partition("@")[0]
     return "".join(filter(str.isalnum, name.casefold()))
 

@@ -84,6 +84,8 @@ class Response(Struct, frozen=True):
 
 
 class _Refusal(Struct, frozen=True):
+    """The JSON body of an identity provider's OAuth error response."""
+
     error: str
     error_description: str | None = None
 

@@ -36,11 +36,11 @@ def is_at_risk(message: ReceivedMessage) -> bool:
 
 
 class UnacknowledgedMessages:
-    """Messages at risk that were stored after their connection had ended. The queue delivers them once more.
+    """Remembers the often redelivered AMQP messages that were stored after their connection had ended.
 
-    The broker takes a message back that is not acknowledged within 30 minutes, or whose connection ends. A quorum queue
-    counts these returns and deletes the message at its delivery limit: 20 by default from RabbitMQ 4 on. A client
-    cannot read the limit.
+    They could not be acknowledged, so the queue delivers them once more. The broker takes a message back that is not
+    acknowledged within 30 minutes, or whose connection ends. A quorum queue counts these returns and deletes the
+    message at its delivery limit: 20 by default from RabbitMQ 4 on. A client cannot read the limit.
     """
 
     def __init__(self) -> None:

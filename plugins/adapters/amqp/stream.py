@@ -58,7 +58,7 @@ class StreamOptions(ConnectionOptions, Protocol):
 
 
 class Doubt(Struct, frozen=True):
-    """The verdict for a stream that is not as it was left, and may or may not have been made again."""
+    """The verdict for a RabbitMQ stream that has changed, and may or may not have been deleted and created again."""
 
     reason: str
 
@@ -67,11 +67,13 @@ Verdict = Literal["same", "made again"] | Doubt
 
 
 class Memory(Struct, frozen=True):
-    """The facts about one stream that the source saves in its checkpoint.
+    """The facts about one RabbitMQ stream that the source saves in its checkpoint.
 
     `since` is the time of the first consumer, and `generation` counts how often the reading has begun anew. The
-    `witnesses` were in the stream at `read_at`; 0.5.0 saved one, as `witness`. `doubt` is why the source waits for an
-    operator. `reset` is the id of the last reset, and `start` its value."""
+    `witnesses` are the digests of sample messages, by offset, that were in the stream at `read_at`; 0.5.0 saved one, as
+    `witness`. `doubt` is why the source waits for an operator. `reset` is the id of the last reset, and `start` its
+    value.
+    """
 
     since: float
     generation: int = 0
@@ -110,10 +112,11 @@ def _decode_reset(saved: bytes | None) -> Reset:
 
 
 def _apply_reset(memory: Memory, reset: Reset, memories: Mapping[str, Memory]) -> Memory:
-    """Returns the memory after an operator's reset, or unchanged if that reset was applied before.
+    """Returns a stream's saved state after an operator's reset, or unchanged if that reset was applied before.
 
-    A reset begins a generation, because the offsets that were read may have other messages now. It applies once, to one
-    of the streams that the source has read. Raises ValueError."""
+    A reset begins a new generation of positions, because the offsets that were read may have other messages now. It
+    applies once, to one of the streams that the source has read. Raises ValueError.
+    """
     if any(reset.id == known.reset for known in memories.values()):
         return memory
     try:
@@ -144,25 +147,28 @@ def offset_of(message: ReceivedMessage) -> int | None:
 
 
 def digest_of(message: ReceivedMessage) -> str:
-    """Returns the digest of the id and the body, by which a message is recognised as a witness."""
+    """Returns the digest of a message's id and body, which later shows whether its offset still has this message."""
     return hashlib.sha256(message.properties.message_id.encode() + b"\0" + message.body).hexdigest()
 
 
 def choose_witnesses(offsets: Sequence[int]) -> list[int]:
-    """Chooses the offsets of the witnesses among ascending offsets.
+    """Chooses among ascending offsets the sample messages (witnesses) by which the stream is recognised later.
 
-    These are the first, the last, and one for each doubling of the distance from the last."""
+    These are the first, the last, and one for each doubling of the distance from the last.
+    """
     return sorted({(offsets[-1] - offset).bit_length(): offset for offset in reversed(offsets)}.values())
 
 
 def judge(found: Witnesses, late: int | None, position: int, witnesses: Witnesses) -> Verdict:
-    """Decides whether the stream is the one that was read up to `position`.
+    """Decides whether a RabbitMQ stream is the one that was read up to `position`, or was deleted and created again.
 
-    `found` has its oldest message, and the first one from the position and from each witness on. `late` is the first
-    offset that has arrived since esb last read the stream.
+    `witnesses` are the digests of sample messages that were read, by offset. `found` has the stream's oldest message,
+    and the first one from the position and from each witness on. `late` is the first offset that has arrived since esb
+    last read the stream.
 
     A stream was made again if it has none of the messages that were read, so if its oldest one is new. The time alone
-    does not prove that, because the clock of the broker may be ahead."""
+    does not prove that, because the clock of the broker may be ahead.
+    """
     oldest = min(found)
     changed = [
         offset
@@ -199,13 +205,13 @@ class Stream:
 
     @property
     def _partition(self) -> str:
-        """The name under which the store keeps the position. Each generation has another one."""
+        """The name under which the store keeps the stream's offset. It changes each time the reading begins anew."""
         queue = self._options.queue
         generation = self._memory.generation
         return f"{queue}#{generation}" if generation else queue
 
     async def _load(self) -> int | None:
-        """Reads the memory, and returns the offset of the last stored message."""
+        """Reads the stream's state from the checkpoint, and returns the offset of the last stored message."""
         self._memories = read_checkpoint(await self._context.checkpoint(), dict[str, Memory])
         reset = _decode_reset(await self._context.checkpoint("reset"))
         if (memory := self._memories.get(self._options.queue)) is None:
@@ -216,7 +222,10 @@ class Stream:
         return (await self._context.positions()).get(self._partition)
 
     async def _save(self, memory: Memory) -> None:
-        """Adopts the memory, and commits it if it has changed. A spare worker commits nothing."""
+        """Adopts a new state of the stream, and saves it in the checkpoint if it has changed.
+
+        A spare worker saves nothing.
+        """
         memories = {**self._memories, self._options.queue: memory}
         if memories != self._memories and not self._context.is_spare_worker:
             await self._context.save_checkpoint(msgspec.json.encode(memories))
@@ -285,9 +294,10 @@ class Stream:
         )
 
     async def _examine(self, position: int) -> Verdict:
-        """Samples the stream, and decides whether it is still the same one.
+        """Samples the stream, and decides whether it is still the one that was read up to `position`.
 
-        The sampled messages become the witnesses."""
+        The sampled messages become the witnesses, with which the next connection compares the stream.
+        """
         memory = self._memory
         now = self._context.clock.now()
         witnesses = {offset: digest for offset, digest in memory.witnesses.items() if offset <= position}
@@ -308,9 +318,10 @@ class Stream:
         return judge(found, late, position, witnesses)
 
     async def record_start(self) -> None:
-        """Saves the memory after the broker has accepted the consumer.
+        """Saves the stream's state in the checkpoint after the broker has accepted the consumer.
 
-        A later connection then reads the messages from now on, also if none arrives on this one."""
+        A later connection then reads the messages from now on, also if none arrives on this one.
+        """
         await self._save(self._memory)
 
     async def _sample(self, *starts: StreamOffset) -> dict[StreamOffset, tuple[int, str]]:
@@ -357,7 +368,10 @@ class Stream:
         self.show_notice()
 
     def _add_witnesses(self, fetched: Mapping[int, ReceivedMessage]) -> None:
-        """Prepares the checkpoint that is committed with the last of these messages."""
+        """Adds some fetched messages to the sample (the witnesses) by which the stream is recognised.
+
+        It prepares the checkpoint that is committed with the last of these messages.
+        """
         known = self._memory.witnesses
         witnesses = {
             offset: digest_of(fetched[offset])[:DIGEST_LETTERS] if offset in fetched else known[offset]

@@ -265,10 +265,11 @@ class AmqpPublisher:
     def _make_envelope(
         self, delivery: Delivery, attributes: Mapping[str, str], packing: Mapping[str, str], made_of: tuple[object, ...]
     ) -> PublishAddress:
-        """Builds the envelope of a delivery, and records its request.
+        """Builds the routing key and the AMQP properties of a delivery, and records its request.
 
         `attributes` are the headers of a CloudEvent, and `packing` names the compression of the body. Raises Rejected
-        or TooLong."""
+        or TooLong.
+        """
         exchange = delivery.exchange
         routing_key = delivery.values.get("routing_key", self._options.routing_key)
         shown_headers = self._own_headers(delivery, attributes)
@@ -304,7 +305,7 @@ class AmqpPublisher:
         )
 
     def _own_headers(self, delivery: Delivery, attributes: Mapping[str, str]) -> dict[str, str]:
-        """Returns the headers that do not come from `pass_headers`: configured ones, and the marks of the bus."""
+        """Returns the headers that do not come from `pass_headers`: configured ones, and esb's, such as `esb-hops`."""
         options = self._options
         values = delivery.values
         headers = {name: values.get(f"headers.{name}", text) for name, text in options.headers.items()}

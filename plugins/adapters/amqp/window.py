@@ -46,8 +46,10 @@ async def start_consumer(client: Client, queue: str, prefetch: int, offset: Stre
 
 
 class RecentSizes:
-    """The mean size of the last messages of a queue: about a thousand, or fewer large ones. `is_narrow` keeps the
-    window at FIRST_PREFETCH or below."""
+    """The mean size of a queue's last messages, by which the AMQP prefetch is chosen.
+
+    It covers about a thousand messages, or fewer large ones. `is_narrow` keeps the prefetch at FIRST_PREFETCH or below.
+    """
 
     def __init__(self) -> None:
         self._count = self._bytes = 0.0
@@ -135,7 +137,7 @@ class Window:
 
     @property
     def is_too_wide(self) -> bool:
-        """Whether the prefetch is larger than the order of the route allows."""
+        """Whether the prefetch is too large for a route that keeps an order and gets messages without an id."""
         return self._sizes.is_narrow and self.prefetch > FIRST_PREFETCH
 
     def acknowledge(self, messages: Sequence[ReceivedMessage]) -> None:

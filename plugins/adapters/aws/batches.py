@@ -43,7 +43,7 @@ class Entry(Struct, frozen=True):
 
 
 class Batches(Protocol):
-    """The batch request of one service."""
+    """The interface to the batch request of one AWS service, such as SendMessageBatch of SQS."""
 
     max_bytes: int
 

@@ -219,7 +219,7 @@ def _md5(content: bytes) -> str:
 
 
 async def _pieces(chunks: AsyncIterator[bytes], size: int) -> AsyncIterator[bytes]:
-    """Pieces of `size` bytes, and a last one that is shorter or empty."""
+    """Regroups a stream of chunks into pieces of `size` bytes, and a last one that is shorter or empty."""
     pending = bytearray()
     async for chunk in chunks:
         pending += chunk

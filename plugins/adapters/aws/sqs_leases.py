@@ -63,7 +63,10 @@ class Leases:
         self._requests = asyncio.Semaphore(PARALLEL_REQUESTS)
 
     async def lack_of_room(self) -> str:
-        """Waits a moment if the route has no room. Returns why nothing may be received, or an empty text."""
+        """Returns why backpressure forbids receiving from the SQS queue now, or an empty text.
+
+        If the route has no room, it first waits a moment.
+        """
         if self._lack_of_room():
             await self._clock.sleep(RETRY_DELAY_S)
         lack = self._lack_of_room()

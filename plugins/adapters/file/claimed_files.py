@@ -133,7 +133,10 @@ def has_claimed(work: Path) -> bool:
 
 
 def _list_long_name_folder(folder: Path) -> list[Path]:
-    """Returns the file in the folder of a long name. Removes an empty folder, which a crash has left."""
+    """Returns the claimed file in `work/ID/`, the folder for a name that is too long for an id in front.
+
+    Removes an empty folder, which a crash has left.
+    """
     inside = list(folder.iterdir())
     if not inside:
         folder.rmdir()
@@ -150,7 +153,7 @@ def split_claimed(path: Path) -> tuple[str, str]:
 
 
 def remove_claim_folder(path: Path) -> None:
-    """Removes the folder of a long name, after its file was moved away."""
+    """Removes the folder `work/ID/` in which a file with a long name was claimed, after the file was moved away."""
     if _CLAIM_ID.fullmatch(path.parent.name):
         path.parent.rmdir()
 

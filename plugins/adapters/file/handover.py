@@ -144,7 +144,7 @@ class Handover:
                 self._recheck_later(new_path, name, folder, about["size"])
 
     async def _submit(self, items: Sequence[FileItem], accept: Accept) -> bool:
-        """Submits items in one commit. Returns whether all of them are settled."""
+        """Submits files in one commit. Returns whether each was accepted or finally refused, and moved accordingly."""
         outcomes = await accept.many([item.incoming for item in items])
         async with asyncio.TaskGroup() as tasks:
             settling = [
@@ -285,7 +285,7 @@ class Handover:
         return f"{folder}/{name}".removeprefix(f"{self._context.folder}/")
 
     async def recheck_bad(self) -> None:
-        """Ends the problems of the files that have left `bad`, or were corrected."""
+        """Clears the reported problem of each rejected file that has left the folder `bad`, or was corrected."""
         base = self._context.folder
         thread = self._context.thread
         await self._bad_files.recheck(

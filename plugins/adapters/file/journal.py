@@ -54,10 +54,11 @@ class JournalEntry(Struct, frozen=True):
 
 
 class Journal:
-    """The journal of one file name, including the files into which it rolls.
+    """The write-ahead log of an appending target, which records which delivery wrote which bytes of a file.
 
-    An entry is on disk before its lines, and is valid when all of its lines are in the file. Lines that a crash or a
-    full disk left incomplete are truncated before the next write, and never count.
+    It serves one file name, including the files into which it rolls. An entry is on disk before its lines, and is valid
+    when all of its lines are in the file. Lines that a crash or a full disk left incomplete are truncated before the
+    next write, and never count.
     """
 
     def __init__(self, folder: Path, name: str, names: RolledNames | None = None, mode: int | None = None) -> None:
@@ -276,10 +277,11 @@ def _lay_out(
     begin: bytes,
     is_mixed: bool,
 ) -> tuple[list[JournalEntry], bytes]:
-    """Returns the entries and the bytes of one write, which follows the entry `last`.
+    """Combines the lines of several deliveries into one append, and returns its journal entries and its bytes.
 
-    `begin` is the beginning of the file. The write ends before another header, before a repeated id, and before lines
-    for which the file is too full."""
+    The write follows the entry `last`, and `begin` is the beginning of the file. It ends before another header, before
+    a repeated id, and before lines for which the file is too full.
+    """
     entries: dict[str, JournalEntry] = {}
     pieces = []
     max_end = last.end + MAX_WRITE_BYTES
@@ -321,9 +323,10 @@ def _quoted(file: str) -> str:
 
 
 def _split_confirmed(text: str) -> tuple[str, str]:
-    """Splits the text of a journal after its last confirmation.
+    """Splits the text of a journal after the last line that confirms a write as being on disk.
 
-    The second part has the entries of a write that may not have ended."""
+    The second part has the entries of a write that may not have ended.
+    """
     at = f"\n{text}".rfind(f"\n{CONFIRMED}")
     return ("", text) if at < 0 else (text[: at + len(CONFIRMED)], text[at + len(CONFIRMED) :])
 

@@ -126,7 +126,10 @@ class FileTarget:
                 raise name_in_use(used, "wait")
 
     def _may_lack_marker(self, name: str, delivery: Delivery) -> bool:
-        """Whether an earlier attempt may have ended before its marker, on a file system that names no writer."""
+        """Whether an earlier attempt may have written this file, and ended before it wrote the marker file.
+
+        This applies only if the file has no extended attribute that names the delivery which wrote it.
+        """
         marker = self._paths.marker_file(name)
         if marker is None or not (delivery.maybe_sent or delivery.attempt > 1):
             return False

@@ -13,7 +13,7 @@ _NAMES: Final = ("traceparent", "tracestate") if hasattr(os, "getxattr") else ()
 
 
 def read_context(path: Path) -> dict[str, str]:
-    """Returns the context of a file as headers."""
+    """Returns the W3C trace context in a file's extended attributes, as headers."""
     headers = {}
     with suppress(OSError, UnicodeDecodeError):
         for name in _NAMES:
@@ -22,7 +22,7 @@ def read_context(path: Path) -> dict[str, str]:
 
 
 def write_context(path: Path, headers: Mapping[str, str]) -> None:
-    """Sets the context of a file."""
+    """Writes the W3C trace context among these headers into a file's extended attributes."""
     for name, value in headers.items():
         if name in _NAMES:
             with suppress(OSError):

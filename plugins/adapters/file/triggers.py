@@ -24,7 +24,7 @@ _RECORD_NAME = re.compile(r"\.[0-9a-f]{32}\.release")
 
 
 class Release(Struct, frozen=True):
-    """A marker and the files that it releases, with the state in which they were seen."""
+    """A marker file and the data files that it declares complete, with the state in which they were seen."""
 
     marker: FileState
     files: tuple[FileState, ...]
@@ -33,8 +33,10 @@ class Release(Struct, frozen=True):
 def find_releases(
     trigger: Trigger, folder: Path, present: Sequence[FileState], ready: Sequence[FileState]
 ) -> list[Release]:
-    """Returns the releases of a folder. A marker for several files releases them only when all of them that are present
-    are settled."""
+    """Returns each marker file of a folder with the data files that it declares complete.
+
+    A marker for several files counts only when all of them that are present are settled.
+    """
     present_counts = Counter(trigger.key(item.name) for item in present)
     groups: dict[str, list[FileState]] = {}
     for item in ready:
@@ -68,7 +70,7 @@ def claim_release(
 
 
 def finish_releases(folder: Path, work: Path, on_error: OnError = claimed_files.raise_error) -> None:
-    """Claims the remaining files of releases that a crash interrupted."""
+    """Claims the remaining data files of each marker file whose handling a crash has interrupted."""
     if not work.is_dir():
         return
     for record in sorted(path for path in work.iterdir() if _RECORD_NAME.fullmatch(path.name)):
@@ -77,7 +79,10 @@ def finish_releases(folder: Path, work: Path, on_error: OnError = claimed_files.
 
 
 def _claim_recorded(folder: Path, work: Path, release: Release, record: Path, on_error: OnError) -> list[Path]:
-    """Claims the files of a recorded release. The record stays while one of them cannot be moved."""
+    """Removes a marker file, and claims its data files, which are listed in the file `record`.
+
+    The record stays while one of them cannot be moved.
+    """
     remaining: list[str] = []
 
     def note_remaining(name: str, error: OSError) -> None:

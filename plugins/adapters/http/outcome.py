@@ -100,7 +100,7 @@ def to_utf_8(response: Response) -> bytes:
 
 
 def is_part(response: Response) -> bool:
-    """Whether a 206 has less than the whole, as far as its Content-Range tells."""
+    """Whether a response has the status 206 and only a part of the content, as far as its Content-Range tells."""
     bounds = _RANGE.search(response.headers.get("content-range", ""))
     return response.status == 206 and (bounds is None or int(bounds[1]) > 0 or int(bounds[2]) + 1 < int(bounds[3]))
 
@@ -205,7 +205,7 @@ class ResponseRules(Protocol):
 
 
 def _accepts(ok: Program, reply: object) -> bool:
-    """Whether `ok` is true for a 200 with this body."""
+    """Whether the target's expression `ok` is true for a response with the status 200 and this body."""
     try:
         return ok.truth({"status": 200, "reply": reply}) is True
     except ExpressionError:

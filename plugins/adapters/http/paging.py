@@ -18,7 +18,10 @@ from esb import Codec, MessageError, Rejected, element_text
 
 
 class DoubtedPoll(Struct, frozen=True, omit_defaults=True):
-    """A poll that got an unexpected page of this `form`, and is repeated from its `position`."""
+    """An HTTP poll that may have missed items because of an unexpected page, and is repeated from its `position`.
+
+    `form` is the fingerprint of that page.
+    """
 
     position: Progress
     form: str

@@ -152,7 +152,10 @@ class HttpCaller:
         return receipt
 
     def _check_document(self, delivery: Delivery, response: Response) -> str:
-        """Returns why the response is not the expected document, or "". Each host is compared only with itself."""
+        """Returns why a response is not the kind of document that this target usually gets, or "".
+
+        Each host is compared only with itself.
+        """
         call = self._options.http
         root = ROOT.match(split_call(delivery.values.get("http", call))[1]) if self._has_host_from_message else None
         partner = self._context.documents.partner(self._context.name, call, root[0] if root else "")

@@ -53,9 +53,9 @@ class OffsetMark(Struct, frozen=True, tag="esb", array_like=True):
 
 
 class Beginning(Struct, frozen=True):
-    """The saved `mark` at which the source last began to read a partition.
+    """The offset (`mark`) at which the source last began to read a Kafka partition, as its checkpoint saves it.
 
-    Positions of the store up to `stale` are of other generations.
+    Positions of the store up to `stale` are of other generations, so from before the offset was moved from outside.
     """
 
     mark: OffsetMark | None = None
@@ -86,15 +86,18 @@ class Memory(Struct, frozen=True):
         return Memory(group, topic.name, topic.id, is_same_name, stale)
 
     def stored_until(self, number: int, generation: str, positions: Mapping[int, int]) -> int:
-        """The offset behind the last record of this generation that the store is known to have got; else 0."""
+        """Returns the offset behind the last record of partition `number` that the store is known to have got, or 0.
+
+        Only records of this generation count. A generation ends when the offset is moved from outside.
+        """
         known = self.beginnings.get(number, Beginning())
         is_same = generation == (FIRST_GENERATION if known.mark is None else known.mark.generation)
         return positions[number] + 1 if is_same and positions.get(number, -1) > known.stale else 0
 
     def with_marks(self, marks: Mapping[int, OffsetMark], positions: Mapping[int, int]) -> Memory:
-        """Returns the checkpoint with these beginnings.
+        """Returns the checkpoint with the offsets at which the source now begins to read these partitions.
 
-        A new generation makes the partition's stored position stale.
+        A new generation, as after an offset was moved from outside, makes the partition's stored position stale.
         """
         beginnings = dict(self.beginnings)
         for number, mark in marks.items():
@@ -125,7 +128,10 @@ class Facts(Struct, frozen=True, kw_only=True):
 
 
 class Start(Struct, frozen=True):
-    """Where a partition is read: at `mark`, or at a `place` that the broker must look up. `notice` is a problem."""
+    """The offset at which the reading of a Kafka partition begins.
+
+    It is `mark`, or a `place` such as "earliest" that the broker must look up. `notice` is a problem to report.
+    """
 
     mark: OffsetMark
     place: Place | None = None
@@ -187,8 +193,9 @@ def _other_topic(topic: Topic, where: str) -> str:
 
 
 def _within_limits(number: int, mark: OffsetMark, facts: Facts, new_generation: str) -> Start:
-    """Returns the start at a mark, moved into the offsets that the partition still has, with a notice of lost
-    records.
+    """Moves the offset `mark` into the range that the partition still has, and returns it as the start of reading.
+
+    The result has a notice if records were lost.
     """
     first = facts.first[number]
     end = facts.end[number]

@@ -136,7 +136,7 @@ def _check_connection(options: KafkaOptions) -> None:
 
 
 def _check_extensions(options: KafkaOptions) -> None:
-    """RFC 7628, 3.1."""
+    """Raises OptionError for SASL `extensions` beside a user name, and for those that RFC 7628, 3.1 does not allow."""
     if options.extensions and options.user is not None:
         raise OptionError("extensions", "only a login with a token has extensions", 'write auth = "NAME"')
     for name, value in options.extensions.items():

@@ -62,7 +62,10 @@ class Partition:
 
 
 class Watch:
-    """Reports the health of a source, through all its memberships. `is_idle` is set by a poll without records."""
+    """Reports the health of a Kafka source, such as stalled partitions, and outlasts each rejoin of the consumer group.
+
+    `is_idle` is set by a poll without records.
+    """
 
     def __init__(self, context: Context) -> None:
         self.is_idle = False

@@ -160,7 +160,7 @@ class _Broker:
         return _pack("q", offset) + _sized("i", _pack("I", zlib.crc32(record)) + record)
 
     async def _produce(self, request: _Request) -> bytes:
-        """A record that was refused for good is refused again."""
+        """Answers a Produce request as the script says. A record that was refused for good is refused again."""
         error = 0
         for value, headers in request.records():
             move = "no" if headers in self._refused else await next_move(self._script, value)

@@ -184,8 +184,10 @@ class Producer:
 
 
 class Link:
-    """The clients of a target, from one failure of the connection to the next. `topics` are known to exist, with
-    these numbers of partitions."""
+    """The admin client and the producers of a Kafka target, which are replaced together after a connection failure.
+
+    `topics` are known to exist, with these numbers of partitions.
+    """
 
     def __init__(self, options: KafkaTarget, context: Context) -> None:
         self.cluster = Cluster(options, context)

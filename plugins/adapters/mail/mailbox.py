@@ -285,7 +285,10 @@ class Mailbox:
         return {number: mail for number, mail in mails.items() if mail}
 
     def expunges(self, *, is_move: bool) -> bool:
-        """Whether a mail is deleted or moved by a flag and a second command, between which a connection may end."""
+        """Whether deleting or moving a mail takes two IMAP commands: the flag Deleted, and then an expunge.
+
+        A connection may end between them.
+        """
         return "UIDPLUS" in self._client.capabilities and not (is_move and "MOVE" in self._client.capabilities)
 
     def expunge_flagged(self, uids: Sequence[int]) -> None:

@@ -61,8 +61,10 @@ class Losses(Struct, frozen=True, kw_only=True):
 
 
 class Record(Struct, kw_only=True):
-    """The checkpoint of the source. A series is a row of rising packet ids; `number` counts along it, and does not
-    begin again at 65535."""
+    """The checkpoint of the source `mqtt`: its session at the broker, its topic filters, and the last packet id.
+
+    A series is a run of rising packet ids; `number` counts along it, and does not begin again at 65535.
+    """
 
     client: str
     """The broker and the client id."""
@@ -127,9 +129,9 @@ class Identifier:
         return any(matches(name, topic) for name in self._old_filters)
 
     def _place(self, message: Received) -> str:
-        """Returns the position of a packet as `SERIES/NUMBER`, and advances the record.
+        """Turns a reusable MQTT packet id into the unique position `SERIES/NUMBER`, and advances the checkpoint.
 
-        Only a repeat gets a position that was given before.
+        A series is a run of rising packet ids. Only a repeat gets a position that was given before.
         """
         record = self._record
         number = record.number - (record.packet_id - message.packet_id) % PACKET_IDS

@@ -223,7 +223,10 @@ class Session(BrokerSession[Item]):
         return to_incoming(item.message, item.source_id or "", self._doubt(item.message))
 
     def _doubt(self, message: Received) -> str:
-        """The note for a message that may have come before. A repeat that is recognised is not stored, nor its note."""
+        """Returns the note that warns of a possible duplicate, for a redelivered or a retained message; else "".
+
+        A repeat that is recognised is not stored, nor its note.
+        """
         is_in_group = self._context.share.is_contested
         if message.is_redelivered and (is_in_group or not publisher_id(message)):
             return SENT_AGAIN
@@ -256,7 +259,9 @@ class Session(BrokerSession[Item]):
                 await store(self.to_incoming(item))
 
     async def save_record(self) -> None:
-        """Saves the record as the checkpoint if it has changed, and retries while the store fails."""
+        """Saves the state of the MQTT session as the checkpoint if it has changed, and retries while the store
+        fails.
+        """
         async with self._saving:
             while (checkpoint := self._record.encode()) != self._saved:
                 try:

@@ -314,7 +314,10 @@ def check_options(options: MqttTarget) -> None:
 
 
 def _literal_ends(template: str) -> str:
-    """A template without the part from its first to its last placeholder, in which + may be an operator."""
+    """Returns a topic template with `x` in place of all from its first to its last placeholder, for a check.
+
+    Within a placeholder, + may be an operator and not an MQTT wildcard.
+    """
     return template if "{" not in template else f"{template.partition('{')[0]}x{template.rpartition('}')[2]}"
 
 

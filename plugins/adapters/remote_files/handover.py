@@ -24,7 +24,7 @@ from esb import Accept, Accepted, Context, Incoming, MessageError, Problem, Refu
 
 
 class Returned(Struct, frozen=True):
-    """The parts of a message that go back to its sender: all of it for a `reason`, or some rows."""
+    """The content of a file that goes into the folder `bad`: all of it for a `reason`, or the `rejected` rows."""
 
     reason: str | None = None
     rejected: Sequence[tuple[int | None, bytes, str]] = ()

@@ -28,9 +28,10 @@ class KnownFolder(Struct, frozen=True, array_like=True):
 
 
 class Appendix(Struct, frozen=True, array_like=True):
-    """The part of a checkpoint behind the keys: the known folders, and the revisions of files.
+    """The second part of the checkpoint for `after = "leave"`: the known folders, and the revisions of files.
 
-    `folders` ends with the folder that was read last.
+    It follows the keys, which are the digests of the files that were read. `folders` ends with the folder that was read
+    last.
     """
 
     folders: tuple[KnownFolder, ...] = ()
@@ -44,7 +45,10 @@ def encode_checkpoint(keys: Iterable[bytes], appendix: Appendix) -> bytes:
 
 
 def decode_checkpoint(checkpoint: bytes) -> tuple[set[bytes], Appendix]:
-    """Returns the keys and the appendix, which is empty for the checkpoint of an earlier release."""
+    """Decodes the checkpoint for `after = "leave"`: the keys (digests) of the files that were read, and the appendix.
+
+    The appendix is empty for the checkpoint of an earlier release.
+    """
     footer = checkpoint[-KEY_BYTES:]
     length = int.from_bytes(footer[:_LENGTH_BYTES])
     encoded = checkpoint[-KEY_BYTES - length : -KEY_BYTES]
@@ -58,5 +62,8 @@ def _footer_of(encoded: bytes) -> bytes:
 
 
 def _split_keys(joined: bytes) -> set[bytes]:
-    """Splits joined keys into a set. The padding is left out, because it is shorter than a key."""
+    """Splits the joined keys (digests) of files into a set.
+
+    The padding is left out, because it is shorter than a key.
+    """
     return {joined[end - KEY_BYTES : end] for end in range(KEY_BYTES, len(joined) + 1, KEY_BYTES)}

@@ -29,7 +29,10 @@ class LastRead(Struct, frozen=True, array_like=True):
     content: bytes = b""
 
     def followed_by(self, key: bytes, mtime: float, content: bytes) -> LastRead:
-        """Returns the record after a file with this key, time and content is read."""
+        """Returns the record of this path after another file, with this key, time and content, is read there.
+
+        A file with other content and no later time gets a new revision number, so that it is not taken for a duplicate.
+        """
         if key == self.key:
             return self
         if mtime > self.newest or content == self.content:
@@ -67,8 +70,11 @@ class Revisions(Struct, array_like=True):
             del self.recent[path]
 
     def release_missing(self, present: Collection[bytes]) -> None:
-        """Lets the records of missing paths expire. One with a revision stays longer: without it, the file would have
-        another ID when its folder returns."""
+        """Lets the records of the last read file expire for the paths that are no longer listed.
+
+        A record with a revision number stays longer: without it, the file would have another ID when its folder
+        returns.
+        """
         missing = [path for path in self.replaced if path not in present]
         for path in missing:
             if not self.replaced[path].revision:

@@ -190,7 +190,10 @@ class RemoteSource:
         return bool(waiting or self._open_ended)
 
     def _choose(self, folders: Sequence[list[RemoteFile]]) -> tuple[list[Choice], list[RemoteFile]]:
-        """Returns the choice in each folder, and the files that wait to settle. Reports one that holds up others."""
+        """Returns which files of each folder this poll reads, and the files that wait to settle.
+
+        Reports a waiting file that holds up others.
+        """
         begun = self._listed_at
         folders = [[file for file in files if split_pending_delete(file.name) is None] for files in folders]
         wanted = [[file for file in files if self._is_wanted(file)] for files in folders]
@@ -234,7 +237,7 @@ class RemoteSource:
         return file in self._open_ended or max(listed_at - self._since[file], 0) < self._options.settled
 
     def _is_recent(self, file: RemoteFile) -> bool:
-        """Whether the file must still wait if it ends within a line."""
+        """Whether a file has changed so recently that it must still wait if its last line has no line end."""
         return max(self._listed_at - self._since[file], 0) < self._line_wait.seconds
 
     async def _remember(self, present: Sequence[RemoteFile], now: float) -> None:
@@ -248,7 +251,10 @@ class RemoteSource:
         self._open_ended = {file for file in self._open_ended if file in self._since and self._is_recent(file)}
 
     async def _remember_left(self, session: Session, present: Sequence[RemoteFile]) -> None:
-        """Compares a listing with the stored files. Raises StoreError."""
+        """With `after = "leave"`, updates the checkpoint of the files that were read by a new listing.
+
+        Raises StoreError.
+        """
         if not present:
             return  # an empty listing may be a fault of the server
         stored = self._handover.stored

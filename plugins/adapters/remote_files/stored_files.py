@@ -27,13 +27,15 @@ _CONTENT_BYTES: Final = 8
 
 
 class StoredFiles:
-    """The keys of the stored files, which are the checkpoint of the source.
+    """Remembers the files that a source with `after = "leave"` has stored, so that it does not read them again.
 
-    A key has the path of the folder as it was written when the source first read it, so another spelling changes
-    neither keys nor source IDs. A file without a time has a key whose second half is taken from its content.
+    The checkpoint has a key for each: a digest of path, size, time and version. A key has the path of the folder as it
+    was written when the source first read it, so another spelling changes neither keys nor source IDs. A file without a
+    time has a key whose second half is taken from its content.
 
-    With `must_save` the checkpoint must be saved before a file is stored: the file would have another source ID after
-    a crash."""
+    With `must_save` the checkpoint must be saved before a file is stored: the file would have another source ID after a
+    crash.
+    """
 
     def __init__(self, clock: Clock, checkpoint: bytes = b"") -> None:
         self._clock = clock
@@ -67,7 +69,10 @@ class StoredFiles:
         return bool(states) and any(key[:_STATE_BYTES] in states for key in keys)
 
     def enter_folder(self, root: str, real: str, first_spelling: str) -> None:
-        """Notes the folder that the source lists. The keys of an unknown one get `first_spelling`."""
+        """Notes the folder that the source lists, by its configured and its real path.
+
+        For a folder that is not known yet, `first_spelling` is the path that goes into the keys (digests) of its files.
+        """
         folder = KnownFolder(os.fsencode(root), os.fsencode(real), os.fsencode(first_spelling))
         same = [known for known in self._folders if known.written == folder.written or known.real == folder.real]
         if same:
@@ -84,7 +89,9 @@ class StoredFiles:
         self._root_in_keys = os.fsdecode(folder.in_keys)
 
     def note_listing(self, files: Sequence[RemoteFile], *, is_whole: bool) -> None:
-        """Notes which files were replaced. A listing that `is_whole` also ends the keys of all other files."""
+        """Notes which files a listing shows as replaced. With `is_whole` it also forgets the stored files that are
+        gone.
+        """
         before = self._listed
         self._listed = {file: self._state_key(file) for file in files}
         gone = {file: key for file, key in before.items() if file not in self._listed}
@@ -171,7 +178,9 @@ class StoredFiles:
             revisions.trim()
 
     def _record_after(self, file: RemoteFile, sha256: str) -> LastRead:
-        """Returns the record that the path of a file has when this file is read."""
+        """Returns the `LastRead` record, with its revision number, that the path of a file has once this file is
+        read.
+        """
         key = self._state_key(file)
         last = self._revisions.find(self._path_digest(file))
         content = bytes.fromhex(sha256)[:_CONTENT_BYTES]
@@ -185,7 +194,10 @@ class StoredFiles:
         return LastRead(key, newest=max(file.mtime, self._clock.now()), content=content)
 
     def _others(self, file: RemoteFile) -> set[bytes]:
-        """Returns all keys, except that of an earlier content of this file if the file has no time."""
+        """Returns the keys (digests) of the stored files that stay remembered when this file is stored.
+
+        These are all, except that of an earlier content of this file if the file has no time.
+        """
         if file.has_state:
             return self._keys
         state = self._state_key(file)[:_STATE_BYTES]

@@ -176,7 +176,9 @@ class RemoteTarget:
         return name
 
     async def _has_begun(self, session: Session, upload: Upload) -> bool:
-        """Whether an earlier attempt is known to have found the name free."""
+        """Whether an earlier attempt of this delivery is known to have found the file name free, and begun its
+        upload.
+        """
         if upload.token in self._sent or self._unfinished.get(upload.name) == upload.token:
             return True
         return upload.delivery.maybe_sent and self._receipts is not None and await self._receipts.has(session, upload)

@@ -41,7 +41,10 @@ _POSITION: Final = f"{{{SOAP_ENCODING}}}position"
 
 
 class Member(Struct, frozen=True):
-    """An element of a struct or an array. `type` is a tag, or the declaration of a type without a name."""
+    """The declaration of an XML element within a struct or an array of the SOAP encoding.
+
+    `type` is a tag, or the declaration of a type without a name.
+    """
 
     tag: str
     type: str | Element = ANY

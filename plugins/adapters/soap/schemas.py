@@ -159,7 +159,7 @@ class Schemas:
         return shape.tag if shape.parts is None else f"{{{RPC}}}{self._wrappers[shape.parts]}"
 
     def obstacle(self, shape: Shape) -> str:
-        """The reason why this request or response cannot be checked, or ""."""
+        """Returns why this SOAP request or response cannot be validated by the schemas of the WSDL, or ""."""
         if not shape.tag or shape.encoding:
             return ""
         return self._failure or self._broken.get(("element", self._declared(shape)), "")

@@ -18,7 +18,7 @@ from esb import DatabaseZones, Rejected, Unavailable
 
 
 class LineWriter:
-    """Writes each row to the head table, and the lists in its fields to their child tables.
+    """Writes each row to the parent table (as the head), and the lists in its fields to child tables (as its lines).
 
     The values of a bound row are its head, and then its lines for each table.
     """
@@ -79,7 +79,10 @@ class LineWriter:
     async def _require_no_loss(
         self, table: LineTable, head_id: Any, cascade: Cascade, renewed: Sequence[LineTable]
     ) -> None:
-        """Raises Rejected if a row refers to the lines of this head, and is not written again with them."""
+        """Raises Rejected if deleting the child rows of this parent row would change other rows through ON DELETE.
+
+        Rows that are written again with the child rows do not count.
+        """
         other = table if cascade.is_own else next((it for it in renewed if cascade.is_of(it.table)), None)
         if other is not None and (other.head_column != table.head_column or cascade in table.unreadable):
             return  # their columns do not show whether two lines have the same head

@@ -46,7 +46,10 @@ class Piece(Struct, frozen=True):
 
 
 class ListReader:
-    """Parses the body of a list, chunk by chunk, into pieces. Raises Rejected for a body that is no list."""
+    """Parses a body with all rows for a table with `replace`, chunk by chunk, into pieces (batches of rows).
+
+    Raises Rejected for a body that is no list.
+    """
 
     def __init__(self, decode: Callable[[bytes], Any], *, takes_row: bool = False) -> None:
         self._decode_json = decode

@@ -51,9 +51,10 @@ class ShortList(Rejected):
 
 
 class ShortGroups(Exception):
-    """Signals that some groups of a list are too short, and that the others can be written in a new transaction.
+    """Signals that a list has suspiciously few rows for some groups, and that the others can be written without them.
 
-    `refusal` is the error to raise if that fails.
+    A group is the rows with equal values in the columns of `replace`. The others need a new transaction, and `refusal`
+    is the error to raise if that fails.
     """
 
     def __init__(self, waiting: WaitingGroups, refusal: ShortList) -> None:
@@ -324,7 +325,10 @@ class ListWrite:
         return self._receipt(deleted)
 
     async def _write_keys(self, piece: Piece, lister: TableWriter, holder: TableWriter) -> None:
-        """Writes the keys of a piece to the temporary tables. `holder` takes those of held rows and waiting groups."""
+        """Writes the keys of a batch of rows to the temporary tables that decide which rows are not deleted.
+
+        `holder` takes the keys of held rows and of groups that wait for an operator, and `lister` all others.
+        """
         if piece.kind == "held":
             await self._write(holder, piece)
         elif self._waiting is None:
@@ -352,7 +356,10 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         self._renew_timeout()
 
     async def _require_enough_in_each(self, writer: TableWriter, whole: Shrinkage, groups: Sequence[Shrinkage]) -> None:
-        """Raises if any group is too short: ShortGroups if the others can be written alone, else ShortList."""
+        """Raises if the list leaves too few rows of any group, which is the rows with equal values in `replace`.
+
+        The error is ShortGroups if the other groups can be written alone, else ShortList.
+        """
         short = [group for group in groups if self._is_short(group.replaced, group.left)]
         if not short:
             return
@@ -366,7 +373,9 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         raise refusal if waiting.is_too_large else ShortGroups(waiting, refusal)
 
     async def _take_out(self, finder: TableWriter, short: Sequence[Shrinkage]) -> WaitingGroups:
-        """Reads the list again, and collects the rows of its short groups as lists of their own."""
+        """Reads the list again, and moves each group with suspiciously few rows into a list that waits for an
+        operator.
+        """
         counts = Counter[BoundRow]()
         async with aclosing(self._pieces()) as pieces:
             async for piece in pieces:
@@ -438,7 +447,7 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
             yield piece if self._waiting is None or self._options.upsert else self._waiting.divide(piece)[0]
 
     def _require_same_groups(self, head: Piece) -> None:
-        """Raises Rejected if a group was taken out of its list by other columns than those now in `replace`.
+        """Raises Rejected if the columns of `replace` have changed since this group of rows was taken out of its list.
 
         It also refuses a group that an older node has taken for a missing row.
         """

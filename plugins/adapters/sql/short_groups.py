@@ -34,7 +34,10 @@ class Shrinkage(Struct, frozen=True):
 
 
 def are_others_usual(whole: Shrinkage, short: Sequence[Shrinkage]) -> bool:
-    """Whether a list has groups besides the `short` ones, and these keep at least `USUAL_SHARE` of their rows."""
+    """Whether the rest of a list looks complete, apart from the `short` groups that would lose too many rows.
+
+    There must be other groups, and they must keep at least `USUAL_SHARE` of their rows in the table.
+    """
     replaced = whole.replaced - sum(group.replaced for group in short)
     left = whole.left - sum(group.left for group in short)
     return left > 0 and left >= USUAL_SHARE * replaced
@@ -88,7 +91,7 @@ class WaitingGroups:
         return self._size > MAX_WAITING_BYTES
 
     def collect(self, piece: Piece) -> None:
-        """Adds those rows of a piece that belong to a short group to the list of that group.
+        """Adds each row of a batch whose group has suspiciously few rows to the waiting list of that group.
 
         Each list gets the keys of all held rows, because their groups are not known.
         """
@@ -112,7 +115,9 @@ class WaitingGroups:
             self._size += len(line)
 
     def divide(self, piece: Piece) -> tuple[Piece, Piece]:
-        """Splits a piece in two: the rows of the other groups, and the rows of the waiting groups."""
+        """Splits a batch of rows in two: the rows to write now, and the rows of the groups that wait for an
+        operator.
+        """
         waits = [scope in self._numbers for scope in bind_piece(self._finder, piece)]
         others = [at for at, is_waiting in enumerate(waits) if not is_waiting]
         waiting = [at for at, is_waiting in enumerate(waits) if is_waiting]

@@ -212,7 +212,10 @@ def _paired(names: list[str], row: list[Node]) -> Iterator[tuple[Parameter, str 
 
 
 def _stored(value: list[Node]) -> list[Parameter]:
-    """Returns the parameters of an expression whose digits the column must keep: `:a`, `n + :a`, `coalesce(:a, n)`."""
+    """Returns the parameters that an SQL expression stores in a column: `:a`, `n + :a`, `coalesce(:a, n)`.
+
+    The column must keep their digits.
+    """
     path, rest = path_of(value)
     words = [node.word for node in rest]
     if words in ([["+", PARAMETER], ["-", PARAMETER]] if path else [[PARAMETER]]):

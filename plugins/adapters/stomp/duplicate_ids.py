@@ -25,14 +25,20 @@ REREAD_S: Final = 1.0
 
 
 class IdMark(msgspec.Struct, frozen=True):
-    """The suffix that all duplicate ids have since the last refusal, and the time of that refusal."""
+    """The suffix of the ids by which Artemis detects duplicates, which changes each time Artemis refuses a message.
+
+    `refused_at` is the time of the last refusal.
+    """
 
     text: str = ""
     refused_at: float | None = None
 
 
 class DuplicateIds:
-    """Makes the ids by which Artemis recognises the repeats of one target. A mark is on disk before it is used."""
+    """Makes the ids by which Artemis drops the repeated messages of one target.
+
+    Their suffix, the mark, changes after each refusal, and is on disk before it is used.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -58,7 +64,7 @@ class DuplicateIds:
             await self._save(max(self._context.clock.now(), refused.created))
 
     async def _current(self, *, is_retry: bool) -> IdMark:
-        """Returns the current mark, which is read from the store again for a retry.
+        """Returns the current suffix of the duplicate ids, which is read from the store again for a retry.
 
         Another worker, or the sender from before a reload, may have had a refusal. A released delivery looks like a new
         one, so first attempts read the store from time to time too.

@@ -31,9 +31,11 @@ class Checkpoint(Struct, array_like=True):
 
 
 class Conversion:
-    """Whether the next connection asks Classic to convert maps and objects. Classic closes the connection at an object
-    whose class it does not know, which would stop the queue. So the connection after a lost one is plain, until a
-    message without a body calls for another try."""
+    """Decides whether the next STOMP connection asks ActiveMQ Classic to convert JMS map and object messages.
+
+    Classic closes the connection at an object whose class it does not know, which would stop the queue. So the
+    connection after a lost one is plain, until a message without a body calls for another try.
+    """
 
     def __init__(self) -> None:
         self.is_wanted = True
@@ -52,9 +54,11 @@ class Conversion:
 
 
 class FullWindows:
-    """Decides when a source subscribes once more. Artemis sends a subscription nothing while its held messages fill
-    its window, which a single large one does. A queue that allows only one consumer ends the connection instead, so
-    a refused subscription is not tried again."""
+    """Decides when a STOMP source needs a further subscription, because unreadable messages fill its prefetch window.
+
+    Artemis sends a subscription nothing while unacknowledged messages fill its window, which a single large one does. A
+    queue that allows only one consumer ends the connection instead, so a refused subscription is not tried again.
+    """
 
     def __init__(self, window_bytes: int) -> None:
         self._window_bytes = window_bytes
@@ -67,7 +71,7 @@ class FullWindows:
         self._extensions = 0
 
     def add(self, frame: Frame) -> None:
-        """Counts a held message. Its body may have been left out."""
+        """Counts the bytes of an unreadable message that stays unacknowledged. Its body may have been left out."""
         length = frame.headers.get("content-length", "")
         self._held_bytes += int(length) if length.isdecimal() else len(frame.body)
         self._held_bytes += sum(len(f"{name}:{value}\n") for name, value in frame.headers.items())

@@ -239,7 +239,9 @@ class StompSession(BrokerSession[Frame]):
         return frames
 
     async def _subscribe_again(self) -> None:
-        """Gets a new window for the messages behind the held ones."""
+        """Adds a subscription with its own prefetch window, to get the messages behind unreadable ones that fill the
+        old.
+        """
         self._client.check()
         try:
             async with setup_time_limit(self._options.url, self._context):

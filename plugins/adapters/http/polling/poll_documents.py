@@ -91,13 +91,18 @@ class PollDocuments:
             raise Rejected(page.reason, evidence=response.body[:MAX_EVIDENCE_BYTES], code="D543")
 
     async def read_confirmed(self) -> set[str]:
-        """Returns the forms that an operator has confirmed as empty since the last poll."""
+        """Returns the forms (fingerprints) of unexpected pages that an operator has confirmed to mean "no items".
+
+        These are the confirmations since the last poll.
+        """
         keys = await self._context.problems.list_keys()
         return {key.removeprefix(_ACKNOWLEDGED) for key in keys if key.startswith(_ACKNOWLEDGED)}
 
     async def update_problems(self, doubts: Doubts, current: Collection[str]) -> None:
-        """Ends the problems that are over, and reports the polls that were given up. The latest poll has met the
-        `current` forms."""
+        """Clears the problems about unexpected pages that are over, and reports the polls that are no longer repeated.
+
+        `current` has the forms (fingerprints) of the unexpected pages in the latest poll.
+        """
         problems = self._context.problems
         keys = await problems.list_keys()
         open_forms = list_forms(doubts).union(current)
@@ -128,9 +133,10 @@ def _quote_names(fields: Iterable[tuple[str, Any]]) -> str:
 
 
 def _describe_fields(fields: Iterable[tuple[str, Any]]) -> Iterator[str]:
-    """Yields each field as a text without its times and ids. These texts make up the form of a page.
+    """Yields each field of a page as a text without its times and ids, for the page's form (its fingerprint).
 
-    Texts and codes belong to the form, because an error often has the same names as an empty page."""
+    Texts and codes belong to the form, because an error often has the same names as an empty page.
+    """
     for name, value in fields:
         if isinstance(value, dict):
             yield from _describe_fields(value.items())
@@ -148,5 +154,5 @@ def _without_numbers(text: str) -> str:
 
 
 def _may_vary(word: str) -> bool:
-    """Whether a word may be a time or an id, which differs between pages of one form."""
+    """Whether a word may be a time or an id, and so must stay out of the fingerprint of a page."""
     return any(map(str.isdigit, word)) and not _LETTERED_CODE.fullmatch(word)

@@ -22,9 +22,9 @@ MAX_LAST_PAGES: Final = 3
 
 
 def with_poll(doubts: Doubts, poll: DoubtedPoll) -> Doubts:
-    """Returns the doubts with a further poll to repeat, unless an earlier page has added it.
+    """Adds a poll to those that are to be repeated because of an unexpected page, and returns the new `Doubts`.
 
-    The oldest poll is given up if there are too many.
+    Nothing changes if an earlier page has added the poll. The oldest poll is given up if there are too many.
     """
     if any(_beginning(known.position) == _beginning(poll.position) for known in doubts.polls):
         return doubts
@@ -56,15 +56,17 @@ def _has_no_repeats_left(poll: DoubtedPoll) -> bool:
 
 
 def after_expected_page(doubts: Doubts) -> Doubts:
-    """Makes the polls due that have waited for a sign that the API works."""
+    """Notes that the API works again, so that the polls which got an unexpected page are repeated now."""
     polls = (replace(poll, api="is back") if poll.api == "unknown" else poll for poll in doubts.polls)
     return replace(doubts, polls=tuple(polls))
 
 
 def after_repeat(doubts: Doubts, poll: DoubtedPoll, rest: DoubtedPoll | None, now: float) -> Doubts:
-    """Returns the doubts after a repeat: the poll is replaced by its unread `rest`, or removed if there is none.
+    """Returns the polls that are still to be repeated, after one repeat of `poll`.
 
-    A poll is given up only after the API has worked again, so no outage is too long."""
+    The poll is replaced by its unread `rest`, or removed if there is none. It is given up only after the API has worked
+    again, so no outage is too long.
+    """
     if rest is None:
         return _without_poll(doubts, poll)
     api = "unknown" if poll.api == "unknown" else "was back"
@@ -74,9 +76,11 @@ def after_repeat(doubts: Doubts, poll: DoubtedPoll, rest: DoubtedPoll | None, no
 
 
 def give_up(doubts: Doubts, poll: DoubtedPoll) -> Doubts:
-    """Ends the repeats of a poll.
+    """Stops repeating a poll that got an unexpected page, and returns the new `Doubts`.
 
-    For each form the position of the first such poll is kept, so that an operator can reset the source to it."""
+    For each form (fingerprint) of a page the position of the first such poll is kept, so that an operator can reset the
+    source to it.
+    """
     given_up = dict(doubts.given_up)
     if len(given_up) < MAX_POLLS:
         values = {name: str(value) for name, value in poll.position.begun.items()}
@@ -96,7 +100,7 @@ def list_forms(doubts: Doubts) -> set[str]:
 
 
 def without_forms(doubts: Doubts, forms: Collection[str]) -> Doubts:
-    """Returns the doubts without the polls whose unexpected pages have these forms, which are known to mean "empty"."""
+    """Drops the polls whose unexpected pages have these forms (fingerprints), which are known to mean "no items"."""
     return replace(
         doubts,
         polls=tuple(poll for poll in doubts.polls if poll.form not in forms),

@@ -82,7 +82,7 @@ class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def has_overlap(self) -> bool:
-        """Whether two windows may give the same item."""
+        """Whether the time windows of the option `period` overlap, so that two polls may give the same item."""
         return self.period is not None and self.period.overlap > 0
 
 

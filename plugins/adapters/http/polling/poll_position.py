@@ -17,7 +17,10 @@ _decode: Final = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
 class Reset(msgspec.Struct, frozen=True):
-    """The checkpoint "reset". Each worker saves it with the same `id` and its own time `at`, in milliseconds."""
+    """An operator's request to reset the position of a poll, which is saved as the checkpoint "reset".
+
+    Each worker saves it with the same `id` and its own time `at`, in milliseconds.
+    """
 
     id: str
     at: int

@@ -65,7 +65,9 @@ class PollRounds:
             await self._context.clock.sleep(pause_s)
 
     async def _apply_confirmations(self) -> None:
-        """Saves the forms that an operator has confirmed, and forgets their polls."""
+        """Saves which unexpected pages an operator has confirmed to mean "no items", and stops repeating their
+        polls.
+        """
         forms = await self._documents.read_confirmed()
         doubts = poll_doubts.without_forms(self._poller.progress.doubts, forms)
         doubts = replace(doubts, confirmed=doubts.confirmed | forms)
@@ -75,7 +77,10 @@ class PollRounds:
             await self._poller.save(replace(self._poller.progress, doubts=doubts))
 
     async def _repeat_doubted(self, accept: Accept) -> float:
-        """Repeats the polls that are due. Returns the seconds that the API asks us to wait."""
+        """Repeats those polls with an unexpected page that are due.
+
+        Returns the seconds that the API asks us to wait.
+        """
         poller = self._poller
         now = self._context.clock.now()
         due = [
@@ -86,7 +91,7 @@ class PollRounds:
         return await poller.repeat(accept, due[:MAX_REPEATS_PER_ROUND])
 
     async def _poll_window(self, accept: Accept, options: WindowOptions) -> bool:
-        """Reads the unfinished window, or a new one. Returns whether another one is waiting."""
+        """Polls the unfinished time window of `period`, or a new one. Returns whether another window is waiting."""
         now = self._context.clock.now()
         await self._open_window(options, now)
         window = self._poller.progress.window

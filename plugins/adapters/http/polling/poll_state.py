@@ -64,10 +64,10 @@ def state_after_empty_page(
 
 
 def _reliable_variables(scope: Mapping[str, Any], items: Program | None, *, has_had_items: bool) -> tuple[str, ...]:
-    """Returns the names of the variables by which an empty page may move the state.
+    """Returns which of `body`, `header` and `Link` may change the poll's `state` after a page without items.
 
-    A response without the list is trusted less: it may be an error with the usual headers, or `items` may be
-    misspelt."""
+    A response without the list is trusted less: it may be an error with the usual headers, or `items` may be misspelt.
+    """
     if reports_errors(scope["body"]):
         return ()
     try:
@@ -120,7 +120,7 @@ def _latest_value(values: Sequence[Any], current: Any, begun: Any) -> Any:
 
 
 def _is_lower(rank: tuple[str, Any], other: tuple[str, Any] | None) -> bool:
-    """Whether two ranks are of the same kind, and the first is lower."""
+    """Whether two sort keys from `_rank` are both numbers or both times, and the first is lower."""
     return other is not None and rank[0] == other[0] and rank[1] < other[1]
 
 

@@ -61,7 +61,10 @@ def first_window(start: Any, options: WindowOptions, zone: tzinfo, now: float) -
 
 
 def opened(window: Window, options: WindowOptions, now: float) -> Window:
-    """Returns the window of a new poll. It has no end if no time has passed, or if the clock is behind."""
+    """Returns the time window that a new poll asks for.
+
+    It has no end if no time has passed, or if the clock is behind.
+    """
     end = int(now - options.delay)
     if options.longest is not None:
         end = min(end, window.start + int(options.longest))

@@ -103,8 +103,10 @@ class HttpPoller:
         await self._read_pages(accept)
 
     async def repeat(self, accept: Accept, polls: Sequence[DoubtedPoll], *, is_early: bool = False) -> float:
-        """Repeats these polls, and returns the seconds that the API asks us to wait. An early repeat precedes the items
-        of the page that has ended an outage."""
+        """Repeats polls that got an unexpected page, and returns the seconds that the API asks us to wait.
+
+        With `is_early` the repeat precedes the items of the page that has ended an outage.
+        """
         now = self._context.clock.now()
         for poll in polls:
             try:
@@ -116,8 +118,11 @@ class HttpPoller:
         return 0.0
 
     async def _end_outage(self, accept: Accept) -> None:
-        """Repeats the passed windows before newer items are accepted, so that no old value overwrites a new one. The
-        repeat of a request without an end has to wait, because it brings some of the newer items too."""
+        """Repeats the time windows that got unexpected pages, now that the API works again.
+
+        This comes before newer items are accepted, so that no old value overwrites a new one. The repeat of a request
+        without an end time has to wait, because it brings some of the newer items too.
+        """
         self.progress = replace(self.progress, doubts=poll_doubts.after_expected_page(self.progress.doubts))
         if not self._options.sends_window_end:
             return
@@ -129,8 +134,10 @@ class HttpPoller:
             await self._context.clock.sleep(throttled_s)
 
     async def _read_again(self, accept: Accept, poll: DoubtedPoll, *, is_late: bool) -> DoubtedPoll | None:
-        """Reads a doubted poll again, and returns its unread rest. The position of the source stays. Raises Throttled
-        and StoreError; any other failure concerns only this poll."""
+        """Repeats a poll that got an unexpected page, and returns the part of it that is still unread, or None.
+
+        The position of the source stays. Raises Throttled and StoreError; any other failure concerns only this poll.
+        """
         regular = self.progress
         self._regular_progress = regular
         # A request without an end also brings the newest items, so they have no common age.
@@ -160,7 +167,10 @@ class HttpPoller:
         return None if is_complete else replace(poll, position=replace(reached, doubts=Doubts()))
 
     def _note_late_items(self, poll: DoubtedPoll) -> None:
-        """Reports items that follow newer ones. It is a problem where their order counts and no guard covers them."""
+        """Reports that the items of a repeated time window have arrived after newer ones.
+
+        It is a problem if the route keeps an order, and the items are too old for the check that holds stale updates.
+        """
         route = self._context.accepted_format()
         is_guarded = self._context.clock.now() - poll.since < route.guarded_for_s
         meaning = "the items of a repeated window arrive after newer ones"
@@ -170,7 +180,10 @@ class HttpPoller:
         note_guess(meaning, remedy, is_notice=True, is_information=is_guarded or not route.is_ordered)
 
     def _note_items_without_age(self) -> None:
-        """Reports a late repeat that no guard covers. It is no problem, because many APIs give the present values."""
+        """Reports that the items of a repeated poll without an end time may overwrite newer values unnoticed.
+
+        It is only information, because many APIs give the present values.
+        """
         if self._context.accepted_format().is_ordered:
             meaning = "the items of a repeated poll arrive after newer ones, and may overwrite newer values"
             remedy = "check their records at the target, or write strict = true to keep the order"

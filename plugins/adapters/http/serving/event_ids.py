@@ -84,12 +84,15 @@ _REWRITING_SENDERS: Final = ("stripe-signature", "x-slack-signature", "x-xero-si
 
 
 def has_event_id(rule: Verify) -> bool:
-    """Whether esb knows where the id is: by the option `id`, or because it knows the sender."""
+    """Whether esb can find the event id of a webhook: by the option `id`, or because it knows the sender."""
     return rule.id is not None or rule.header.lower() in _FINDERS
 
 
 class EventIds:
-    """Finds the ids for one source. Raises OptionError for an invalid `id`."""
+    """Finds the event ids in the webhooks of one source, by which a sender's retries are recognised.
+
+    Raises OptionError for an invalid `id`.
+    """
 
     def __init__(self, rule: Verify, context: Context) -> None:
         self._id_expression = None if rule.id is None else context.expression(rule.id)

@@ -310,7 +310,11 @@ class RouteHandler:
         return bool(accepted.media_type or accepted.has_own_reader or options.form or options.verify or options.charset)
 
     def _passed_request(self, request: web.BaseRequest) -> str:
-        """Returns the line from which a target can repeat a request below a prefix. Raises RequestRefused."""
+        """Returns the method, path and query of a request to `/prefix/{rest...}` as a line, for a target that proxies
+        it.
+
+        Raises RequestRefused.
+        """
         try:
             return write_request(request.method, request.rel_url.raw_path_qs, len(self._pattern.segments))
         except ValueError as error:

@@ -161,7 +161,10 @@ class ThreadedDatabase:
         await self._call(lambda: self._end(self._connection.rollback))
 
     async def ping(self) -> None:
-        """No statement suits every product, but a refusal is an answer too."""
+        """Tests the connection with a statement, and raises ConnectionLost if it has ended.
+
+        No statement suits every product, but a refusal is an answer too.
+        """
         try:
             await self.execute(self.dialect.ping, ())
         except DeliveryError as error:

@@ -243,9 +243,10 @@ class GrowingColumn:
     async def _hand_over(
         self, pages: Pages, new: Sequence[NewRow], accept: Accept, position: GrowingPosition | None
     ) -> None:
-        """Submits rows to the bus as messages, with the position unless they are below the floor.
+        """Submits rows to the bus as messages, and commits `position` with the last one.
 
-        A row that is new for certain gets a second id if the store has its first. Raises the first refusal.
+        `position` is None for late rows, which are below the low watermark. A row that is new for certain gets a second
+        source message id if the store has its first. Raises the first refusal.
         """
         prefix = self._position.id_prefix
         follows_changes = self._known.follows_changes

@@ -56,7 +56,7 @@ class KnownRows:
     def new_among(self, rows: Iterable[Row], *, is_below: bool = False) -> list[NewRow]:
         """Returns the rows that are new or changed, and so must be submitted.
 
-        With `is_below` they are below the floor, and were not there before.
+        With `is_below` they are late rows: below the low watermark at which a poll begins, and not there before.
         """
         new = []
         for row in rows:
@@ -96,7 +96,9 @@ class KnownRows:
         self._met.clear()
 
     def end_poll(self) -> None:
-        """Ends a poll: the known rows that it has not met count from now on as below the floor, or gone."""
+        """Ends a poll: the known rows that it has not read count from now on as below the low watermark, or as
+        deleted.
+        """
         for place in self._above.keys() - self._met:
             self._below[place] = self._above.pop(place)
         if len(self._below) > MAX_KNOWN_ROWS:
@@ -111,15 +113,17 @@ class KnownRows:
             self.versions = {place: content for place, content in self.versions.items() if place in present}
 
     def is_below(self, place: bytes) -> bool:
-        """Whether the row is known to be below the floor."""
+        """Whether the row with this key digest is known to be below the low watermark, at which a poll begins."""
         return place in self._below
 
     def trust(self, places: Iterable[bytes]) -> None:
-        """Notes rows below the floor that an earlier run has handed over."""
+        """Notes, by their key digests, the rows below the low watermark that were submitted before a restart."""
         self._below = dict.fromkeys(places, _UNKNOWN) | self._below
 
     def keep_below(self, places: Sequence[bytes]) -> None:
-        """Sets the watched rows below the floor to exactly these, and remembers the others as gone."""
+        """Sets the known rows below the low watermark to exactly these key digests, and remembers the others as
+        gone.
+        """
         present = {place: self._below.pop(place, _UNKNOWN) for place in places}
         gone = self._gone | self._below
         self._gone = dict(islice(gone.items(), max(len(gone) - MAX_GONE_ROWS, 0), None))
@@ -127,8 +131,10 @@ class KnownRows:
         self._has_all_below = True
 
     def _has_returned(self, place: bytes, content: bytes, is_below: bool) -> bool:
-        """Whether a row that was absent is new for certain. A row may leave a filter and enter it again: that is a
-        change, but no new row."""
+        """Whether a row that the last poll lacked must be submitted even if the store knows its source message id.
+
+        A row may leave the filter of the source and enter it again: that is a change, but no new row.
+        """
         if self.is_filtered and not self.follows_changes:
             return False
         if place in self._gone:
@@ -139,5 +145,5 @@ class KnownRows:
 
 
 def short(digest: bytes) -> str:
-    """The part of a digest that is saved in a position."""
+    """Shortens the digest of a row's key or content to the 12 hex digits that the checkpoint saves."""
     return digest[:6].hex()

@@ -77,7 +77,10 @@ class LateRows:
         self._is_restart = self._can_count = True
 
     async def check(self, keys: Pages, pages: Pages, ledger: Ledger, edge: Edge | None, take: Take) -> Ledger:
-        """Runs the checks that are due, and calls `take` with the unknown rows. Returns the new ledger."""
+        """Searches for rows that were committed late below `edge`, if that is due, and calls `take` with them.
+
+        Returns the new ledger, which has the saved counts and checksums of the rows below that watermark.
+        """
         if not self._watching.is_due:
             return ledger
         if edge is None:
@@ -101,7 +104,7 @@ class LateRows:
         return ledger
 
     async def _recall(self, keys: Pages, ledger: Ledger) -> None:
-        """Takes the watched rows as submitted already after a restart, if they match the ledger's checksum.
+        """After a restart, takes the newest rows below the watermark as submitted, if they match the saved checksum.
 
         Otherwise the store tells which are new. Rows that change leave all the time, and their ids change with each new
         column, so a smaller number of them is trusted too.
@@ -117,8 +120,9 @@ class LateRows:
             self._known.trust(places)
 
     async def _watch(self, keys: Pages, pages: Pages, ledger: Ledger, edge: Edge, take: Take) -> Ledger:
-        """Scans the keys of the watched rows below `edge`, passes unknown rows to `take`, and returns the new
-        ledger.
+        """Scans the keys of the newest rows below the watermark `edge`, and passes rows that were never read to `take`.
+
+        These newest rows are the watched ones. Returns the ledger with their new count and checksum.
         """
         newest: dict[bytes, Any] = {}
         is_cut = False
@@ -141,23 +145,23 @@ class LateRows:
         return replace(ledger, upper=edge, watched=len(places), checksum=_checksum(places))
 
     async def _count_watched(self, keys: Pages, ledger: Ledger) -> Ledger:
-        """Counts the rows that were added among the watched ones, and records them in the ledger as missed.
+        """Counts the rows that were added among the newest rows below the watermark, and records them as missed.
 
-        It takes the place of `_watch` when the store may have forgotten the watched rows.
+        It takes the place of `_watch` when the store may have forgotten the ids of these rows.
         """
         await keys.last(1)
         count = None if ledger.upper is None else await self._count(keys, ledger.base, ledger.upper)
         return replace(ledger, missed=ledger.missed + max((count or 0) - ledger.watched, 0))
 
     async def _with_base(self, keys: Pages, ledger: Ledger, base: Edge) -> Ledger:
-        """Returns the ledger with a higher `base`: the watched rows below it are from now on only counted."""
+        """Returns the ledger with a higher `base`, below which rows are only counted, and not compared key by key."""
         added = None if ledger.older is None else await self._count(keys, ledger.base, base)
         older = None if added is None else (ledger.older or 0) + added
         tally = await _tallied(keys.scan(ledger.base, base), ledger.tally if ledger.older else EMPTY, older)
         return replace(ledger, base=base, older=older, tally=tally)
 
     async def _count_older(self, keys: Pages, ledger: Ledger) -> Ledger:
-        """Counts the rows below the watched ones, and records each added one in the ledger as missed."""
+        """Counts the rows that are too old to be compared key by key, and records each added one as missed."""
         assert ledger.base is not None
         count = await self._count(keys, ledger.first, ledger.base)
         added = 0 if count is None or ledger.older is None else max(count - ledger.older, 0)
@@ -175,7 +179,10 @@ class LateRows:
 
 
 async def _tallied(pages: AsyncIterator[Page], tally: Tally, total: int | None) -> Tally:
-    """Adds the keys in the pages to a tally. Returns () if the tally is unknown, or would stand for too many rows."""
+    """Adds the row keys in the pages to a tally, which has a count and a checksum for each group of keys.
+
+    Returns () if the tally is unknown, or would stand for too many rows.
+    """
     if not tally or total is None or total > MAX_TALLIED_ROWS:
         return ()
     async for page in pages:

@@ -132,12 +132,15 @@ class Pages:
         return Page(rows[:count], rows[count].place if len(rows) > count else None, after)
 
     async def last(self, count: int, upper: Edge | None = None) -> Sequence[Row]:
-        """The last rows, or those below an edge, beginning with the highest."""
+        """Returns the last `count` rows, or the last ones below the bound `upper`, beginning with the highest."""
         ending = ", ".join(f"{column.name} DESC" for column in self.columns) + self._limit(count)
         return await self._fetch(ending, count, None, None, upper)
 
     async def count(self, lower: Edge | None, upper: Edge) -> int:
-        """Counts the rows between two edges. Call it only after a read, which learns how the columns compare."""
+        """Counts the rows between two bounds of the growing column.
+
+        Call it only after a read, which learns how the columns compare.
+        """
         return await self._count(self._between(None, lower, upper))
 
     async def unordered(self) -> str:
@@ -207,7 +210,7 @@ class Pages:
             self._learn(names, traits, found.instants)
 
     def _learn(self, names: Sequence[str], traits: Mapping[int, Trait], instants: Sequence[int]) -> None:
-        """Adapts later queries to the inexact columns that a result has shown."""
+        """Notes the columns of a result that the driver reads inexactly, so that later queries ask for exact values."""
         indexes = [_index(names, name) for name in self.order]
         extras = extra_columns(traits, indexes)
         self._traits = traits

@@ -52,11 +52,11 @@ def with_places(tally: Tally, places: Iterable[bytes]) -> Tally:
 
 
 def count_new(before: Tally, now: Tally) -> int:
-    """The least number of keys that were added. A tally is a small summary of many keys that shows a new key, also when
-    some others have gone.
+    """Returns how many row keys were at least added between two tallies (counts and checksums) of a table's keys.
 
-    The keys fall into groups by their digests. Deletions can only lower the count of a group. So a group has a new key
-    if its count has grown, or if it has the same count and another checksum.
+    A tally shows a new key also when some others have gone. The keys fall into groups by their digests. Deletions can
+    only lower the count of a group. So a group has a new key if its count has grown, or if it has the same count and
+    another checksum.
     """
     return sum(max(new[0] - old[0], 1) for old, new in zip(before, now, strict=True) if new != old and new[0] >= old[0])
 
@@ -86,11 +86,11 @@ class Edge(Struct, frozen=True):
 
 
 class Ledger(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The saved counts and checksums of the rows below the floor, by which late_rows.py notices late rows.
+    """The saved counts and checksums of the rows below the low watermark, by which late_rows.py notices late commits.
 
     Rows below `first` are not wanted. `older` counts the rows from there to `base`. The rows from `base` to `upper` are
-    `watched`, since a time, and `checksum` stands for their places. `missed` counts the rows that were added to the
-    older ones. `tally` sums up the keys of the older rows, unless they are too many.
+    `watched`, so compared key by key, since a time, and `checksum` stands for their keys. `missed` counts the rows that
+    were added to the older ones. `tally` sums up the keys of the older rows, unless they are too many.
     """
 
     first: Edge | None = None
@@ -147,12 +147,12 @@ class GrowingPosition(Struct, frozen=True, kw_only=True):
 
     @property
     def floor_edge(self) -> Edge | None:
-        """The edge at which a poll begins."""
+        """The bound in the growing column at which a poll begins: the low watermark."""
         return _edge(self.floor, self.is_closed)
 
     @property
     def latest_edge(self) -> Edge | None:
-        """The edge at which the reading after a notification begins."""
+        """The bound in the growing column at which reading begins after a NOTIFY: the highest value that was read."""
         return self.floor_edge if self.latest is None or self.latest.equals(self.floor) else Edge(self.latest)
 
     @property
@@ -194,8 +194,9 @@ class GrowingPosition(Struct, frozen=True, kw_only=True):
         return replace(self, latest=mark, pending=self.pending or mark)
 
     def after_poll(self, begun: float, options: SqlSource) -> GrowingPosition:
-        """Returns the position after a complete poll that began at `begun`: the floor rises to a value older than
-        `overlap`.
+        """Returns the position after a complete poll that began at `begun`.
+
+        The low watermark (`floor`) rises to a value that was first seen at least `overlap` before that.
         """
         ripe = [mark for mark in (self.latest, self.pending) if mark and mark.at + options.overlap <= begun]
         if not ripe:

@@ -98,7 +98,7 @@ async def _run_own(link: Link, idle: float, context: Context) -> None:
 
 
 class _NoReception:
-    """Refuses each session, so that the analyser keeps its messages."""
+    """Refuses each transmission of an ASTM analyser while no source runs, so that the analyser keeps its messages."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

@@ -114,7 +114,10 @@ class Link:
                 self._finish(lost if self._is_transferring else unsent)
 
     async def _wait_in_neutral(self, idle: float | None) -> Token | None:
-        """The next token; None when it is our turn to send, or after `idle` seconds."""
+        """Waits between two ASTM sessions for the analyser's next frame or control byte, and returns it.
+
+        Returns None when it is our turn to send, or after `idle` seconds.
+        """
         until = self._not_before if self._outbox else None if idle is None else self._loop.time() + idle
         if (token := await self._next(0)) is not None:
             return token
@@ -204,7 +207,7 @@ class Link:
                 await self.connection.send_raw(EOT)
 
     async def _establish(self) -> bool:
-        """Asks for the line. Returns False when the analyser does the same, since it has priority."""
+        """Sends ENQ to begin an ASTM session. Returns False if the analyser sends ENQ too, since it has priority."""
         self._scanner.clear()
         await self.connection.send_raw(ENQ)
         reply: Token | None = None

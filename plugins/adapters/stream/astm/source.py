@@ -69,7 +69,10 @@ class Journal:
         self._counting = asyncio.Lock()
 
     async def leftovers(self) -> AsyncIterator[bytes]:
-        """Yields the texts that the last run has left. Each is deleted when the next one is asked for."""
+        """Yields the unfinished ASTM messages that the last run has left.
+
+        Each is deleted when the next is asked for.
+        """
         self._slot_count = int(await self._owner("slots").checkpoint() or b"0")
         for number in range(self._slot_count):
             pages: list[bytes] = []
@@ -85,12 +88,15 @@ class Journal:
         return Slot(self, number)
 
     def release(self, slot: Slot) -> None:
-        """Makes a slot available again, unless it still has a text."""
+        """Frees the storage slot of a connection for another one, unless it still has an unfinished message."""
         if not slot.size:
             self._taken.remove(slot.number)
 
     async def write(self, slot: int, page: int, content: bytes) -> None:
-        """Saves one page of a slot. Returns when it is on disk, however long the store fails."""
+        """Saves one piece (`page`) of the unfinished ASTM message of a connection (`slot`).
+
+        Returns when it is on disk, however long the store fails.
+        """
         async with self._counting:
             if slot >= self._slot_count:
                 await self._save("slots", b"%d" % (slot + 1))
@@ -342,7 +348,10 @@ class _Reception:
         return False
 
     async def _store(self, ended: Sequence[Transfer], before: asyncio.Task[bool] | None, *, keeps_rest: bool) -> bool:
-        """Stores messages, and then the rest in the journal. Returns whether the frame may be acknowledged."""
+        """Stores the complete ASTM messages, and with `keeps_rest` saves the unfinished one in the journal.
+
+        Returns whether the frame may be acknowledged.
+        """
         if before is not None:
             await before
         results = [await self._store_message(transfer) for transfer in ended]
