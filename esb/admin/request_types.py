@@ -19,6 +19,8 @@ class NoParameters(TypedDict):
 
 
 class Named(TypedDict):
+    """A request about the object with this name."""
+
     name: str
 
 
@@ -27,6 +29,8 @@ class NamedSource(TypedDict):
 
 
 class Limited(TypedDict, total=False):
+    """A request for a list of at most `limit` entries."""
+
     limit: Count
 
 
@@ -138,6 +142,8 @@ class SearchRequest(Limited, Unmasking, total=False):
 
 
 class NamesRequest(TypedDict, total=False):
+    """A request for the display names of messages, which are made of their business keys."""
+
     ids: list[str]
 
 
@@ -180,6 +186,8 @@ class InjectRequest(PastedMessage, Withholding, total=False):
 
 
 class TryRequest(Named):
+    """A request to run one test in the running bus. `to` maps a target to the one that gets its deliveries."""
+
     route: str
     body: Base64
     given: str
@@ -191,10 +199,14 @@ class TryRequest(Named):
 
 
 class Held(TypedDict):
+    """A request about one kind of held items, such as dead letters."""
+
     kind: HeldKind
 
 
 class Selecting(TypedDict, total=False):
+    """A request that selects messages and deliveries by ID, group, time, route or target."""
+
     ids: list[str]
     group: GroupName
     since: str
@@ -242,12 +254,18 @@ class DiscardRequest(Held, SelectingAll, ActionWithReason):
 
 
 class EditRequest(Held, Action):
+    """A request to replace a held item's body. With `other` an item that has this body already is left alone."""
+
     id: str
     body: Base64
     other: NotRequired[bool]
 
 
 class FixRequest(Held, Action):
+    """A request to correct a held item's body from an edited text. `base` is the SHA-256 of the body that the person
+    saw.
+    """
+
     id: str
     text: str
     base: str
@@ -272,6 +290,8 @@ class ConfigTextRequest(Limited, total=False):
 
 
 class EarlierRequest(TypedDict):
+    """A request about an earlier configuration. `table` is its hash."""
+
     table: str
 
 
@@ -281,6 +301,8 @@ class PlanRequest(Withholding, total=False):
 
 
 class ChangeRequest(Action, total=False):
+    """A request to change the running configuration. With `dry` the change is only checked."""
+
     dry: bool
 
 

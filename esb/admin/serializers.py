@@ -83,10 +83,14 @@ class CounterList(WithNext):
 
 
 class Forgotten(WithNext):
+    """The response to a command that forgets something, such as a node of the cluster. `forgotten` is its name."""
+
     forgotten: str
 
 
 class LostCount(TypedDict):
+    """The number of items of one kind that were lost with a forgotten node."""
+
     kind: str
     name: str
     count: int

@@ -57,9 +57,8 @@ def find_bus(file: Path | None, *, wait_s: float = float("inf")) -> tuple[BusCon
 
 
 def _ask_running(file: Path, wait_s: float) -> tuple[ConfigHead, list[str]] | None:
-    """Asks the running bus whether the files on disk are valid, and returns the head to use with the printed errors.
-
-    Returns None if the whole configuration must be loaded.
+    """Asks the running bus whether the files on disk are valid. Returns the settings by which to reach the bus, and the
+    errors that were printed. Returns None if the whole configuration must be loaded.
     """
     snapshot = data_folder(file) / LAST_GOOD_FOLDER
     on_disk = read_config_head(file)

@@ -108,7 +108,7 @@ def print_table(rows: Sequence[Sequence[object]], headers: list[str], *, with_he
 
 
 def _print_overflow(parts: list[str], width: int) -> None:
-    """Prints as many parts in a line as fit."""
+    """Prints the columns that do not fit into a table's row on indented lines, as many in a line as fit."""
     lines: list[str] = []
     for part in parts:
         if lines and len(lines[-1]) + 2 + len(part) <= width:

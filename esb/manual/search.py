@@ -84,7 +84,9 @@ def _find_name(entries: Sequence[IndexedSection], text: str) -> str:
 
 
 def _list_choices(index: Index, words: Sequence[str]) -> list[list[str]]:
-    """The texts to count for each word: itself, then its synonyms. An unknown word is taken as a beginning."""
+    """Returns the search terms for each typed word: the word itself, then its synonyms. A word that the manual lacks is
+    searched as a prefix.
+    """
     choices = []
     for word in words:
         known = any(f" {word} " in entry.all_stems for entry in index.entries)

@@ -10,7 +10,9 @@ MAX_EXAMPLES: Final = 5
 
 
 def limit_examples(response: Any, fields: Collection[str]) -> Any:
-    """Plain values with only the first entries of each list under one of these fields, at any depth."""
+    """Returns a copy of a response in which each list under one of these fields, at any depth, has at most
+    `MAX_EXAMPLES` entries.
+    """
     if isinstance(response, list):
         return [limit_examples(item, fields) for item in response]
     if not isinstance(response, Mapping):

@@ -302,7 +302,9 @@ async def in_plan(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 
 def _hide_subscribers(limit: Limit, impact: Fields) -> Fields:
-    """The impact without the names of other routes behind a topic."""
+    """Returns the impact of a configuration change with "another route" in place of each topic subscriber that the
+    caller has no right for.
+    """
 
     def hide(text: str) -> str:
         return NAMED_SUBSCRIBER.sub(lambda match: match[0] if limit.covers([match[1]]) else "another route", text)
@@ -312,7 +314,9 @@ def _hide_subscribers(limit: Limit, impact: Fields) -> Fields:
 
 
 def _without_other_subscribers(limit: Limit, waiting: list[Fields]) -> list[Fields]:
-    """Leaves out the targets that only other routes send to, since a right ends at a topic."""
+    """Keeps the backlog entries of the targets that the caller's routes send to. A right for a route does not extend to
+    the subscribers of its topics.
+    """
     return [item for item in waiting if limit.shows_target(item["target"])]
 
 

@@ -28,7 +28,9 @@ _SUBJECT_PARAMETERS: Final = ("route", "target", "name")
 
 
 class PayloadAudit:
-    """Records the views of the API, the page and the commands. The supervisor records those that it relays."""
+    """Writes to the audit log who has seen message content through the API, the page or a command. The supervisor
+    records the responses that it relays.
+    """
 
     def __init__(self, write: WriteAction, clock: Clock) -> None:
         self._write = write
@@ -90,7 +92,9 @@ def has_payloads(endpoint: Endpoint, parameters: Mapping[str, Any], response: An
 
 
 def describe_view(endpoint: Endpoint, parameters: Mapping[str, Any], response: Mapping[str, Any]) -> str:
-    """The object of a record: the path of the request, the secrets that were used, and the ids of the listed items."""
+    """Says for the audit log what was viewed: the path of the request, the secrets that were used, and the IDs of the
+    listed items.
+    """
     subjects = [f"{name} {parameters[name]}" for name in _SUBJECT_PARAMETERS if parameters.get(name)]
     rows = [row for value in response.values() if isinstance(value, list) for row in value if isinstance(row, Mapping)]
     lists_items = "id" not in parameters and "log" not in response  # the ids of log lines name no message

@@ -47,7 +47,7 @@ class Accounts(Struct, frozen=True):
         return f"{comparable_person(name) if ignores else name}@{provider}"
 
     def find_groups(self, provider: str, names: Collection[str]) -> list[GroupSpec]:
-        """The sections for these groups of a provider."""
+        """Returns the `[group.NAME]` sections that match these group names of an identity provider."""
         spell = comparable_dn if self.providers[provider].kind == "ldap" else str
         known = set(map(spell, names))
         return [item for key, item in self.groups.items() if item.auth == provider and spell(item.name or key) in known]

@@ -11,7 +11,7 @@ _REASON_FIELDS: Final = frozenset({"reason", "failing", "message", "paused"})
 
 
 def hide_in_reasons(response: Any, is_reason: bool = False) -> Any:
-    """Plain values with the quoted parts of their reasons hidden."""
+    """Returns a copy of a response in which the message values that its error texts quote are hidden."""
     if isinstance(response, str):
         return hide_quoted(response) if is_reason else response
     if isinstance(response, list):

@@ -193,8 +193,9 @@ class Redactor:
         return redactor
 
     def with_placeholders(self, values: Mapping[str, str]) -> Redactor:
-        """A redactor that also hides the values of a target's `{CEL}` parts that may be hidden ones, also within a
-        word such as a file name."""
+        """Returns a redactor that also hides the values of the `{expression}` placeholders in a target's options, if
+        they may come from hidden fields. They are hidden within a word too, such as a file name.
+        """
         redactor = copy(self)
         redactor._placeholders = {}
         if self.unmasked:

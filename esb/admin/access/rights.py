@@ -136,7 +136,9 @@ def _limit_to_routes(principal: Principal, endpoint: Endpoint) -> dict[str, str]
 
 
 def shows_payloads(principal: Principal, parameters: Mapping[str, Any], response: Any) -> bool:
-    """Whether a response may have payloads. For a request within routes the stores have decided that."""
+    """Whether this caller's response may contain message content. If the request is limited to the caller's routes, the
+    workers that answered it have decided that.
+    """
     if WITHIN in parameters:
         return bool(parameters.get(PAYLOADS_WITHIN)) and not response.get(WITHHELD)
     return principal.sees_payloads

@@ -28,8 +28,11 @@ Fields = Mapping[str, Any]
 
 
 class Limit(Struct, frozen=True):
-    """The routes for which a caller has a right, also removed ones that the store knows. `senders` has the routes that
-    reach each target. Patterns match only written names, which `names` gives for these."""
+    """The routes for which a caller has a right, including removed ones that the store knows.
+
+    `senders` has the routes that reach each target. `patterns` match only the names in the configuration, which `names`
+    gives for the stored names of renamed routes.
+    """
 
     control: ControlBus
     right: Right

@@ -97,8 +97,11 @@ _SECURITY_HEADERS = {
 
 
 class Site(Struct, frozen=True, kw_only=True):
-    """One admin address, for the hook `esb_serve`. `call` gives the status and the JSON values of an endpoint for the
-    whole group, with the rights of the caller."""
+    """The access to one admin server that a feature gets in the hook `esb_serve`.
+
+    `call` runs an endpoint on all workers and nodes with the rights of the caller, and returns the status and the JSON
+    values.
+    """
 
     name: str
     call: Callable[[Principal, Endpoint, Mapping[str, Any]], Awaitable[tuple[int, Any]]]

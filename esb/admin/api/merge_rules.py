@@ -60,7 +60,9 @@ LastEvents = Annotated[list[T], SortedBy(("at", "id"), is_reversed=True)]
 
 
 class _Shape(Struct, frozen=True):
-    """The mark of a type, the types of its fields, and the type of the items of a list or mapping."""
+    """What the merge needs to know of a response type: its merge rule from `Annotated` (`mark`), the types of its
+    fields, and the type of the items of a list or mapping.
+    """
 
     mark: object = None
     fields: Mapping[str, object] = {}
@@ -84,7 +86,9 @@ def _shape_of(kind: object) -> _Shape:
 
 
 def merge_values(values: Sequence[Any], kind: object, limit: int | None = None) -> Any:
-    """Merges values of one type. `limit` cuts its rows again: each member gave as many as the limit allows."""
+    """Merges the values that several workers or nodes have returned for one type, by the rules in that type. `limit`
+    cuts the rows again, because each of them gave as many as the limit allows.
+    """
     shape = _shape_of(kind)
     first = next((item for item in values if item is not None), None)
     if isinstance(shape.mark, SortedBy) and shape.mark.is_limited:
@@ -109,7 +113,9 @@ def merge_values(values: Sequence[Any], kind: object, limit: int | None = None) 
 
 
 def _join_entries(entries: Sequence[Any], kind: object) -> list[Any]:
-    """One list in which each identity, and each plain value, has one entry."""
+    """Removes duplicates from the joined lists of several workers or nodes. Entries with equal `Identity` fields are
+    merged into one, and so are equal plain values.
+    """
     keys = [name for name, field in _shape_of(kind).fields.items() if _shape_of(field).mark == _IDENTITY]
     groups: dict[object, list[Any]] = {}
     for number, entry in enumerate(entries):

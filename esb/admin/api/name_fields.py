@@ -33,14 +33,18 @@ ROUTE_COMPONENTS: Final = frozenset(
 
 
 class NameMark(Struct, frozen=True):
-    """Marks a text as a name. `show` also gets the value of the field `beside` in the same entry, if that is set."""
+    """An annotation for a field that contains the name of a route or target, which `show` translates after a rename.
+    `show` also gets the value of the field `beside` in the same entry, if that is set.
+    """
 
     show: Callable[..., str]
     beside: str = ""
 
 
 def show_source(names: Names, source: str) -> str:
-    """`orders`, `orders.1` or `route.orders.1` with the written name."""
+    """Translates a source such as `orders`, `orders.1` or `route.orders.1` from the stored name of its route to the
+    name in the configuration.
+    """
     if source.startswith("route."):
         return names.shown_part(source)
     return names.shown_part(f"route.{source}").removeprefix("route.")
@@ -59,7 +63,9 @@ def _show_group(names: Names, group: str, own_target: str | None) -> str:
 
 
 def show_scoped(names: Names, name: str, scope: str) -> str:
-    """The written name of a route, a target or a source. The names of other scopes do not change."""
+    """Translates the stored name of a route, target or source to its name in the configuration. The names of other
+    scopes do not change.
+    """
     match scope:
         case "route" | "target":
             return names.shown(scope, name)
@@ -113,7 +119,9 @@ _USUAL_FIELDS: Final[Mapping[str, object]] = {
 
 
 class _Shape(Struct, frozen=True):
-    """The mark of a text, the TypedDicts of an entry, or the shapes of the keys and items of a collection."""
+    """Says where a type contains names of routes or targets: in the text itself (`mark`), in the fields of TypedDicts
+    (`entries`), or in the keys and items of a collection.
+    """
 
     mark: NameMark | None = None
     entries: tuple[object, ...] = ()
@@ -147,7 +155,9 @@ def _fields_of(kinds: tuple[object, ...]) -> Mapping[str, _Shape | None]:
 
 
 def translate_names(value: Any, kind: object, names: Names) -> Any:
-    """A value of this type with the written names; by `names.inverse`, with the stored ones. `value` is not changed."""
+    """Returns a copy of a request or response in which renamed routes and targets have their names in the
+    configuration. With `names.inverse` they get their stored names.
+    """
     return _translate(value, _shape_of(kind), names) if names else value
 
 

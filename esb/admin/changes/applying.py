@@ -223,8 +223,9 @@ async def apply(
 
 
 def _reads_ahead(bus: Bus, config: Config, *, dry: bool) -> bool:
-    """Whether a running lookup would lose its rows, and this process reads them now. The first worker does so in the
-    dry run, so that all load the same rows."""
+    """Whether this process must read the rows of a database lookup before the change, because the running lookup would
+    lose them. The first worker does so in the dry run, so that all workers load the same rows.
+    """
     workers = bus.cluster.workers
     unread = config.raw_values.get("lookup", {}).keys() - config.lookups.keys()
     is_reader = not dry if workers.own_folder is None else dry and workers.number == 1
@@ -256,7 +257,9 @@ async def reload(bus: Bus, act: OperatorAction = RELOAD_BY_BUS, *, dry: bool = F
 
 
 def _hold_back(bus: Bus, files_hash: str, reason: str) -> None:
-    """Shows the reason in status, and keeps a start from applying the files, unless they have changed again."""
+    """Rejects the configuration on disk: shows the reason in the status, and keeps the next start from applying these
+    files, unless they have changed again.
+    """
     config = bus.config
     data = bus.config.data_folder.absolute()
     bus.parts[ChangeState].files_notice = FilesNotice(files_hash, reason)

@@ -28,7 +28,7 @@ class Trials:
     """The interface by which a canary takes part in approvals and rollbacks. This default has no canary."""
 
     def requested_plan(self) -> PlannedChange | None:
-        """The plan that operators sign for the newest trial."""
+        """Returns the plan that operators sign for the newest canary."""
         return None
 
     def config_hashes(self) -> Collection[str]:

@@ -23,7 +23,9 @@ from esb.plugin.registry import Registry
 
 
 async def find_changed_since(control: ControlBus, config_hash: str) -> Collection[str] | None:
-    """The routes that have changed since that configuration, and all behind them. None if that cannot be known."""
+    """Returns the routes that have changed since the configuration with this hash, and all routes downstream of them.
+    None if that cannot be known.
+    """
     return await control.remember(f"changed since {config_hash}", partial(_read, control.require_bus(), config_hash))
 
 

@@ -93,6 +93,8 @@ class NewSubscription(UnreadEvents):
 
 
 class PlanHashes(TypedDict):
+    """The hashes of the running configuration, the wanted one and the plan, with the list of changes."""
+
     running: str
     wanted: str
     hash: str | None
@@ -200,7 +202,9 @@ def build_plan(
 
 
 def _bind_moves(before: Config, after: Config, moves: Mapping[str, str]) -> dict[str, str]:
-    """The moves with stored names. Raises BadMove for a target that is renamed, and moved to another one."""
+    """Translates the target names of `--move OLD=NEW` to their stored names. Raises BadMove for a target that is
+    renamed, and moved to another one.
+    """
     moved = stored_moves(before, after, moves)
     for stored in moved.keys() & after.targets.keys():
         old = before.names.shown("target", stored)

@@ -41,6 +41,8 @@ from esb.engine.store.outbox.reentry import Update
 
 
 class VersionJson(TypedDict):
+    """One change in the history of the configuration, from the hash `before` to the hash `table`."""
+
     at: str
     actor: str
     what: str
@@ -52,6 +54,8 @@ class VersionJson(TypedDict):
 
 
 class History(WithNext):
+    """The response that lists the changes of the configuration, with the hash of the running one."""
+
     running: str | None
     changes: list[VersionJson]
 
@@ -67,6 +71,11 @@ class RestoredTarget(TypedDict):
 
 
 class Applied(WithNext):
+    """The response to a configuration change.
+
+    `table` and `before` are the hashes of the new and the old configuration.
+    """
+
     table: str
     before: str
     disk: str
@@ -76,7 +85,9 @@ class Applied(WithNext):
 
 
 class RolledBack(Applied):
-    """`table` is the configuration `earlier` with the present values of the settings in `kept`."""
+    """The response to a rollback. `table` is the hash of the result: the configuration `earlier` with the present
+    values of the settings in `kept`.
+    """
 
     earlier: str
     kept: list[str]
@@ -84,6 +95,8 @@ class RolledBack(Applied):
 
 
 class Approved(WithNext):
+    """The response to the approval of a plan, with all who have signed it."""
+
     signed: list[str]
 
 

@@ -87,12 +87,16 @@ class ConfigJson(TypedDict):
 
 
 class ConfigText(TypedDict):
+    """Sections of the running configuration, as lines of `esb render`."""
+
     hash: str
     sections: int
     lines: list[str]
 
 
 class RollbackChanges(TypedDict):
+    """The preview of a rollback: the changes that it would make, and its warnings."""
+
     table: str
     running: str
     changes: list[ChangeJson]
@@ -107,6 +111,8 @@ class ComponentJson(TypedDict):
 
 
 class StepText(TypedDict):
+    """One step in the description of a route."""
+
     kind: str
     text: str
     writes: NotRequired[list[str]]

@@ -74,6 +74,8 @@ def _describe_group(
 
 
 def _read_saved_claims(config: Config) -> dict[str, HomeClaim]:
-    """The newest claims among the stores of this machine."""
+    """Reads the claims of nodes to be the home of routes from all stores of this machine, and keeps the newest of
+    each.
+    """
     found = chain(*(query_store(folder, read_claims).items() for folder in find_stores(config.data_folder).values()))
     return dict(sorted(found, key=lambda item: len(item[1].holders)))

@@ -43,7 +43,7 @@ class TargetImpactJson(TypedDict):
 
 
 def _in_all(lists: Sequence[Sequence[str]]) -> list[str]:
-    """Returns the items that are in all lists. So a part counts as left out only if no member has compared it."""
+    """Merges lists by intersection, so that a change counts as untested only if no worker or node has tested it."""
     return [item for item in lists[0] if all(item in other for other in lists[1:])]
 
 

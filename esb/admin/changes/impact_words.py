@@ -26,7 +26,9 @@ def describe_fields(group: DifferenceGroupJson) -> str:
 
 
 def _describe_targets(impact: ImpactJson) -> Iterator[str]:
-    """The sums for each target, unless the groups have the same numbers."""
+    """Yields for each target how many deliveries a change would alter, add or remove. Yields nothing if the groups of
+    differences show the same numbers already.
+    """
     targets = sorted(impact.get("targets", ()), key=lambda item: item["name"])
     groups = impact["groups"]
     numbers = {item[name] for item in targets for name in ("changed", "added", "removed")} - {0}

@@ -109,7 +109,9 @@ def keep_access(
 
 
 def _with_names(values: Mapping[str, Any], names: Names) -> Values:
-    """The present values under the names that a rollback gives back to renamed routes and targets."""
+    """Returns the present configuration values with each renamed route and target under the name that the rollback
+    gives back to it.
+    """
     renamed = deepcopy(dict(values))
     for kind in get_args(PartKind):
         renamed[kind] = {names.stored(kind, name): section for name, section in renamed.get(kind, {}).items()}
@@ -120,7 +122,9 @@ def _with_names(values: Mapping[str, Any], names: Names) -> Values:
 
 
 def _name_in_uses(config: Config, names: Collection[str]) -> set[str]:
-    """The names that settings of connections have in their uses: `target.erp.user` for `connection.mq.user`."""
+    """Returns the paths that settings of a connection have in the components that use it: `target.erp.user` for
+    `connection.mq.user`.
+    """
     return {
         ".".join(map(str, (*use[:3], name.split(".", 2)[2])))
         for connection, spec in config.connections.items()

@@ -67,9 +67,9 @@ def _sources_of(route: RouteSpec) -> frozenset[tuple[str, str]]:
 
 
 def _find_lost(old: Ways, new: Ways) -> Iterator[tuple[str, str]]:
-    """Yields each recipient with a protection that its way had before, and has no more.
+    """Yields each recipient with a protecting step or function that the path to it had before, and has no more.
 
-    A new way may replace one that is gone, so it should have what all of those had.
+    A new path may replace a removed one, so it should have the protection that all removed paths had.
     """
     gone = [found for way, found in old.items() if way not in new]
     common = reduce(and_, gone) if gone else Counter[Protection]()
@@ -94,7 +94,9 @@ def _find_bypassed(ways: Ways, before: Config, after: Config) -> Iterator[tuple[
 
 
 class _WayReader:
-    """Finds the protection in one configuration. `mask` knows the fields whose removal protects them."""
+    """Finds the steps and functions that protect data on each path from a route to a recipient. `mask` knows the fields
+    whose removal protects them.
+    """
 
     def __init__(self, config: Config, registry: Registry, mask: Mask) -> None:
         self._config = config
@@ -119,7 +121,9 @@ class _WayReader:
     def _follow(
         self, steps: Iterable[StepSpec], found: Counter[Protection], ways: Ways, case: str
     ) -> Counter[Protection]:
-        """The protection behind these steps. Adds the ways of their requests and copies."""
+        """Returns `found` with the data protection that these steps add. Records the paths of their requests and copies
+        in `ways`.
+        """
         found = found.copy()
         for step in with_inner_steps(steps):
             of_maps = self._calls_in([], step.request_maps)
@@ -152,7 +156,7 @@ class _WayReader:
         return [Protection(what, step.condition) for what in (*named, *calls)]
 
     def _calls_in(self, options: Any, maps: Iterable[str] = ()) -> Iterator[str]:
-        """The protecting functions in options, in the files that these name, and in maps."""
+        """Yields the calls of functions that protect data: in options, in the files that these name, and in maps."""
         texts = [value for _, value in leaves(options, all_fields=True) if isinstance(value, str)]
         texts += [self._files[name].decode(errors="replace") for name in texts if name in self._files]
         texts += [Expression(item.text) for item in map_expressions(maps, self._config.maps)]

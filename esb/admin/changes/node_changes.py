@@ -36,7 +36,7 @@ class NodeChanges(TypedDict):
 
 
 def without_worker(name: str) -> str:
-    """The node HOST for the worker HOST/2."""
+    """Returns the name of the node in a worker's name: `HOST` for `HOST/2`."""
     return re.sub(r"/\d+$", "", name)
 
 
@@ -54,7 +54,9 @@ def _describe_absent(member: AbsentJson) -> NodeChange:
 
 
 def with_responses(nodes: Sequence[NodeChange], response: NodeChanges, silent: NodeState) -> list[NodeChange]:
-    """The nodes after a request to those that were ready. A node without a response gets the state `silent`."""
+    """Updates the state of each ready node from its response to a configuration change. A node without a response gets
+    the state `silent`.
+    """
     found = {node["name"]: node for node in response["nodes"]}
     missing = NodeChange(state=silent, reason="no reply")
     return [node | found.get(node["name"], missing) if node["state"] == "ready" else node for node in nodes]

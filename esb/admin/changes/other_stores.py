@@ -33,7 +33,9 @@ async def import_holds(bus: Bus) -> None:
 
 
 def _read_other_holds(folder: Path, running: Config) -> list[HoldRow]:
-    """The holds of the stores that have run before. Retired ones miss later releases, and count only without others."""
+    """Reads the legal holds from the stores of the other workers. The store of a retired worker does not know of holds
+    that were lifted later, so it counts only if there is no other.
+    """
     stores = [store for store in find_stores(folder).values() if store.resolve() != running.data_folder.resolve()]
     retired = [file.parent for file in (folder / RETIRED_FOLDER).glob(f"*/{DATABASE_NAME}")]
     retired.sort(key=lambda store: store.name.partition("-")[2])

@@ -40,6 +40,8 @@ class PlanJob(Struct, frozen=True):
 
 
 class MadePlan(PlanJson):
+    """The plan of a configuration change, as the planning process returns it to the bus."""
+
     moved: dict[str, str]
     targets: list[str]
     stable: list[str]
@@ -48,6 +50,8 @@ class MadePlan(PlanJson):
 
 @final
 class PlanErrors(TypedDict):
+    """The reasons why no plan of a configuration change could be made."""
+
     errors: list[str]
 
 

@@ -27,6 +27,8 @@ PLAN_TIMEOUT_S: Final = 120.0
 
 
 class SignedPlan(MadePlan):
+    """The plan of a configuration change, with the approvers who have signed it."""
+
     signed: list[str]
 
 
@@ -50,7 +52,7 @@ def _parse_last(request: PlanRequest) -> int:
 async def plan_texts(
     bus: Bus, request: PlanRequest, texts: Mapping[str, str], new_lookups: Mapping[str, bytes] = {}
 ) -> SignedPlan | PlanErrors:
-    """The plan for these texts and new lookups; without any, for those on disk."""
+    """Makes the plan of a change to these configuration texts and new lookups; without any, to the files on disk."""
     last = _parse_last(request)
     moves = [item.strip() for item in request.get("move", "").split(",") if item.strip()]
     job = PlanJob(str(bus.config.file.absolute()), bus.config.hash, last, moves, dict(texts), dict(new_lookups))

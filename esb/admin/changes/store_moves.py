@@ -24,7 +24,9 @@ _OF_ROUTES: Final = ("groups", "order")
 
 
 class _Move(NamedTuple):
-    """A route or target with the store that it leaves, and the kinds of memory that it has there."""
+    """A route or target that moves to another worker's store, with the store that it leaves and the kinds of state that
+    it has there.
+    """
 
     left: int
     kind: PartKind
@@ -33,7 +35,9 @@ class _Move(NamedTuple):
 
 
 def plan_left_stores(before: Config, after: Config, now: float) -> list[LeftStore]:
-    """The stores that a change would leave, at the present number of workers. Raises StoreError."""
+    """Returns the workers' stores in which a configuration change would leave state of routes or targets behind, at the
+    present number of workers. Raises StoreError.
+    """
     data = bus_data_folder(after.data_folder)
     if not find_stores(data).keys() - {0}:
         return []
@@ -71,7 +75,7 @@ def _describe_join(left: int, joined: int) -> str:
 
 
 def _list_moves(before: Owners, config: Config, group: RouteGroup) -> Iterator[_Move]:
-    """The stores that the parts of a group had."""
+    """Yields the worker's store that each route and target of a group had before the change."""
     for resource in group.resources:
         kind, _, name = resource.partition(" ")
         store = before.resources.get(resource)
@@ -104,7 +108,9 @@ def _list_route_moves(before: Owners, config: Config, name: str) -> Iterator[_Mo
 
 
 def _checks_keys_in_transaction(config: Config, name: str) -> bool:
-    """Whether the route has keys for which no other store can be asked: those of parts and of hand-overs."""
+    """Whether the route has `once` keys that cannot be looked up in another worker's store: those of split parts, and
+    of messages from other routes.
+    """
     route = config.routes[name]
     if part_once(route) is not None:
         return True

@@ -92,7 +92,11 @@ async def diagnose_target(
 async def probe_connection(
     bus: Bus, parts: Sequence[str], adapters: Mapping[str, ComponentSpec]
 ) -> tuple[bool | None, str]:
-    """Whether a connection works for one of its first parts. Without any probe, their health shows a failure."""
+    """Tests a `[connection.NAME]` by probing the first sources and targets that use it, and returns whether any works,
+    with a text.
+
+    If none has a probe, it tries a lookup, their health or their folders. The result is None if nothing can be tested.
+    """
     healths = bus.services.healths
     testable = {name for name, spec in adapters.items() if spec.component.probe or spec.component.lag}
     if chosen := [part for part in parts if part in testable][:MAX_PROBED_PARTS]:

@@ -47,6 +47,8 @@ REMARKS: Final = {
 
 
 class Example(TypedDict):
+    """A waiting delivery that a report names as an example of one finding."""
+
     id: str
     message: str
     finding: str
@@ -71,7 +73,7 @@ class UpdateReport(TypedDict):
 
 
 def add_report(total: UpdateReport | None, part: UpdateReport) -> UpdateReport:
-    """The sum of the responses so far and the next one."""
+    """Adds the report on the next page of waiting deliveries to the total so far."""
     if total is None:
         return part
     return {

@@ -232,7 +232,9 @@ def _name_verdict(item: Candidate, trial: DeliveryTrial) -> str:
 
 
 async def _find_stale_routes(control: ControlBus, item: Candidate, trial: DeliveryTrial) -> tuple[str, ...]:
-    """The stale routes of a trial, unless none of them has changed since the delivery was planned."""
+    """Returns the called routes that may now give the delivery's message another reply, unless none of them has changed
+    since the delivery was planned.
+    """
     if not trial.stale_routes or item.config_hash == control.config.hash:
         return ()
     changed = await find_changed_since(control, item.config_hash)
@@ -255,7 +257,9 @@ def _judge(item: Candidate, verdict: str, is_edited: bool, is_restored: bool) ->
 
 
 def _reported(bus: Bus, item: Candidate, result: WaitingComparison, routes: Routes) -> Iterator[str]:
-    """Yields the findings that a person needs to know. A parked delivery is not sent in any case."""
+    """Yields the findings about one waiting delivery that the report shows to the operator. A parked delivery is not
+    sent in any case, so most findings are left out for it.
+    """
     finding = result.name
     is_older = item.config_hash != bus.config.hash
     if finding == "rekeyed":

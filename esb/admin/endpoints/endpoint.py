@@ -93,8 +93,9 @@ class Endpoint(Struct, frozen=True, kw_only=True):
         return self.role or ("viewer" if self.method == "GET" else "operator")
 
     async def run(self, control: ControlBus, request: Mapping[str, Any]) -> Mapping[str, object]:
-        """The response of this store, within the routes that the request is limited to. The request and the
-        response have the written names of renamed parts."""
+        """Runs the handler on this store, within the routes that the request is limited to. Renamed routes and targets
+        have their names from the configuration in both request and response.
+        """
         names = control.names
         if self.has_written_names or not names:
             return await self._run_within_routes(control, request)

@@ -61,7 +61,7 @@ the whole file again, as a wrong control total does."""
 
 
 class Circumstances(Struct, frozen=True, kw_only=True):
-    """The facts beside its hold that decide whether one action is the right one for an item."""
+    """The facts about a held item, apart from why it is held, that decide which action to advise."""
 
     code: str = ""
     status: int | None = None

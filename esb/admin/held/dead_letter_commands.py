@@ -295,8 +295,11 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
 async def _release_messages(
     release: RunningRelease, rows: Sequence[int], choice: WriteChoice | None, response: Released
 ) -> dict[str, list[WriteJson]]:
-    """Releases the messages that need no other choice, and adds the others to the response. Returns the writes whose
-    answers are kept, by the ids of their messages."""
+    """Releases held messages, except those for which the operator must still choose whether to repeat a write request
+    to another system. These are added to the response.
+
+    Returns the write requests whose old answers are reused, by the IDs of their messages.
+    """
     undecided = set()
     keeping = {}
     for message, preview in await preview_releases(release.control, rows):

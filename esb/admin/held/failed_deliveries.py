@@ -107,8 +107,8 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
 
     @property
     def rows(self) -> Sequence[DeliveryDifference]:
-        """The findings that the repeat of a delivered delivery sends: one for the delivery, or one for each of its
-        rows.
+        """The comparison results behind sending a delivered delivery again: one for the delivery, or one for each of
+        its rows.
         """
         return self.repeat.differences if self.repeat else ()
 
@@ -130,8 +130,8 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
         return replace(self, verdict="untried", details=(*self.details, why), outputs=(), cause=cause)
 
     def marked(self, mark: Callable[[Compared], Compared]) -> DeliveryTrial:
-        """Returns a copy in which `mark` has marked the findings of the repeat. The rows that it marks as outdated are
-        left out of the output.
+        """Returns a copy of this preview in which `mark` has marked the comparison results of a repeated delivery. The
+        rows that it marks as outdated are left out of the output.
         """
         if self.repeat is None or not self.outputs:
             return self
@@ -148,7 +148,7 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
 
 
 class StoredItem(Struct, frozen=True):
-    """The stored data that a trial needs. A message that ended in planning has no `sent`."""
+    """The stored data needed to preview the replay of one item. A message that ended in planning has no `sent`."""
 
     letter: DeadLetter
     message: OpenMessage
@@ -227,7 +227,9 @@ def _try_item(item: StoredItem, rules: Rules | None, mask: Mask, as_sent: bool) 
 
 
 def _check_row(trial: DeliveryTrial, family: Family, rules: Rules) -> DeliveryTrial:
-    """Marks the trial of a held row that earlier steps would now make differently. Its release skips these steps."""
+    """Marks the replay preview of a held row that the earlier steps would now make differently, because its release
+    skips these steps.
+    """
     cause = find_stale_input(family, rules)
     is_strict = rules.inputs.replanner.config.is_strict(trial.route)
     if cause and (is_strict or rules.command.pair_by):
@@ -236,7 +238,9 @@ def _check_row(trial: DeliveryTrial, family: Family, rules: Rules) -> DeliveryTr
 
 
 def _stored_trial(item: StoredItem, sent: Sent, rules: Rules | None, mask: Mask) -> DeliveryTrial:
-    """The trial of a delivery that keeps its body. No step runs, so hidden values are not known, and none is shown."""
+    """Previews the replay of a delivery that keeps its stored body. No step runs, so hidden values are not known, and
+    none is shown.
+    """
     old = sent.delivery
     body = sent.file.read(item.sent_sha256) if sent.file else old.content or b""
     details: tuple[str, ...] = ()
@@ -271,7 +275,7 @@ def _new_trial(letter: DeadLetter, mask: Mask, verdict: Verdict, details: tuple[
 
 
 def _message_trial(letter: DeadLetter, result: ReplanResult, mask: Mask, config: Config) -> DeliveryTrial:
-    """The trial of a message that ended in planning, with all deliveries that would be made of it."""
+    """Previews the replay of a message that ended in planning, with all deliveries that would be made of it."""
     if result.state in FAILED_STATES:
         return _new_trial(letter, mask, "fails", (mask.text(f"{result.state}: {result.reason}"),))
     plans = list(result.with_inner())
@@ -287,7 +291,9 @@ def _message_trial(letter: DeadLetter, result: ReplanResult, mask: Mask, config:
 
 
 def _try_message(item: StoredItem, replanner: Replanner, mask: Mask) -> DeliveryTrial:
-    """The trial of a held message with its writes. A replay makes no choice, so it leaves a message that needs one."""
+    """Previews the replay of a held message, with the write requests that its steps have sent already. If one of them
+    would now differ, the operator must choose, so a replay leaves the message held.
+    """
     seen = SeenMessages()
     result = plan_held(replanner, item.message, item.requests, seen)
     mask = seen.hidden_by(mask)
@@ -342,7 +348,7 @@ def _try_delivery(item: StoredItem, sent: Sent, family: Family, rules: Rules) ->
 def _paired_trial(
     trial: DeliveryTrial, sent: Sent, own: Sequence[DeliveryDifference], compared: Compared, command: Command
 ) -> DeliveryTrial:
-    """The trial of a delivery that stays at its target."""
+    """Previews the replay of a delivery that the new plan sends to the same target."""
     found = compared.differences
     changed = [one for one in own if one.kind != "same"]
     needs_same = "same" in command.verdicts or sent.state != "delivered"
@@ -377,7 +383,9 @@ def _moved_trial(
     found: Sequence[DeliveryDifference],
     config: Config,
 ) -> DeliveryTrial:
-    """The trial of a delivery whose message now goes to other targets, or to none. Other routes are not entered."""
+    """Previews the replay of a delivery whose message now goes to other targets, or to none. Other routes are not
+    entered.
+    """
     missing = _list_missing(found, sent)
     by_message = group_by((one for one in missing if one.start is None), lambda one: one.member.message.uid)
     ways = [by_message.get(one.member.message.uid, []) for one in own]

@@ -45,9 +45,12 @@ class FileContent(NamedTuple):
         return any(0 < len(own) <= 2 * len(own & other) for own, other in pairs)
 
     def is_corrected_by(self, later: FileContent, running_hash: str) -> bool:
-        """Whether the later file only replaces one value. A single row or document has no good row to repeat.
+        """Whether a later file seems to correct this one, because it differs in only one value. This serves for a
+        single row or document, which has no good row to repeat.
 
-        That value has let it pass, unless the configuration was corrected before it came."""
+        That value must be why the later file has passed, so the result is false if the configuration was changed before
+        it came.
+        """
         came_after_change = later.config_hash == running_hash != self.config_hash
         if came_after_change or len(self.values) != len(later.values):
             return False

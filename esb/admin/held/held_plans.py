@@ -19,9 +19,11 @@ from esb.plugin.remote_steps import Answer
 def plan_held(
     replanner: Replanner, message: OpenMessage, requests: StoredRequests | None, listener: PlanListener
 ) -> ReplanResult:
-    """Plans a message without its recorded misses, and without the replies whose content makes it fail.
+    """Plans a held message again for a preview, ignoring stored "not found" replies to its requests, and replies whose
+    content makes it fail.
 
-    The replies to its writes stay, which are the `requests`. Raises as `Replanner.plan` does."""
+    The replies to its write requests, which are in `requests`, are always used. Raises as `Replanner.plan` does.
+    """
     writes = {item.about for item in requests.earlier} if requests else set()
     answers = (requests.message if requests else message).answers
     message = _keep_replies(message, lambda reply: reply.found or reply.about in writes)

@@ -137,7 +137,9 @@ class OlderFiles:
         return found
 
     def _compare(self, db: sqlite3.Connection, file: _File, newer: Sequence[_File]) -> None:
-        """Forgets the places that this file has written again, and finds those that a newer file had written."""
+        """Updates which records at targets have values of an older file: drops those that this file has written again,
+        and adds those at which it has overwritten a `newer` file.
+        """
         self._before.append(file)
         if self._overwritten:
             wanted = {place for places in self._overwritten.values() for pair in places.items() for place in pair}
@@ -157,8 +159,9 @@ class OlderFiles:
     def _read_places(
         self, db: sqlite3.Connection, files: Sequence[_File], keys: Collection[str | None] = ()
     ) -> Iterator[tuple[Place, Place]]:
-        """The places that these files have written, each with that of its whole list. With `keys` only the deliveries
-        with these order keys are read."""
+        """Yields each record at a target that these files have written, paired with the whole list that it belongs to.
+        With `keys` only the deliveries with these order keys are read.
+        """
         rows = (row for row, key in _list_delivered(db, files) if not keys or key in keys)
         deliveries = (delivery for row in rows for delivery in read_deliveries(db, [row]))
         return _list_places(db, self._places, deliveries)
@@ -213,7 +216,9 @@ def _doubt_of(route: str) -> Doubt:
 
 
 def _read_newer(db: sqlite3.Connection, places: OverwrittenPlaces, uid: str) -> tuple[str, set[Place]]:
-    """The route of the file that a message was made of, and the places that newer files before it write."""
+    """Returns the route of the file that a message was made of, and the records at targets that are written by newer
+    files which arrived before it.
+    """
     origin, route = db.execute(_ORIGIN, (uid,)).fetchone() or (0, "")
     files = list(_read_files(db, 0, origin, route, most=MAX_COMPARED_FILES + 1))
     if not files or files[-1].row != origin or route not in places.config.routes:
@@ -231,7 +236,7 @@ def _overwrites(db: sqlite3.Connection, places: OverwrittenPlaces, row: StoredDe
 def _list_places(
     db: sqlite3.Connection, places: OverwrittenPlaces, deliveries: Iterable[StoredDelivery]
 ) -> Iterator[tuple[Place, Place]]:
-    """The places that these deliveries write, each with that of its whole list."""
+    """Yields each record at a target that these deliveries write, paired with the whole list that it belongs to."""
     writes = (write for delivery in deliveries for write in places.of_delivery(db, delivery, ()))
     return (((it.target, it.key, it.detail), (it.target, it.scope, WHOLE_LIST)) for it in writes if it.key != ANY_KEY)
 

@@ -147,7 +147,9 @@ class OutdatedWatch:
         return sorted(map(_Item._make, db.execute(_HELD.format(where), (*rows, targets, *rows, routes))))
 
     async def _follow_held(self) -> None:
-        """Forgets the items that are no longer held, and finds the writes of the new ones."""
+        """Forgets the items that are no longer held, and finds the records at targets that newly held items would
+        write.
+        """
         query = self._store.query
         known = self._writes
         held = await query(self._read_held)

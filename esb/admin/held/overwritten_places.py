@@ -65,9 +65,11 @@ class OverwrittenPlaces:
         }
 
     def _sets_fields(self, spec: RouteSpec) -> bool:
-        """Whether a step may add a field, which the plan for the keys would lack.
+        """Whether a step of the route may add a field to the body. The shortened plan that computes only record keys
+        would lack that field.
 
-        The steps for a copy or a request do not change the message."""
+        The steps for a copy or a request do not change the message.
+        """
         steps = steps_of(spec, self.config.targets, without=BY_STEPS)
         return any(path.startswith("body") for step in steps for path in step.effect.sets)
 
@@ -83,7 +85,9 @@ class OverwrittenPlaces:
         return not writes and not any(to.topic or to.response for to in spec.recipients)
 
     def of_delivery(self, db: sqlite3.Connection, delivery: StoredDelivery, age: Age) -> list[Write]:
-        """The writes of a stored delivery. A write that no later one surely replaces has no key."""
+        """Returns the records that a stored delivery writes at its target. A record has no key unless a later write
+        would surely replace it.
+        """
         return _without_doubts(self.records.of_delivery(db, delivery, age), delivery.target, age)
 
     def _list_writes(
@@ -92,7 +96,7 @@ class OverwrittenPlaces:
         return _without_doubts(self.records.of_output(target, values, body, age, is_list=is_list), target, age)
 
     async def of_messages(self, route: str, messages: Sequence[HeldMessage]) -> dict[int, set[Write]]:
-        """The writes of held messages of one route, by their rows."""
+        """Returns the records that held messages of one route would write at targets, by the rows of the messages."""
         bus = self._bus
         found = dict[int, set[Write]]()
         reached = self._graph.reached([route])
@@ -155,7 +159,9 @@ class OverwrittenPlaces:
 
 
 def are_known(writes: Collection[Write]) -> bool:
-    """Whether there are writes, and a newer value can be recognised for each."""
+    """Whether an item writes any records at targets, and each is identified well enough to recognise a newer value for
+    it.
+    """
     return bool(writes) and all(write.key != ANY_KEY or write.scope != ANY_KEY for write in writes)
 
 

@@ -227,7 +227,10 @@ class _Walk(Struct, frozen=True):
         self.preview["changed"].append({**write, "reason": change.fact, "differences": lines})
 
     def _describe_change(self, change: WriteChanged, stored: StoredRequests, mask: Mask) -> list[str]:
-        """A request may have a hidden value of the message or of an answer under another name."""
+        """Returns masked lines that say how a write request would now differ from the one that was sent.
+
+        A request may have a hidden value of the message or of an answer under another name.
+        """
         if None in stored.bodies and mask.has_fields:
             return ["not shown: the message is too large to be searched for hidden values"]
         data = read_body(stored.message)

@@ -33,6 +33,8 @@ class ResponseJson(TypedDict):
 
 
 class _Response(Struct, frozen=True):
+    """The response of another system to a request of a held message."""
+
     target: str
     status: int | None
     body: bytes
@@ -51,7 +53,9 @@ class StoredResponses(Struct, frozen=True):
 
     @property
     def repeat_login(self) -> bool:
-        """Whether a response has a login, which a body that is made of it would show."""
+        """Whether a target has echoed credentials in a response, so that a body made of that response would show
+        them.
+        """
         return any(HIDDEN.encode() in record.answer for record in self.records.values())
 
     def teach(self, redactor: Redactor) -> Redactor:

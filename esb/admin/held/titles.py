@@ -95,10 +95,12 @@ def make_title(fault: HeldFault, stored_reason: str, redact: Callable[[str], str
 
 
 def find_example(examples: Sequence[GuessExample], reason: str, bodies: Sequence[tuple[bytes, str]]) -> str:
-    """Returns the title with the item's own value, for a guess that holds it. Returns "" if there is none.
+    """Returns a title that quotes the item's own value, if it is held because esb would have had to guess about that
+    value. Returns "" if there is none.
 
     `bodies` has each stored body with the text that the reader gets of it. The value must be visible at each place
-    where it occurs, so that no title gives away a hidden one."""
+    where it occurs, so that no title gives away a hidden one.
+    """
     for example in examples:
         word = re.compile(rf"(?<!\w){re.escape(example.value)}(?!\w)")
         stored = [len(word.findall(data.decode(errors="replace"))) for data, _ in bodies]

@@ -76,13 +76,17 @@ class UnguardedWays:
                         self._add_shared_topics([entered])
 
     def _list_behind(self, routes: Collection[str], *edges: Edge) -> list[str]:
-        """Returns the receivers that messages of these routes can reach over one of these edges."""
+        """Returns the receivers that messages of these routes can reach through one of these kinds of link between
+        routes.
+        """
         over_edges = RouteGraph(self._config.routes, edges=edges)
         entered = [name for route in self._graph.paths(routes) for name in over_edges.following(route)]
         return receivers_of(self._config, self._graph.reached(entered))
 
     def _add_passed(self, db: sqlite3.Connection, reasons: dict[str, str], messages: Sequence[int]) -> None:
-        """Keeps the reasons of the targets that overwrite, and have a later value than one of these messages."""
+        """Records the warning in `reasons` for each target that overwrites records, and has got a later value than one
+        of these messages.
+        """
         guard = copy(self._guard)
         for target in self._guard.targets:
             if target in reasons and target not in self._reasons:

@@ -19,7 +19,9 @@ _CAUSES: Final = (Cause.DROPPED_ROW, Cause.UNSURE_ROW, Cause.OLD_ROW)
 
 
 async def find_unpaired(control: ControlBus, letters: Sequence[DeadLetter]) -> list[DeliveryTrial]:
-    """The trials of the first held rows that equal no corrected row. Only a running bus can tell."""
+    """Returns the replay previews of held rows of a split that the running configuration no longer makes. Only the
+    first rows are tried, and only a running bus can tell.
+    """
     rows = [Selected(item.row, is_message=item.kind == "message") for item in letters if item.part][:MAX_TRIED]
     if control.bus is None or not rows:
         return []

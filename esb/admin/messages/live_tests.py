@@ -176,8 +176,9 @@ def _list_attempts(row: DeliveryRow, sent: StoredDelivery, body: bytes) -> list[
 
 
 def _mark_sent(journey: Journey) -> Journey:
-    """Corrects the state of a marked message: without a real delivery it ends as dropped, but unmarked it would have
-    ended as done."""
+    """Corrects the state of a live test's message from dropped to done. It ends as dropped only because its deliveries
+    are suppressed.
+    """
     message = journey.message
     if message.state != "dropped" or message.reason:
         return journey

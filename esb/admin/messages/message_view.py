@@ -54,6 +54,8 @@ class SentJson(TypedDict):
 
 
 class SentFields(TypedDict):
+    """The fields of a delivery in a response that show the request to the target and its answer."""
+
     sent: SentJson | None
     note: NotRequired[str]
 
@@ -111,6 +113,8 @@ class MessageList(TypedDict):
 
 
 class LeafJson(TypedDict):
+    """One comparison within the condition of a case, with its result."""
+
     text: str
     true: bool
 
@@ -140,6 +144,8 @@ class DeliveryDetails(WaitingDelivery):
 
 
 class WithRows(TypedDict):
+    """A response that counts the rows of a split message by their outcome."""
+
     rows: NotRequired[RowAccount]
 
 

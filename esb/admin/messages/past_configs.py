@@ -211,7 +211,9 @@ class PastConfigs(Struct, frozen=True):
         return found
 
     async def _build_router(self, name: str, route: str) -> tuple[Router | None, bool]:
-        """The router, and whether the keys of its table are hidden values."""
+        """Compiles the cases of a route in a stored configuration. Also returns whether the keys of its routing table
+        are hidden values.
+        """
         try:
             async with self.open_config(name) as config:
                 spec = config.routes.get(route)
@@ -228,7 +230,9 @@ def _hide_constants(case: CaseDecision, mask: Mask) -> CaseDecision:
 
 
 def _hide_row(index: int, case: CaseDecision) -> CaseDecision:
-    """The decision on a row, without its key. The case `otherwise` has no condition, and stays."""
+    """Returns the decision on a row of a routing table without the row's key, which is a hidden value. The case
+    `otherwise` has no condition, and stays.
+    """
     if not (case.leaves or case.missing):
         return case
     leaves = () if case.missing else (LeafResult(f"the key of {name_row(index)}", case.true),)

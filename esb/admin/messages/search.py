@@ -129,6 +129,8 @@ def cut_excerpt(text: str, at: int, length: int) -> str:
 
 
 class Match(MessageJson):
+    """A message that a search has found, with an excerpt of the matching text."""
+
     file: str
     position: str
     exact: bool
@@ -136,6 +138,8 @@ class Match(MessageJson):
 
 
 class Hit(Match):
+    """A message in a search result, with the state of its delivery at each target."""
+
     targets: Mapping[TargetName, str]
 
 

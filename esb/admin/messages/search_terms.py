@@ -66,7 +66,7 @@ def _is_hidden(redactor: Redactor, route: str, name: str, value: str) -> bool:
 
 
 def finds_any_spelling(control: ControlBus) -> bool:
-    """Whether a typed 100.0 finds the key 100."""
+    """Whether a search ignores the spelling of numbers in business keys, so that 100.0 finds the key 100."""
     return ConfigFormat(control.config.format).applies("keys of messages")
 
 
@@ -123,7 +123,9 @@ async def find_key_starts(control: ControlBus, query: str, redactor: Redactor) -
 
 
 def shows_key_start(starts: Sequence[KeyStart], stored: Mapping[str, str], shown: Mapping[str, str]) -> bool:
-    """Whether a key that is shown as it is stored has one of the beginnings. A list has commas between its values."""
+    """Whether a business key that is not hidden begins with one of the searched prefixes. In a list, which has commas
+    between its values, any value counts.
+    """
     return any(
         name in item.names and (f", {item.start}" in f", {value}" or f", {item.start}" in f", {fold_key(value)}")
         for name, value in stored.items() & shown.items()

@@ -51,8 +51,8 @@ class Snapshot(Struct, frozen=True):
 class StepOutput(Struct, frozen=True):
     """The input and output of one step in an explanation.
 
-    One step. `after` is the first of the `count` messages that it gave; None when it was skipped or has `failed`.
-    `is_new`: the step builds another document, which is not compared with its input.
+    `after` is the first of the `count` messages that it gave; None when it was skipped or has `failed`. With `is_new`
+    the step builds another document, which is not compared with its input.
     """
 
     name: str
@@ -110,6 +110,8 @@ def _snapshot(message: Message) -> Snapshot:
 
 
 class StepFields(TypedDict):
+    """The output of one step in a response, with the differences from its input."""
+
     name: Identity[str]
     count: int
     body: BodyJson | None

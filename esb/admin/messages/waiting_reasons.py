@@ -31,6 +31,8 @@ class WaitJson(TypedDict):
 
 
 class HaltJson(WaitJson):
+    """The reason why a target accepts nothing now, in a response."""
+
     kind: str
 
 

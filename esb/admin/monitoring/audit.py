@@ -61,10 +61,14 @@ class StoreRecords(TypedDict):
 
 
 class Records(TypedDict):
+    """The response that lists the audit log, with one page for each store."""
+
     stores: list[StoreRecords]
 
 
 class FaultJson(TypedDict):
+    """The first record at which the hash chain of an audit log is broken."""
+
     number: int
     kind: str
     text: str
@@ -84,10 +88,14 @@ class VerifiedStore(TypedDict):
 
 
 class Verified(TypedDict):
+    """The response to a verification of the audit log, with a result for each store."""
+
     stores: list[VerifiedStore]
 
 
 class _Store(Struct, frozen=True):
+    """A store whose audit log this process reads."""
+
     id: str
     folder: Path
     query: Query

@@ -33,11 +33,15 @@ class ProbeStatus(TypedDict):
 
 
 class Connections(TypedDict):
+    """The number of open network connections of one source or target."""
+
     name: Identity[PartName]
     open: int
 
 
 class ComparisonCounts(TypedDict):
+    """Counts how often the responses of a new target were like those of the old one, differed, or were missed."""
+
     name: Identity[TargetName]
     alike: int
     differ: int

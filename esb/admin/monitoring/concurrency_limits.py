@@ -111,7 +111,9 @@ def _limiting_keys(lane: Lane, full_uses: Collection[str]) -> Sequence[str]:
 
 
 def _may_queue_inside(spec: TargetSpec) -> bool:
-    """Whether further attempts may only wait for a member, a file or a single line, which the lane does not see."""
+    """Whether a higher `concurrency` might only make attempts queue inside the target, unseen by the lane: for a member
+    of a group, a file, or a single connection.
+    """
     has_one_line = "line" in spec.traits or spec.component.exclusive_names is not None
     return bool(spec.members) or spec.sends_all_ready or has_one_line
 

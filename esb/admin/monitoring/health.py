@@ -139,7 +139,9 @@ async def list_information(control: ControlBus) -> list[InformationJson]:
 
 
 def _reading_problems(control: ControlBus) -> list[ProblemJson]:
-    """The routes whose callers get no result. The bus stays ready, so that it gets further requests."""
+    """Returns a problem for each route whose read requests have got no result. The bus stays ready, so that it gets
+    further requests.
+    """
     failures = {} if control.bus is None else control.bus.reading_requests.problems.list_open()
     return [
         {

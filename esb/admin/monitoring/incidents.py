@@ -323,7 +323,10 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
 
 
 def _name_messages(problem: ProblemJson) -> str:
-    """The end of a reason, for a problem with more messages than the one in its title."""
+    """Returns the suffix ".
+
+    It affects 3 messages: ..." for the reason of a problem; "" if it affects fewer than two.
+    """
     count = problem.get("message_count", 0)
     if count < 2:
         return ""

@@ -30,6 +30,8 @@ class Journal(TypedDict):
 
 
 class _Attempt(Struct, frozen=True):
+    """A record for the audit log that another process hands in: a view, a sign-in, a refusal or a backup."""
+
     what: Literal["view payloads", "view keys", "sign in", "refused login", "refused request", "backup"]
     actor: str
     object: str

@@ -39,7 +39,9 @@ class LagReading(Struct, frozen=True):
 
 
 class _Meter(Struct):
-    """The readings of one source, as long as its options stay."""
+    """The measurements of one source's lag, which is the number of messages waiting at its broker. They start anew when
+    the options of the source change.
+    """
 
     spec: SourceSpec
     asked_at: float
@@ -64,7 +66,9 @@ class SourceLags:
     _meters: dict[str, _Meter] = field(default_factory=dict, init=False)
 
     async def ask_due(self) -> None:
-        """Starts the questions that are due. It does not wait: a silent broker must not hold up the maintenance."""
+        """Starts a lag query for each source whose interval is over. It does not wait: a silent broker must not hold up
+        the maintenance.
+        """
         now = self._clock.now()
         meters = {}
         for state in filter(self._is_asked_here, self._sources):
@@ -78,7 +82,7 @@ class SourceLags:
         self._meters = meters
 
     def reading(self, source: str) -> LagReading:
-        """The last reading of a source."""
+        """Returns the last measured lag of a source, or an error if its broker has been silent for too long."""
         if (meter := self._meters.get(source)) is None:
             return LagReading()
         is_stale = self._clock.now() - meter.asked_at > STALE_S

@@ -109,6 +109,8 @@ def _show_names(metrics: Iterable[Metric], names: Names) -> Iterator[Metric]:
 
 
 class _Collected(Struct, frozen=True):
+    """Wraps metrics that are collected already as a Prometheus collector."""
+
     metrics: Iterable[Metric]
 
     def collect(self) -> Iterable[Metric]:

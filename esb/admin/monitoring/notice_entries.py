@@ -54,7 +54,9 @@ async def notice_problems(control: ControlBus) -> list[ProblemJson]:
 
 
 async def notice_information(control: ControlBus) -> list[InformationJson]:
-    """The first notices that need nobody, and an entry for each kind of notices that the status has cut off."""
+    """Returns status entries for the first notices that need no action, and one for each list of notices that the
+    status has cut off.
+    """
     stored = await _read_stored(control)
     problems = _list_problems(control, stored)
     information = _list_information(control, stored)
@@ -192,7 +194,9 @@ def _describe_repair(item: _Stored, config: Config) -> _Repair:
 
 
 def _is_only_asked(made: MadeGuess, config: Config) -> bool:
-    """Whether the route sends only the requests of its steps to the target of this guess."""
+    """Whether the target that a notice names gets only requests from steps of the route, and no deliveries through
+    `to`.
+    """
     route = config.routes.get(made.route)
     if route is None:
         return False

@@ -71,6 +71,10 @@ def list_route_recipients(config: Config) -> dict[str, list[str]]:
 
 
 class JoinedStates(TypedDict):
+    """The numbers to add to a route's message counts to get rows, where a split with `size` puts several rows into one
+    message.
+    """
+
     accepted: int
     open: int
     states: dict[str, int]

@@ -32,6 +32,8 @@ def _show_in_book(names: Names, name: str, book: str) -> str:
 
 
 class BookJson(TypedDict):
+    """One line of the accounting check: how many items came, how many were closed, and how many are left."""
+
     book: Identity[str]
     name: Identity[Annotated[str, NameMark(_show_in_book, beside="book")]]
     came: int

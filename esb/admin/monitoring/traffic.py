@@ -50,6 +50,8 @@ class RatesJson(TypedDict):
 
 
 class JoinedRates(RatesJson):
+    """Recent traffic, with the figures that convert it from messages to rows."""
+
     # Where a split has `size`, `joined` has what each figure lacks to count rows.
     joined: NotRequired[RatesJson]
 
@@ -60,6 +62,8 @@ def _show_link(names: Names, link: str) -> str:
 
 
 class NamedRates(JoinedRates):
+    """The recent traffic of one route."""
+
     name: Identity[RouteName]
 
 
@@ -68,10 +72,14 @@ class TargetRates(JoinedRates):
 
 
 class LinkRates(JoinedRates):
+    """The recent traffic on one link between routes and targets."""
+
     name: Identity[Annotated[str, NameMark(_show_link)]]
 
 
 class FailingPart(TypedDict):
+    """A component that fails, with the time of its first failure."""
+
     name: Identity[PartName]
     first: Earliest[str]
 
@@ -85,6 +93,8 @@ class Traffic(TypedDict):
 
 
 class Ending(TypedDict):
+    """A case of a route that leads to no recipient, with its outcome."""
+
     route: str
     case: str
     outcome: str

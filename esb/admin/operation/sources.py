@@ -52,6 +52,8 @@ class SourceReset(WithNext):
 
 
 class SourceRun(WithNext):
+    """The response to starting a source outside its schedule."""
+
     started: SourceName
 
 

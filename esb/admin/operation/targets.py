@@ -15,11 +15,15 @@ from esb.admin.store import dead_letters, waiting_queries
 
 
 class Retried(WithNext):
+    """The response to retrying a target at once. `now` counts the deliveries that were made due."""
+
     now: int
     halt: HaltJson | None
 
 
 class Probed(TypedDict):
+    """The response to the probe of a target or connection. `ok` is None if it could not be tested."""
+
     target: str
     ok: bool | None
     said: str

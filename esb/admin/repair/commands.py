@@ -38,11 +38,13 @@ class Command(Struct, frozen=True, kw_only=True):
 
     @property
     def is_answered(self) -> bool:
-        """Whether an operator has chosen how unclear rows are paired."""
+        """Whether the operator has chosen how to match stored rows with corrected ones where that is unclear: by fields
+        or by position.
+        """
         return self.pair_by in ("fields", "place")
 
     def holds_unsure(self, *, is_strict: bool) -> bool:
-        """Whether a row stays held if its partner is only a guess."""
+        """Whether a stored row stays held if esb can only guess which corrected row replaces it."""
         return not self.is_answered and (is_strict or self.pair_by == "nothing")
 
 

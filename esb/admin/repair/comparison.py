@@ -95,7 +95,9 @@ class DeliveryDifference(Struct, frozen=True, kw_only=True):
 
 
 class Compared(Struct, frozen=True):
-    """A family of messages with the findings of its comparison."""
+    """A message and all that it has caused (its `family`), with the differences between its stored deliveries and its
+    new plan.
+    """
 
     family: Family
     differences: Sequence[DeliveryDifference]
@@ -117,9 +119,10 @@ class Rules(Struct, frozen=True, kw_only=True):
 
 
 def compare(family: Family, rules: Rules, heads: Sequence[FamilyMember] | None = None) -> list[DeliveryDifference]:
-    """Says what each delivery of a family should be now, without any effect. Raises BodyDamaged and OSError.
+    """Plans a stored message and all that it has caused again, and compares each delivery with the new plan. Nothing is
+    changed. Raises BodyDamaged and OSError.
 
-    `heads` limits a part to some of the rows that `divide_head` gives.
+    `heads` limits a split part to some of the rows that `divide_head` gives.
     """
     with planning_with(counts=False, logs=False):
         heads = divide_head(family) if heads is None else heads
@@ -160,7 +163,9 @@ class _Comparison:
         return [replace(item, sides=self._sides) for item in found]
 
     def _name_waiting(self, gap: DeliveryDifference) -> list[DeliveryDifference]:
-        """Repeats the finding for a row without a partner once for each waiting delivery that a repair must park."""
+        """Repeats the finding for a stored row that matches no corrected row, once for each of its waiting deliveries
+        that a repair must park.
+        """
         if not self._rules.command.is_whole or gap.cause not in UNPAIRED:
             return [gap]
         waiting = [sent for member in gap.member.with_children() for sent in member.sent if _can_park(sent)]
@@ -321,7 +326,9 @@ class _Comparison:
 
 
 def is_selected(item: DeliveryDifference, selection: Selection) -> bool:
-    """Whether a finding is in the selected route or behind it, and within the routes of the caller."""
+    """Whether a difference concerns the selected target, lies in the selected route or downstream of it, and is within
+    the routes of the caller.
+    """
     own = [route for route in (item.member.message.route, *item.routes[-1:]) if not route.startswith(TOPIC_PREFIX)]
     return (
         selection.route in (None, *item.routes)
@@ -335,7 +342,9 @@ def _can_park(sent: Sent) -> bool:
 
 
 def keep_parts_held(found: Sequence[DeliveryDifference]) -> list[DeliveryDifference]:
-    """Leaves out the rows of a held part that has a row without a partner, because a part is released as a whole."""
+    """Leaves out all rows of a held delivery if one of them matches no corrected row, because the rows of a split part
+    are released together.
+    """
     causes = {
         sent.delivery.row: item.cause
         for item in found
@@ -356,8 +365,11 @@ def _withdraw(item: DeliveryDifference) -> DeliveryDifference:
 
 
 def _has_other_address(sides: Pairing, sent: Sent, wanted: Wanted) -> bool:
-    """Whether a receiver should not have got the delivery. Unless the target declares its receivers, any changed
-    placeholder may choose one, as the header of a tenant does. A further placeholder does not count."""
+    """Whether a stored delivery was addressed to a receiver that the new plan no longer has.
+
+    Unless the target declares its receivers, any changed placeholder may choose one, as the header of a tenant does. A
+    further placeholder does not count.
+    """
     target = sides.inputs.replanner.config.targets.get(wanted.target)
     receivers = None if target is None else target.component.receivers
     if receivers is not None:
@@ -392,7 +404,7 @@ def _changed_paths(old: Any, new: Any) -> set[str]:
 
 
 def _list_row_facts(item: DeliveryDifference) -> Iterator[Cause]:
-    """The facts that speak against a finding of a row while it is in its part."""
+    """Yields the reasons against repairing one row while it shares a message with other rows of its split."""
     if not item.is_sent or item.wanted is None:
         return
     if item.wanted.start is not None:

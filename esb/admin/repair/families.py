@@ -111,16 +111,16 @@ class Sent(Struct, frozen=True):
 
     @property
     def is_open(self) -> bool:
-        """Whether it waits or is held."""
+        """Whether the delivery waits or is held."""
         return self.state in ("due", "forwarded", "parked", "dead")
 
     @property
     def is_unsent(self) -> bool:
-        """Whether it waits or is held here, and cannot have arrived."""
+        """Whether the delivery waits or is held in this store, and cannot have reached its target."""
         return self.state in ("due", "parked", "dead") and not (self.delivery.maybe_sent or self.delivery.crashes)
 
     def read_body(self) -> bytes | None:
-        """None if the body is deleted or damaged. Raises OSError."""
+        """Returns the body of the delivery, or None if it is deleted or damaged. Raises OSError."""
         try:
             return self.delivery.content if self.file is None else self.file.read()
         except BodyDamaged:
@@ -175,7 +175,9 @@ class FamilyMember(Struct, frozen=True, kw_only=True):
 
 
 class Family(Struct, frozen=True, kw_only=True):
-    """A message with its deliveries, copies and hand-overs, which are compared and repaired together."""
+    """A message (the `head`) with its deliveries, copies and messages in other routes, which are compared and repaired
+    together.
+    """
 
     head: FamilyMember
     origins: Sequence[FamilyMember]
@@ -192,16 +194,20 @@ class Family(Struct, frozen=True, kw_only=True):
 
     @property
     def routes(self) -> tuple[str, ...]:
-        """The routes that the head has passed."""
+        """The routes of the messages that the main message was made from, followed by its own."""
         return tuple(member.message.route for member in (*self.origins, self.head))
 
     def head_of(self, member: FamilyMember) -> FamilyMember:
-        """The head, or its row, with which a member was compared."""
+        """Returns the message under which a member was compared: the family's main message, or the member itself if it
+        is that message or one of its rows.
+        """
         return member if member.message.row == self.head.message.row else self.head
 
 
 def select_heads(db: sqlite3.Connection, which: Selection, table: str | None, after: int, limit: int) -> list[int]:
-    """The rows of messages that may be heads, the oldest first. `table` is the beginning of a configuration's hash."""
+    """Returns the row IDs of selected messages that may be the main message of a `Family`, the oldest first. `table` is
+    the beginning of a configuration's hash.
+    """
     named = filter(None, (find_row(db, name[:36]) for name in which.ids))
     heads = json.dumps(list(map(FamilyReader(db).find_head, named)))
     given = bind_selection(which) | {"named": heads, "table": table, "after": after, "limit": limit}
@@ -209,7 +215,9 @@ def select_heads(db: sqlite3.Connection, which: Selection, table: str | None, af
 
 
 def read_families(db: sqlite3.Connection, rows: Sequence[int], config: Config) -> tuple[list[Family], int]:
-    """The families of the first of these rows, and the number of rows that were read."""
+    """Reads the messages with these row IDs, each with all that it has caused, until `BATCH_BYTES` are reached. Also
+    returns how many of the IDs were read.
+    """
     families = []
     size = 0
     with closing(FamilyReader(db, config, list_other_stores(db, config))) as reader:
@@ -224,7 +232,9 @@ def read_families(db: sqlite3.Connection, rows: Sequence[int], config: Config) -
 
 
 def read_version(db: sqlite3.Connection, row: int) -> object:
-    """A value that changes when the family of this head gets or loses a message, a delivery or a body."""
+    """Returns a value that changes when the message in this row, or anything that it has caused, gets or loses a
+    message, a delivery or a body.
+    """
     rows = [row, *_list_single_rows(db, row)]
     for parent in rows:  # the list grows
         rows += [child for (child,) in db.execute(_MEMBERS, (parent,)).fetchall()]
@@ -281,7 +291,9 @@ def has_body(message: OpenMessage) -> bool:
 
 
 def part_of(member: FamilyMember) -> int | None:
-    """The row of the part that a single row has left."""
+    """For a split row that has got a message of its own, returns the row ID of the part that it came from; else
+    None.
+    """
     rows = DeliveryRows.of(member.sent[0].delivery.values) if member.sent else None
     return (rows.part_row or None) if rows else None
 
@@ -321,7 +333,9 @@ class FamilyReader:
         return row if owner is None else self.find_head(owner)
 
     def read_family(self, row: int) -> Family | None:
-        """None if the message is gone, or belongs to the family of another one."""
+        """Reads a message with its origins and all that it has caused. None if the message is gone, or belongs to the
+        family of another one.
+        """
         version = read_version(self._db, row)  # first, so that a change during the reading outdates it
         head = self._read_origin(row)
         if head is None or self._find_owner(head) is not None:
@@ -433,7 +447,9 @@ class FamilyReader:
         return SentRequest(config_hash=name, definition=self._read_definition(name))
 
     def _read_pruned_routes(self, hour: int) -> frozenset[str]:
-        """Old entries of the accounting are kept under the first hour of their day."""
+        """Returns the routes whose messages of this hour have been pruned, in part or whole. Old entries of the
+        accounting are kept under the first hour of their day.
+        """
         return frozenset(name for (name,) in self._db.execute(_PRUNED, (hour, hour // 24 * 24)).fetchall())
 
     def _count_lost_rows(self, whole: OpenMessage) -> int:
@@ -470,7 +486,9 @@ def divide_head(family: Family) -> list[FamilyMember]:
 
 
 def _divide_sent(sent: Sent, count: int) -> dict[int, Sent]:
-    """The share of each row in a delivery. A row that has left counts as given up, until its own message says more."""
+    """Divides a delivery of several rows into one for each row, by position. A row that has left the delivery counts as
+    given up, until its own message says more.
+    """
     rows = DeliveryRows.of(sent.delivery.values)
     if rows is None or rows.layout is None:
         return dict.fromkeys(range(count), replace(sent, delivery=replace(sent.delivery, content=None), file=None))

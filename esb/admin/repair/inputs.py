@@ -92,8 +92,10 @@ def _read_input(message: OpenMessage) -> object:
 
 
 class Made(Struct, frozen=True):
-    """The result of making a message again from its origins. `message` is None if they no longer make it, and `plans`
-    has their new plans.
+    """The result of rebuilding a derived message, such as a split part, by running the steps of the messages that it
+    came from.
+
+    `message` is None if these no longer make it, and `plans` has their new plans.
     """
 
     message: OpenMessage | None
@@ -189,7 +191,9 @@ def _hash_documents(documents: Sequence[tuple[bytes, str]], replanner: Replanner
 
 
 def _list_given(whole: OpenMessage, replanner: Replanner) -> Iterator[Column]:
-    """The columns of the rows as their sender has written them. The body is decoded when the first one is needed."""
+    """Yields the columns of a split message's rows as its sender has written them. The body is decoded when the first
+    one is needed.
+    """
     if has_body(whole):
         yield from list_columns(replanner.fields(read_body(whole), whole.media), whole.parts_done)
 
@@ -322,7 +326,9 @@ class Inputs:
         return find_request_change(old, current, sent.values, new.values)
 
     def differs_as_stored(self, request: SentRequest, sent: StoredDelivery, body: bytes) -> bool:
-        """Whether the target no longer builds the sent request of the stored body and values."""
+        """Whether the target would now build another request from the stored body and values than the one that was
+        sent.
+        """
         stored = NewDelivery(target=sent.target, nr=sent.nr, values=sent.values, headers=sent.headers, media=sent.media)
         if request.recorded is None:
             return self.compare_request(request, sent, stored, body) is not None

@@ -55,7 +55,9 @@ class KeyOrder:
         self._repeated: set[tuple[str, Age]] = set()
 
     def add_repeated(self, db: sqlite3.Connection, rows: Sequence[int]) -> None:
-        """Notes the deliveries that the run repeats in their order, so that none of them is in the way of another."""
+        """Notes the deliveries that this replay sends again. They keep their order, so none counts as a later message
+        that blocks another.
+        """
         age_of = age_reader(db)
         for target, message in db.execute(_DELIVERIES, (json.dumps(rows),)).fetchall():
             age = age_of(message)

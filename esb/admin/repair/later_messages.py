@@ -46,7 +46,9 @@ class LaterMessages:
         self._other_orders: dict[OtherStore, KeyOrder] | None = None
 
     def add_repeated(self, db: sqlite3.Connection, rows: Sequence[int], select: SelectRows) -> None:
-        """Notes the deliveries that the run repeats: these ones, and those that `select` finds in other stores."""
+        """Notes the deliveries that this replay sends again: these ones, and those that `select` finds in other
+        stores.
+        """
         self._order.add_repeated(db, rows)
         for store, order in self._find_other_orders(db).items():
             with suppress(StoreError), store.reading() as other:  # `_find_later` reports it

@@ -40,7 +40,9 @@ class Matching:
         self._pair_where(lambda old, new: (old.member.message.made == "tap") == new.is_copy)
 
     def is_unsure(self, stored: Stored) -> bool:
-        """Whether a delivery may have got the partner of another one, so that the target would get that twice."""
+        """Whether a stored delivery may have been paired with the planned delivery of another one, so that the target
+        would get that twice.
+        """
         return any(stored is other for other in self._unsure)
 
     def _pair(self, old: Stored, new: Wanted) -> None:
@@ -55,7 +57,9 @@ class Matching:
                 self._pair(old, new)
 
     def _pair_documents(self) -> None:
-        """Pairs several documents that take one way: by the names of their fields, and then by the values."""
+        """Pairs stored with planned deliveries where several go through the same routes to one target: by the names of
+        their fields, and then by the values.
+        """
         for pair in (self._pair_by_names, self._pair_by_values):
             stored = group_by(self.unwanted, lambda old: (old.routes, old.target))
             for way, wanted in group_by(self.missing, lambda new: (new.routes, new.target)).items():
@@ -86,7 +90,9 @@ class Matching:
                     self._pair(stored[at], wanted[to])
 
     def _is_harmless(self, doubtful: Sequence[Stored], *, lacks_some: bool) -> bool:
-        """Whether the target gets the same documents with any choice."""
+        """Whether the target gets the same documents, however these doubtful deliveries are paired with the planned
+        ones.
+        """
         if all(one.rounds[0].state == "delivered" for one in doubtful):
             return True
         are_unsent = all(one.rounds[0].is_unsent and not one.last.edited_at for one in doubtful)

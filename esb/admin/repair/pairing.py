@@ -48,7 +48,7 @@ Routes = tuple[str, ...]
 
 
 class Stored(Struct, frozen=True):
-    """A stored delivery with all its rounds, the first one first."""
+    """A stored delivery with its `rounds`: the first sending, and then each repeat."""
 
     member: FamilyMember
     routes: Routes
@@ -64,7 +64,9 @@ class Stored(Struct, frozen=True):
 
 
 class Start(Struct, frozen=True, eq=False):
-    """A message that must be made, or released if it has no `record`, so that deliveries can be sent."""
+    """A message that a repair must create, or release if it has no `record`, before its missing deliveries can be
+    sent.
+    """
 
     record: NewMessage | None
     reach: frozenset[str] = frozenset()
@@ -91,8 +93,8 @@ class Wanted(Struct, frozen=True, kw_only=True):
 
     @property
     def line_key(self) -> str | None:
-        """The order key of the new delivery, or else the key of its route. A new delivery takes no turn in its route,
-        so it keeps that order in a line of its target.
+        """The order key of the new delivery, or else the `order_by` key of its route. A new delivery does not queue in
+        its route, so its target keeps that order.
         """
         return self.delivery.order_key or self.turn_key
 
@@ -135,19 +137,23 @@ class Pairing:
         return frozenset(targets_behind(self._config, self._list_entered(route)) if is_known else self._config.targets)
 
     def _list_entered(self, way: str) -> list[str]:
-        """This route, or the subscribers of this topic."""
+        """Returns the routes that a message enters at this name: the route itself, or the subscribers of a topic."""
         if way.startswith(TOPIC_PREFIX):
             return list(RouteGraph(self._config.routes).subscribers(way.removeprefix(TOPIC_PREFIX)))
         return [way]
 
     def compare_requests(self, sent: Sent, wanted: Wanted) -> RequestChange | None:
-        """The change in what the target builds around the same body. A waiting delivery is built when it is sent."""
+        """Returns how the target's request would change although the body is the same. None for a waiting delivery,
+        whose request is built when it is sent.
+        """
         if sent.state in ("due", "forwarded"):
             return None
         return self.inputs.compare_request(sent.request, sent.delivery, wanted.delivery, wanted.body)
 
     def list_other_settings(self, sent: Sent, wanted: Wanted) -> Iterator[str]:
-        """The differences that are no reason to process a delivered message again, but count for a selected one."""
+        """Yields differences in the address of a delivery, or in the handling of its response. They are no reason to
+        process a delivered message again, but count for a selected delivery.
+        """
         old = sent.delivery.values
         new = wanted.delivery.values
         is_selected = not self._command.is_whole
@@ -157,7 +163,9 @@ class Pairing:
             yield "another route or variables for the response"
 
     def find_hidden(self) -> Mask:
-        """The mask with the hidden values of each route on the way. Only the steps can find them all."""
+        """Returns a mask that knows the message's hidden values from each route that it has passed. Only running the
+        steps finds them all.
+        """
         while self._unseen:
             with suppress(LeftOut), previewing():
                 self.inputs.plan(self._unseen.pop(), self._seen)
@@ -195,14 +203,18 @@ class Pairing:
         self._pair(head, plan, routes, is_same_input=message is head.message)
 
     def _has_new_way(self, head: FamilyMember) -> bool:
-        """Whether its origin may reach its route in another way now, as after the renaming of a topic."""
+        """Whether the message that `head` was made from may now reach the route of `head` by another path, as after the
+        renaming of a topic.
+        """
         known = {one.message.route for origin in self._family.origins for one in origin.with_children()}
         ways = {plan.route for plan in self._origins[-1].plan.with_inner() if plan.state != "dropped"} - known
         starts = [name for way in ways for name in self._list_entered(way)]
         return head.message.route in RouteGraph(self._config.routes).paths(starts)
 
     def _make_input(self, head: FamilyMember, routes: Routes) -> OpenMessage | None:
-        """Runs the steps of the origins, and notes those that cannot run again."""
+        """Rebuilds the input of `head` by running the steps of the messages that it was made from. Notes those whose
+        steps cannot run again.
+        """
         first = (*self._family.origins, head)[0]
         made = first.message.made
         is_plain_part = made == "part" and self.inputs.only_splits(first.message.route) and not self._family.is_cut
@@ -385,7 +397,9 @@ def _check_only_delivers(member: FamilyMember, plan: ReplanResult) -> None:
 
 
 def _has_other_shape(member: FamilyMember, plan: ReplanResult) -> bool:
-    """Whether only one side has its deliveries in other messages."""
+    """Whether the stored message and its new plan cannot be compared, because only one of them is split or gathered, or
+    the plan has no result yet.
+    """
     staged = ("split", "gathered")
     is_undecided = plan.state == "open" and not plan.deliveries and not plan.tapped
     return is_undecided or (member.state != plan.state and (member.state in staged or plan.state in staged))

@@ -73,9 +73,10 @@ def _in_place_of(sent: Sent, new: NewDelivery) -> NewDelivery:
 
 
 def make_output(sent: Sent, wanted: Mapping[int, Wanted]) -> ReplacementContent:
-    """The output that replaces a selected one, from its wanted rows by position. It has no target if it stays there.
+    """Builds the content that replaces a selected delivery, from its newly planned rows by position. It names no target
+    if that stays the same.
 
-    Any other delivery than that of a part has one row.
+    Only the delivery of a split part has more than one row.
     """
     first = next(iter(wanted.values()))
     new = replace(first.delivery, body=NewBody(data=first.body, size=len(first.body), media=first.delivery.media))
@@ -140,7 +141,9 @@ def _with_only(record: NewMessage, wanted: Mapping[str, Sequence[Wanted]], confi
 
 
 def _repair_part(head: FamilyMember, found: Sequence[DeliveryDifference], config: Config) -> Iterator[Repair]:
-    """Keeps the rows together where they go alike, and gives each other row a message."""
+    """Yields the repairs for a split part with several rows. Rows with the same address and headers stay in one
+    delivery, and each other row gets a message of its own.
+    """
     rounds = group_by(head.sent, lambda sent: (sent.delivery.target, sent.delivery.nr))
     for name, group in group_by(found, _delivery_name).items():
         last = find_last(rounds[name]) if name in rounds else None
@@ -164,7 +167,9 @@ def _repair_part(head: FamilyMember, found: Sequence[DeliveryDifference], config
 
 
 def _fits_round(sent: Sent, wanted: Wanted, last: Sent) -> bool:
-    """Whether a row can go with the last round of its part, or with a further one."""
+    """Whether a corrected row can stay in the delivery of its split part, or in a repeat of it: its state, address and
+    headers are the same.
+    """
     return sent.state == last.state and not list_other_marks(last.delivery, wanted.delivery)
 
 
@@ -175,9 +180,9 @@ def _delivery_name(item: DeliveryDifference) -> tuple[str, int]:
 
 
 def _change_rows(sent: Sent, bodies: dict[int, bytes], withdrawn: Sequence[int]) -> NewDelivery | None:
-    """A delivery of a part with new `bodies`, by position. None if no row is left in it.
+    """Rebuilds a delivery of several rows with new `bodies`, by position. None if no row is left in it.
 
-    A further round sends only these rows. One that has not arrived sends all but the `withdrawn` ones.
+    The repeat of a delivered one sends only these rows. One that has not arrived sends all but the `withdrawn` ones.
     """
     old = sent.delivery
     rows = DeliveryRows.of(old.values)
@@ -199,7 +204,9 @@ def _change_rows(sent: Sent, bodies: dict[int, bytes], withdrawn: Sequence[int])
 
 
 def _join_missing(head: FamilyMember, deliveries: Sequence[NewDelivery], config: Config) -> NewDelivery | None:
-    """One delivery for the part, if all its rows go to a target alike."""
+    """Joins the missing deliveries of all rows of a split part into one. None unless they differ only in body and order
+    key, and the target takes several rows at once.
+    """
     rows = read_part_rows(head.message.trace)
     assert rows is not None
     first = deliveries[0]

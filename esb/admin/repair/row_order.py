@@ -107,7 +107,8 @@ class RowMatch:
         self._fields = list(_list_fields(old, new, made))
 
     def are_in_place(self, *, accepts_tie: bool = False) -> bool:
-        """Whether most of the fields that keep the most distinct values have stayed in place.
+        """Whether the new rows are in the same order as the old ones. The fields that keep the most distinct values
+        decide by majority.
 
         If no field tells the rows apart, only their positions are left, and these count if all old rows are known. A
         tie means that rows have swapped a value, such as debit and credit, or that they were sorted and numbered anew.
@@ -224,7 +225,7 @@ def _has_known_values(column: Column, old: Column) -> bool:
 
 
 def _is_running(column: Column) -> bool:
-    """Whether the known values of a column count its rows."""
+    """Whether a column is a running number, such as 1, 2, 3, as far as its values are known."""
     known = [(at, value) for at, value in enumerate(column) if value]
     return any(
         all(value == hash(str((at + first) * step).zfill(digits)) for at, value in known)

@@ -22,7 +22,9 @@ Fate = Set[tuple[str, bool]]
 
 
 class Partner(Struct, frozen=True):
-    """The position of a corrected row. Without one, the `doubt` says why the stored row must not be sent."""
+    """The position of the corrected row that replaces a stored row of a split. Without one, the `doubt` says why the
+    stored row must not be sent.
+    """
 
     position: int | None
     doubt: Cause | None = None
@@ -93,7 +95,7 @@ class RowPartners:
 
     @cached_property
     def _fates(self) -> Mapping[int, Fate]:
-        """The fate of each row that is still stored, by its position."""
+        """What has happened to each row of the split that is still stored, by its position."""
         shared: dict[Fate, Fate] = {}
         fates = {}
         for row in read_split_members(self._whole):
@@ -111,7 +113,9 @@ def _list_fate(row: FamilyMember) -> Iterable[tuple[str, bool]]:
 
 
 def _is_final(rounds: Sequence[Sent]) -> bool:
-    """Whether the uncorrected row may have arrived, or a person has decided on it."""
+    """Whether a row can no longer simply be replaced: its uncorrected content may have reached the target, or a person
+    has decided on it.
+    """
     own = [sent for sent in rounds if sent.position is None or not sent.is_given_up]  # a row may have left its part
     return not own or not all(map(_is_replaceable, own))
 

@@ -17,7 +17,7 @@ from esb.message.csv.joined_rows import DeliveryRows
 
 
 def compare_delivery(family: Family, last: Sent, rules: Rules) -> list[DeliveryDifference]:
-    """The differences of the message or the rows of a delivery. Raises BodyDamaged and OSError.
+    """Compares one delivery's message, or each of its rows, with the new plan. Raises BodyDamaged and OSError.
 
     Where earlier steps cannot run again, only the later ones do, with the stored input. Where they have run and given
     other rows, that input serves only to correct a row that the target has already, and not under `strict`.
@@ -60,7 +60,9 @@ def find_owner(family: Family, sent: StoredDelivery) -> FamilyMember:
 
 
 def list_own(found: Sequence[DeliveryDifference], sent: StoredDelivery) -> list[DeliveryDifference]:
-    """The finding of a delivery, or one for each of its rows. A round that has not arrived has only its own rows."""
+    """Picks the comparison result for one delivery, or one for each of its rows. If it has not arrived, only the rows
+    of this very sending count, not those of other repeats.
+    """
     rounds = [(item, item.sent) for item in found if item.sent and item.sent.is_round_of(sent)]
     rounds = [(item, last) for item, last in rounds if item.cause is not Cause.WRONG_ADDRESS]
     unsent = [item for item, last in rounds if last.delivery.row == sent.row and last.state != "delivered"]
@@ -68,7 +70,9 @@ def list_own(found: Sequence[DeliveryDifference], sent: StoredDelivery) -> list[
 
 
 def find_stale_input(family: Family, rules: Rules) -> Cause | None:
-    """Says why the head of a family is not what its origins make now. Raises BodyDamaged and OSError."""
+    """Returns a cause if the earlier steps would no longer make this stored message as it is, else None. Raises
+    BodyDamaged and OSError.
+    """
     stored = family.head.message
     try:
         with planning_with(counts=False, logs=False):

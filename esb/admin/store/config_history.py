@@ -34,7 +34,9 @@ def actual_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) 
 
 
 def stored_moves(running: Config, wanted: Config, moved: Mapping[str, str]) -> dict[str, str]:
-    """The moves with stored names. A renamed target keeps its deliveries, and needs no move."""
+    """Translates the target names of `--move OLD=NEW` to their stored names. A renamed target keeps its deliveries, and
+    needs no move.
+    """
     stored = {running.names.stored("target", old): wanted.names.stored("target", new) for old, new in moved.items()}
     renames = find_renames("target", running, wanted)
     return {old: new for old, new in stored.items() if old != new or wanted.names.shown("target", new) not in renames}

@@ -235,7 +235,9 @@ def group_dead_letters(db: sqlite3.Connection, kind: HeldKind, which: Selection 
 
 
 def _read_counted_groups(db: sqlite3.Connection, box: HeldQueue, which: Selection) -> list[DeadLetterGroup]:
-    """The groups from their kept counts: the cost does not depend on their sizes."""
+    """Reads the groups of dead letters from the counters that the store maintains, so the cost does not depend on their
+    sizes.
+    """
     found: dict[str, DeadLetterGroup] = {}
     groups = db.execute(_COUNTED_GROUPS, (*QUEUE_STATES[box], which.route, which.target)).fetchall()
     for state, route, target, fingerprint, is_outdated, count in groups:
@@ -263,7 +265,7 @@ def _join_groups(one: DeadLetterGroup, other: DeadLetterGroup) -> DeadLetterGrou
 
 
 def _count_groups(db: sqlite3.Connection, box: HeldQueue, which: Selection) -> list[DeadLetterGroup]:
-    """The groups of a span of time, counted row by row."""
+    """Groups the dead letters of a span of time by counting them row by row."""
     delivery, message = QUEUE_STATES[box]
     found: list[DeadLetterGroup] = []
     if delivery:

@@ -30,8 +30,11 @@ class ChainFault(Struct, frozen=True):
 
 
 class VerifiedChain(Struct):
-    """The verification so far: up to `link`, which is in `row`. `expired` counts the records that retention has
-    removed; `passed_saved` says that a record had the hash of the head that was saved elsewhere."""
+    """The progress of verifying the audit log's hash chain: up to `link`, which is in `row`.
+
+    `expired` counts the records that retention has removed. `passed_saved` says that a record had the hash that an
+    earlier verification has saved.
+    """
 
     link: Link = Link()
     row: int = -(1 << 63)
@@ -44,12 +47,16 @@ class VerifiedChain(Struct):
 
 
 class _Broken(Exception):
+    """Ends a verification at the first fault in the hash chain of the audit log."""
+
     def __init__(self, number: int, kind: FaultKind, text: str) -> None:
         self.fault = ChainFault(number, kind, text)
 
 
 def verify_step(db: sqlite3.Connection, progress: VerifiedChain, saved: Link | None, now: float) -> None:
-    """Advances `progress` by some records. `saved` is a head from an earlier verification."""
+    """Verifies the next records of the audit log's hash chain, and advances `progress`. `saved` is the last link of an
+    earlier verification.
+    """
     try:
         with as_of_one_moment(db):
             if not chain.is_chained(db):

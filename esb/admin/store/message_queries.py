@@ -239,7 +239,9 @@ def routes(db: sqlite3.Connection) -> list[RouteFigures]:
 
 
 def joined_rows(db: sqlite3.Connection, book: str) -> dict[str, dict[str, int]]:
-    """Returns the accounting entries of each route or target in a book that counts the further rows of parts."""
+    """Reads the totals of one `book` of the accounting, by route or target. It serves the books that count the rows
+    beyond the first in the parts of a split with `size`.
+    """
     return nest_counts(db.execute("SELECT name, entry, n FROM account_total WHERE book = ?", (book,)))
 
 

@@ -213,7 +213,7 @@ def _read_list(db: sqlite3.Connection, query: str, values: Mapping[str, Any]) ->
 
 
 def _listed(numbers: Sequence[int], values: dict[str, Any]) -> str:
-    """The term for these rows. Adds its value."""
+    """Returns the SQL condition for messages with these row IDs, and adds its parameter to `values`."""
     name = f"rows{len(values)}"
     values[name] = json.dumps(numbers)
     return f"m.id IN (SELECT value FROM json_each(:{name}))"
@@ -224,7 +224,9 @@ def _any_test(group: Sequence[Criterion]) -> str:
 
 
 def _as_term(db: sqlite3.Connection, group: Sequence[Criterion], values: dict[str, Any]) -> tuple[str, bool]:
-    """The term for messages that meet one of these criteria, and whether it is a list of rows. Adds its values."""
+    """Returns the SQL condition for messages that meet one of these criteria, and whether it is a list of row IDs. Adds
+    its parameters to `values`.
+    """
     numbers: list[int] = []
     tests: list[str] = []
     for item in group:

@@ -71,7 +71,9 @@ def is_in_flight(db: sqlite3.Connection, watched: Watched, now: float, halted: S
 
 
 def read_held_again(db: sqlite3.Connection, watched: Watched) -> tuple[list[DeadLetter], int]:
-    """The first held items, and the number of released items to which all held ones belong."""
+    """Returns the first items that are held again after a release, and the number of released items to which all of
+    them belong.
+    """
     found = db.execute(_HELD, watched.as_parameters()).fetchall()
     letters = [letter for kind, row, _ in found[:MAX_HELD_AGAIN] if (letter := read_by_row(db, kind, row))]
     return letters, len({released for _, _, released in found})

@@ -65,10 +65,9 @@ def read_volumes(db: sqlite3.Connection, routes: Collection[str], hours: Collect
 
 
 class OldestOpen(Struct, frozen=True):
-    """The oldest open message of a route.
+    """The time at which the oldest open message of a route was accepted.
 
-    The time at which a message was accepted. Without `is_exact` it is the beginning of its hour or day in the
-    accounting.
+    Without `is_exact` it is the beginning of its hour or day in the accounting.
     """
 
     at: float

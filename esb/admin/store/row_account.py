@@ -15,8 +15,11 @@ from esb.message.delivery_marks import DELETED_KEY, LISTED_KEY
 
 
 class RowAccount(TypedDict):
-    """The other numbers add up to `read`. The store no longer knows the end of a `pruned` row. Without `read_to_end`
-    the message may have more rows. `deleted` is apart from them: the rows that a whole list has deleted in tables."""
+    """The rows of a split message, counted by outcome. The outcomes add up to `read`.
+
+    The store no longer knows the outcome of a `pruned` row. Without `read_to_end` the message may have more rows.
+    `deleted` is apart from them: the rows that a whole list has deleted in tables.
+    """
 
     read: int
     delivered: int
@@ -29,8 +32,11 @@ class RowAccount(TypedDict):
 
 
 class _RowOutcome(IntEnum):
-    """The highest fate among its messages and deliveries counts for a row. `ENDED` and `SKIPPED` give way to a
-    delivery, because a message that was passed on or replaced leaves the result to another one."""
+    """The outcome of one row of a split. The highest value among its messages and deliveries counts.
+
+    `ENDED` and `SKIPPED` give way to a delivery, because a message that was passed on or replaced leaves the result to
+    another one.
+    """
 
     UNKNOWN = 0
     ENDED = 1
@@ -67,7 +73,7 @@ _OF_GROUP: Final = _FAMILY % f"id = {ROW_OF_UID}"
 
 
 def count_rows(db: sqlite3.Connection, uid: str) -> RowAccount | None:
-    """The account of a message; None if it was not split. Reads each stored part once."""
+    """Counts the rows of a split message by outcome; None if it was not split. Reads each stored part once."""
     whole = _WHOLE.read(db.execute(f"SELECT {_WHOLE} FROM message WHERE id = {ROW_OF_UID}", (uid,)).fetchone())
     lists = [] if whole is None else db.execute(_OF_LISTS, (whole.id,)).fetchall()
     if whole is None or not (whole.parts or whole.state == "split" or any(_outcomes_in_lists(lists))):
@@ -98,7 +104,9 @@ def count_rows(db: sqlite3.Connection, uid: str) -> RowAccount | None:
 
 
 def _outcomes_in_lists(lists: Iterable[tuple[str, bytes | None]]) -> Iterator[tuple[Iterable[int], _RowOutcome]]:
-    """The numbers of the rows in each delivery of the split message itself, with their fate."""
+    """Yields the row numbers and the outcome of each delivery that sends rows as a whole list, from the split message
+    itself.
+    """
     for state, params in lists:
         if (rows := DeliveryRows.of(read_params(params).values, LISTED_KEY)) is not None:
             yield accumulate(rows.index_steps), _OF_DELIVERY[state]
@@ -107,8 +115,9 @@ def _outcomes_in_lists(lists: Iterable[tuple[str, bytes | None]]) -> Iterator[tu
 def _list_outcomes(
     db: sqlite3.Connection, query: str, start: int | str, whole: str, groups: dict[str, _RowOutcome]
 ) -> Iterator[tuple[Sequence[int], _RowOutcome]]:
-    """The numbers of rows with a fate, for each message and delivery that was made of them. `groups` remembers the
-    fates of gathered messages."""
+    """Yields the row numbers and the outcome of each message and delivery that was made of a split's rows. `groups`
+    caches the outcomes of gathered messages.
+    """
     for member in map(_MEMBER.read, db.execute(query, (start,))):
         outcome = _OF_DELIVERY.get(member.delivery_state, _RowOutcome.UNKNOWN)
         if member.round and outcome is _RowOutcome.GIVEN_UP:  # an earlier round has delivered it

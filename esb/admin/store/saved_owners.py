@@ -21,7 +21,7 @@ LoadLast = Callable[[], Config | None]
 
 
 def read_saved_owners(data: Path) -> Owners | None:
-    """The record that workers have saved. Raises StoreError without its key."""
+    """Reads the saved record of which worker's store owns each route. Raises StoreError without its encryption key."""
     saved = read_shared_checkpoint(data, OWNERS_NAME)
     return None if saved is None else msgspec.json.decode(saved, type=Owners)
 

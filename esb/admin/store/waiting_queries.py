@@ -84,8 +84,9 @@ def first_in_line(db: sqlite3.Connection, target: str, key: str) -> tuple[str, s
 
 
 def count_in_turn(db: sqlite3.Connection) -> list[tuple[str, int]]:
-    """The route of each line, and its messages behind the first of their key. They may be very many, so only the index
-    of the lines is read."""
+    """Counts the messages that wait behind an earlier one with the same `order_by` key, and returns each count with its
+    route. They may be very many, so only the index is read.
+    """
     return db.execute(
         "SELECT m.route, l.n FROM (SELECT max(seq) AS s, count(*) - count(DISTINCT key) AS n FROM turn GROUP BY line)"
         " AS l CROSS JOIN turn t ON t.seq = l.s CROSS JOIN message m ON m.id = t.message WHERE l.n > 0"

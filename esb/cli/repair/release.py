@@ -47,7 +47,9 @@ choice_options = combine_options(
 
 
 def take_choice(options: dict[str, Any]) -> str | None:
-    """Removes the flags of CHOICES from the options, and returns the one that is set."""
+    """Removes the flags that say how a release treats requests that were sent already (`CHOICES`) from the options.
+    Returns the one that is set.
+    """
     chosen = [name for name in CHOICES if options.pop(name.replace("-", "_"))]
     if len(chosen) > 1:
         raise click.UsageError(f"--{chosen[0]} and --{chosen[1]} exclude each other")

@@ -96,7 +96,9 @@ def _is_text(body: bytes) -> bool:
 async def _find_variants(
     config: Config, registry: Registry, samples: Sequence[_Sample], tested: Sequence[_Sample]
 ) -> Variants:
-    """Varies the `samples`, which are the texts among the `tested` messages."""
+    """Finds valid variants of the sample messages that the route refuses. `samples` are those `tested` messages that
+    are UTF-8 text.
+    """
     route = samples[0][0].route
     given, tests = (
         [Given(body, given_headers(spec), spec.given.get("source", {}).get("name", "")) for spec, body in some]

@@ -143,7 +143,7 @@ def find_refused_variants(
 
 
 def _describe_gaps(varier: _Varier, large: int, refused: int, lacks_reply: bool) -> Iterator[str]:
-    """A sentence for each reason why a cause may not have been found."""
+    """Yields a sentence for each reason why the search may have missed variants that the route refuses."""
     reasons = {f"over {MAX_VARIED_BYTES // 1000} kB": large, "that the route refuses": refused}
     if skipped := [f"{counted(count, 'sample')} {reason}" for reason, count in reasons.items() if count]:
         yield f"Not varied: {', '.join(skipped)}."

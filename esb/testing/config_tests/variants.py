@@ -49,7 +49,9 @@ class XmlSample:
         self._field = shape.field(self._name.localname)
 
     def changes(self, along: Keys = ()) -> Iterator[DocumentEdit]:
-        """Yields the changes that the shape allows. With `along`, it descends only into the elements on that path."""
+        """Yields the edits of the sample that its schema allows. With `along`, it descends only into the elements on
+        that path.
+        """
         if self._field is not None:
             yield from self._changes(self._root, self._field.shape, (self._field.name,), along)
 
@@ -159,7 +161,9 @@ class JsonSample:
         self._texts = [value for _, value in leaves(self._holder) if isinstance(value, str)]
 
     def changes(self, along: Keys = ()) -> Iterator[DocumentEdit]:
-        """Yields the changes that the shape allows. With `along`, it descends only into the fields on that path."""
+        """Yields the edits of the sample that its schema allows. With `along`, it descends only into the fields on that
+        path.
+        """
         return self._changes(self._holder, 0, self._shape, (), along)
 
     def encode(self) -> bytes:

@@ -31,8 +31,12 @@ def _fields(tree: Any, key: str = "") -> Iterator[tuple[str, str]]:
 
 
 def find_loss(given: Any, read: Any, sample: Any) -> str:
-    """Describes a value that is gone or a field that is new; "" without one. The keys and values of the sample do not
-    count: a format may compute them, as it does a count, or add them as its envelope."""
+    """Compares a tree with its copy that a codec has written and read. Describes a value that is gone or a field that
+    is new; "" without one.
+
+    The keys and values of the sample do not count: a format may compute them, as it does a count, or add them as its
+    envelope.
+    """
     before, after, usual = (list(_fields(tree)) for tree in (given, read, sample))
     for _, value in before:
         if all(value != other for _, other in (*after, *usual)):

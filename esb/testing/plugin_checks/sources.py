@@ -266,7 +266,9 @@ async def _try_older_checkpoint(trial: ComponentTrial) -> str:
 
 
 def _compare_ids(session: SourceSession, before: list[OfferedMessage], after: list[OfferedMessage]) -> str:
-    """Describes the ids after a start from an older checkpoint. Raises Violation if they contradict `rereads`."""
+    """Says whether a source that restarts from an older checkpoint gives repeated messages their earlier IDs. Raises
+    Violation if the IDs contradict its declaration `rereads`.
+    """
     bodies = {offer.claim: offer.body for offer in before if offer.claim}
     is_reused = any(bodies.get(offer.claim or "", offer.body) != offer.body for offer in after)
     if is_reused and not session.accept.may_differ:

@@ -140,7 +140,9 @@ class TargetSession:
         )
 
     def _values(self, uid: str, body: bytes, now: float) -> dict[str, str]:
-        """The templates of the options, filled from the message. The id replaces what the message lacks."""
+        """Fills the templates in the target's options from a message. The ID stands in for any value that the message
+        lacks.
+        """
         tree: Any = body
         with suppress(ValueError):
             tree = msgspec.json.decode(body)
@@ -156,7 +158,9 @@ class TargetSession:
         return values
 
     async def deliver(self, delivery: Delivery | None = None, seconds: float = WORK_S) -> DeliveryError | None:
-        """Delivers as the bus does. The timeout is over after `seconds`, or soon after a move without an answer."""
+        """Calls the target as the bus does, and returns its error or None. The call times out after `seconds`, or soon
+        after the simulated server has decided not to answer.
+        """
         delivery = delivery or self.new_delivery()
         result = await self.call(self.target.deliver(delivery), delivery, seconds)
         return self.judge(result)
@@ -375,7 +379,9 @@ def _require_move(trial: ComponentTrial, move: Move) -> None:
 
 
 async def _try_move(trial: ComponentTrial, move: Move, expected: tuple[type[DeliveryError], ...]) -> None:
-    """Lets the peer make the move, then accept the next message."""
+    """Lets the simulated server react to a delivery as `move` says, and checks the error that the target reports. The
+    next delivery must succeed.
+    """
     _require_move(trial, move)
     async with open_target_session(trial, move) as session:
         error = await session.deliver()

@@ -75,7 +75,9 @@ class ComponentTrial:
         sections: Mapping[str, Any] = {},
         checkpoint: Callable[[str, str], Awaitable[bytes | None]] | None = None,
     ) -> BusServices:
-        """The services for the example, with the `options` of a peer."""
+        """Loads the component's example configuration, with the `options` that lead to its simulated peer, and returns
+        the services for it.
+        """
         example = Example(self.component).change(self.sample.options).change(options or {}, sections)
         is_real = bool(self.request.server) or (self.request.connect and options is None)
         try:
@@ -113,7 +115,9 @@ class ComponentTrial:
 
     @asynccontextmanager
     async def peer(self, start: Callable[[], AbstractAsyncContextManager[T]]) -> AsyncIterator[T]:
-        """Runs the peer of the sample."""
+        """Runs the peer, the simulated other system that the component's sample provides, for the duration of the
+        block.
+        """
         async with AsyncExitStack() as stack:
             try:
                 started = await stack.enter_async_context(start())

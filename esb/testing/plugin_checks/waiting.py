@@ -34,7 +34,9 @@ class SkippingClock(SystemClock):
 
 
 async def skip_until(condition: Callable[[], object], seconds: int) -> None:
-    """Lets a second pass in each tick, until the condition is true. Threads keep the real time."""
+    """Fast-forwards the event loop's clock second by second, until the condition is true or `seconds` are skipped.
+    Threads keep the real time.
+    """
     for _ in range(seconds):
         if await wait_until(condition, TICK_S):
             return

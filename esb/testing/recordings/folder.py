@@ -70,6 +70,8 @@ class _Entry(Struct, forbid_unknown_fields=True, omit_defaults=True):
 
 
 class _Index(Struct, forbid_unknown_fields=True):
+    """The content of `recording.toml`: the recorded route or target, and its messages."""
+
     kind: Literal["route", "target"]
     name: str
     message: list[_Entry]
