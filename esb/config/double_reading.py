@@ -57,7 +57,9 @@ def _may_run_twice(source: SourceSpec) -> bool:
 
 
 def _guarded_targets(config: Config, route: RouteSpec) -> list[str]:
-    """The targets that must not get a message of this route twice. Each promise of a step allows a repeat."""
+    """Returns the targets that must not get a message of this route twice. A request does not count if its step
+    declares it harmless, as with `only_reads`.
+    """
     asked = [name for step, name in requests_of(route) if not step.promises.get(name)]
     names = receivers_of(config, [route], without=("request", "question"))  # a question only reads
     names += with_linked_targets(asked, config.targets, without=("question",))

@@ -11,15 +11,18 @@ from esb.config.route_groups import RouteGroup, find_related, find_worker_groups
 
 
 def earlier_worker_groups(config: Config, has_mark: bool) -> Mapping[str, RouteGroup]:
-    """The group of each route at workers that have no record of owners.
+    """Returns which routes had to share a worker process, for workers that have not recorded which routes they own.
 
-    Without the mark `workers/joined`, only strict routes had side resources."""
+    Without the mark `workers/joined`, only strict routes had side resources: those behind copies, requests and events.
+    """
     only_main = () if has_mark else _list_lenient_routes(config)
     return find_home_groups(config) or find_worker_groups(config, only_main)
 
 
 def find_grouped_by_main_resources(config: Config) -> set[str]:
-    """The routes that have a group without the side resources, and without the default order of targets."""
+    """Returns the routes that are bound to one worker by the main resources alone: those reached through `to`. The
+    default order of targets does not count.
+    """
     return set(find_worker_groups(config, only_main=config.routes, by_overwrites=False))
 
 
@@ -30,7 +33,7 @@ def find_home_groups(config: Config) -> Mapping[str, RouteGroup]:
 
 def find_remembering(config: Config) -> Mapping[str, RouteGroup]:
     """Returns the group of each route that needs a home node. These are the groups of `find_related`, except that side
-    resources move a home only for a strict route.
+    resources (those behind copies, requests and events) move a home only for a strict route.
 
     Nodes of different versions must agree on each home and on the name of its inbox, so this result must not change.
     """

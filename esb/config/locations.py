@@ -181,7 +181,9 @@ def extend_rejection(config: Config, replaced: Mapping[Path, bytes]) -> None:
 
 
 def copy_worker_snapshot(data: Path, worker_data: Path) -> None:
-    """Copies the last good configuration and the rejection of one worker to the folder of the whole bus."""
+    """Copies one worker's last good configuration, and its record of rolled-back files, to the data folder of the
+    bus.
+    """
     if worker_data.name == "0":  # that is its own folder
         return
     for name in (LAST_GOOD_FOLDER, _REJECTED_FILE):

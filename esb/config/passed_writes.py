@@ -9,7 +9,9 @@ from esb.config.tools.affected_routes import routes_by_target
 
 
 def find_unrepeated(config: Config) -> dict[str, frozenset[str]]:
-    """For each target the routes whose POST or PATCH is parked after an unknown outcome, whatever the policy says."""
+    """Returns for each target that forwards HTTP requests the strict routes whose POST or PATCH is parked after an
+    unknown outcome, whatever the retry policy says.
+    """
     strict = {route.name for route in config.routes.values() if route.strict}
     passing = [target for target in config.targets.values() if passes_on(config, target.name)]
     if not strict or not passing:

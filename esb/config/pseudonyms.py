@@ -73,8 +73,9 @@ def with_secret_variables(mask: Mask, config: Config) -> Mask:
 
 
 def load_key(data: Path) -> bytes | None:
-    """Returns the key in a data folder, and creates it on first use. Workers share the key of their bus. None when
-    there is no folder, or the key can be neither read nor written."""
+    """Returns the secret key for pseudonyms from a data folder, and creates it on first use. Workers share the key of
+    their bus. None when there is no folder, or the key can be neither read nor written.
+    """
     place = bus_data_folder(data) / KEY_FILE
     try:
         if not (place.exists() or LEAVES_NO_FILES.get()):
@@ -85,7 +86,7 @@ def load_key(data: Path) -> bytes | None:
 
 
 def _new_key(data: Path) -> bytes:
-    """A random key, or the one that an earlier version has put beside the project."""
+    """Returns a random key for pseudonyms, or the one that an earlier version has put beside the project."""
     former = former_shared_folder(data)
     if former is not None and (former / KEY_FILE).is_file():
         return (former / KEY_FILE).read_bytes()

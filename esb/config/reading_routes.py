@@ -41,7 +41,7 @@ class ReadingRoute(Struct, frozen=True):
 
     @property
     def has_callers(self) -> bool:
-        """Whether callers wait for work that only reads, whatever their method is, or that is passed on."""
+        """Whether the route has waiting callers whose requests only read, by any method, or are forwarded."""
         return bool(self.methods or self.passed_to)
 
     @property
@@ -51,7 +51,7 @@ class ReadingRoute(Struct, frozen=True):
 
     @property
     def is_declared(self) -> bool:
-        """Whether the sources of the route take no other requests."""
+        """Whether all sources of the route declare that they take only reading requests."""
         return "" in self.methods
 
     def applies_to(self, source: Mapping[str, Any]) -> bool:

@@ -32,7 +32,9 @@ Resources = Mapping[str, set[str]]
 
 
 class RouteGroup(Struct, frozen=True):
-    """Routes that share an order, a line or state, and so must run in the same worker or on the same node."""
+    """Routes that share an order, a connection (the trait `line`) or state, and so must run in the same worker or on
+    the same node.
+    """
 
     routes: tuple[str, ...]
     resources: tuple[str, ...]
@@ -50,9 +52,11 @@ def find_worker_groups(
 
 
 def find_related(config: Config, only_main: Collection[str] = ()) -> Mapping[str, RouteGroup]:
-    """The group of each route whose result depends on earlier messages in its store.
+    """Groups the routes whose results depend on earlier messages in their store, and returns each route's group.
 
-    Side resources do not join routes whose sources name different nodes, because one source would have to stop."""
+    Side resources (behind copies, requests and events) do not join routes whose sources name different nodes, because
+    one source would have to stop.
+    """
     main = _main_memory(config)
     side = _side_memory(config, only_main)
     divided = {name for group in _find_divided(config, main, side) for name in group.routes}
@@ -79,12 +83,12 @@ def is_read_at_home(source: SourceSpec) -> bool:
 
 
 def _without(side: Resources, routes: Collection[str]) -> Resources:
-    """Returns the side resources with those of these routes removed."""
+    """Returns the side resources (behind copies, requests and events) by route, with none for these routes."""
     return {name: set() if name in routes else own for name, own in side.items()}
 
 
 def _find_divided(config: Config, main: Resources, side: Resources) -> list[RouteGroup]:
-    """The groups whose sources name more than one node."""
+    """Returns the groups of related routes whose sources name more than one home node."""
     groups = dict.fromkeys(_join(config, main, side).values())
     return [group for group in groups if len(set(_chosen_nodes(config, group.routes))) > 1]
 
@@ -94,7 +98,10 @@ def _chosen_nodes(config: Config, routes: Iterable[str]) -> Iterator[str]:
 
 
 def _join(config: Config, main: Resources, side: Resources) -> Mapping[str, RouteGroup]:
-    """The group of each route that has a resource. Routes with a common resource are in one group."""
+    """Groups the routes that have a common resource (an order, a connection or state), and returns each route's group.
+
+    A route without a resource has no group.
+    """
     all_main = set[str]().union(*main.values())
     resources = {name: main[name].union(side.get(name, ())) for name in config.routes}
     for resource in all_main.union(*side.values()):
@@ -116,15 +123,17 @@ def _join(config: Config, main: Resources, side: Resources) -> Mapping[str, Rout
 
 
 def _collect(graph: RouteGraph, resources_of: Callable[[RouteSpec], Iterable[str]]) -> Resources:
-    """For each route the resources of all routes that its messages reach."""
+    """Returns for each route the resources (orders, connections, state) of all routes that its messages reach."""
     own = {name: set(resources_of(route)) for name, route in graph.routes.items()}
     return {name: {resource for other in graph.paths([name]) for resource in own[other]} for name in own}
 
 
 def _main_resources(config: Config, *, by_overwrites: bool, with_state: bool) -> Resources:
-    """The orders and lines that a route's messages may reach, and the routes with idempotency keys that they may enter.
+    """Returns each route's main resources for grouping by worker: the orders and shared connections that its messages
+    may reach, and the routes with idempotency keys that they may enter.
 
-    `with_state` adds the routes with state, which in a group without homes has an owner for each key."""
+    `with_state` adds the routes with state, which in a group without homes has an owner for each key.
+    """
     graph = RouteGraph(config.routes, without=DETACHED_EDGES)  # these lead to side resources
 
     def of_route(route: RouteSpec) -> Iterator[str]:
@@ -142,8 +151,8 @@ def _main_resources(config: Config, *, by_overwrites: bool, with_state: bool) ->
 
 
 def _side_resources(config: Config) -> Resources:
-    """Returns each route's side resources for grouping by worker: the orders, lines and routes with state behind all
-    links and edges.
+    """Returns each route's side resources for grouping by worker: the orders, shared connections and routes with state
+    that it reaches in any way, also by copies, requests and events.
 
     A subscriber passes each event to its own worker, in the order of the publisher's store. So the publishers need one
     worker, but not that of the subscriber, and the groups of subscribers stay apart.
@@ -166,8 +175,8 @@ def _side_resources(config: Config) -> Resources:
 
 
 def _main_memory(config: Config) -> Resources:
-    """Returns each route's main resources for grouping by home node: the orders, lines and state that it reaches
-    through `to`. Topics count, because a subscriber reads an event at the node of its publisher.
+    """Returns each route's main resources for grouping by home node: the orders, shared connections and state that it
+    reaches through `to`. Topics count, because a subscriber reads an event at the node of its publisher.
     """
     shared = _main_resources(config, by_overwrites=True, with_state=True)
 
@@ -178,8 +187,8 @@ def _main_memory(config: Config) -> Resources:
 
 
 def _side_memory(config: Config, only_main: Collection[str] = ()) -> Resources:
-    """Returns each route's side resources for grouping by home node: the orders, lines and state behind all links and
-    edges, and the sources that `strict` keeps from a second reader.
+    """Returns each route's side resources for grouping by home node: the orders, shared connections and state that it
+    reaches in any way, and the sources that `strict` keeps from a second reader.
     """
     graph = RouteGraph(config.routes)
 
@@ -229,7 +238,9 @@ def _memory(config: Config, route: RouteSpec, targets: Iterable[TargetSpec]) -> 
 
 
 def _lines(adapters: Iterable[SourceSpec | TargetSpec]) -> Iterator[str]:
-    """Yields a resource name for each of these adapters that uses a line."""
+    """Yields a resource name for each adapter with the trait `line`: it shares one connection with those of its
+    address.
+    """
     return (f"line {adapter.main_value}" for adapter in adapters if "line" in adapter.traits)
 
 

@@ -11,11 +11,13 @@ from esb.hooks import call_hook, hook_spec
 
 
 class RulesBroken(ConfigError):
-    """A valid configuration does not pass the rules."""
+    """Raised for a valid configuration that breaks the further rules of a feature, such as the policy file."""
 
 
 class RuleVerdict(NamedTuple):
-    """The errors and warnings of the rules, and the breaches that waivers cover."""
+    """The result of checking a configuration against further rules, such as the policy file: the errors and warnings,
+    and the breaches that waivers cover.
+    """
 
     problems: Sequence[Problem] = ()
     waived: Sequence[Problem] = ()
@@ -26,7 +28,10 @@ class RuleVerdict(NamedTuple):
 
 
 class Rules(NamedTuple):
-    """The rules of one file beside the configuration. Rules that only warn need no file, and have "" as its name."""
+    """Further rules that a feature checks on a valid configuration, such as those of the policy file.
+
+    `file_name` is their file beside the configuration. Rules that only warn need no file, and have "" there.
+    """
 
     file_name: str
     check: Callable[[Config, float], RuleVerdict]
@@ -50,12 +55,12 @@ def esb_check(config: Config) -> Rules | None:
 
 
 def find_rules(config: Config) -> list[Rules]:
-    """The rules that count for a configuration."""
+    """Collects the further rules for a configuration, such as the policy file, from the hook `esb_check`."""
     return call_hook(esb_check, config=config)
 
 
 def check_rules(config: Config, now: float) -> RuleVerdict:
-    """The verdict of all rules at a time."""
+    """Checks a configuration against the further rules of all features, such as the policy file, at the time `now`."""
     found = [rules.check(config, now) for rules in find_rules(config)]
     return RuleVerdict([item for one in found for item in one.problems], [item for one in found for item in one.waived])
 

@@ -77,11 +77,16 @@ def list_edited(data: Path) -> list[str]:
 
 @hook_spec
 def esb_keep_edits(config: Config) -> Mapping[str, bytes] | None:
-    """Returns the files of tables on disk that lack edits, with the edits that `strict` keeps. Raises ConfigError."""
+    """Puts back the edits of tables, such as lookups, that the files on disk lack and that `strict` keeps in force.
+
+    Returns the content of each such file with these edits, by name. Raises ConfigError.
+    """
 
 
 def read_kept_tables(config: Config, data: Path) -> dict[str, bytes]:
-    """The files that lack edits which `strict` keeps in force, each with these edits. Raises ConfigError."""
+    """Returns the content of each table, such as a lookup, whose file lacks edits that `strict` keeps in force. The
+    content has these edits. Raises ConfigError.
+    """
     found = call_hook(esb_keep_edits, config=config) if list_edited(data) else []
     return {name: content for tables in found for name, content in tables.items()}
 

@@ -136,7 +136,9 @@ def _explain(
 
 
 def _guess_lines(config: Config, guesses: Sequence[MadeGuess], mask: Mask) -> Iterator[ExplainLine]:
-    """A line for each guess with its place and its remedy, and for each difference between the formats."""
+    """Yields a line of the explanation for each guess that esb made about an ambiguous value, with its place and
+    remedy, and for each result that would differ with `esb = 2`.
+    """
     lines = list_lines(config) if guesses else ()
     for made in guesses:
         if (guess := made.guess).difference:

@@ -348,7 +348,9 @@ def newest_messages(stores: Sequence[Path], last: int) -> Mapping[Path, Sequence
 def _compare(
     comparison: ImpactComparison, chosen: Mapping[Path, Sequence[tuple[int, str]]], routes: Collection[str], last: int
 ) -> None:
-    """Compares the chosen messages of these routes, and up to `last` of their successors since the oldest one."""
+    """Compares the plans of the chosen messages of these routes. It adds up to `last` responses, copies of dead letters
+    and results of aggregations that were stored since the oldest one.
+    """
     for store, rows in chosen.items():
         file = partial(body_file_of, store)
         with open_reader(store, seconds=READ_TIMEOUT_S) as reader:

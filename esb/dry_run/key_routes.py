@@ -40,7 +40,7 @@ def reduce_to_keys(config: Config, routes: Sequence[RouteSpec], *, to_all: bool)
 
 
 class _Reduction:
-    """Removes the steps and map fields that no key depends on.
+    """Removes the steps and map fields that are not needed to compute the keys of the records that targets overwrite.
 
     A field stays if its name is among the `words` of the expressions that have stayed. That may be more than the keys
     need.

@@ -158,7 +158,9 @@ class StoredPlans:
         return replace(old, deliveries=tuple(self._align_deliveries(old, new))), new
 
     def _align_deliveries(self, old: ReplanResult, new: ReplanResult) -> Iterator[NewDelivery]:
-        """The stored deliveries, with the new values in place of those that the store has in another form."""
+        """Yields the stored deliveries, made comparable with the new plan. They take its values where the store has
+        another form: the order key, and content that is encrypted or signed anew each time.
+        """
         planned = {(item.target, item.nr): item for item in new.deliveries}
         for item in old.deliveries:
             other = planned.get((item.target, item.nr), item)
@@ -197,7 +199,10 @@ class StoredPlans:
     def _pair_parts(
         self, whole: OpenMessage, stored: Sequence[OpenMessage], planned: dict[int, ReplanResult], last: int
     ) -> Iterator[Pair]:
-        """Pairs the rows up to the number `last`, and takes their plans out of `planned`."""
+        """Pairs the stored parts of a split message with the new plans of their rows, up to the row number `last`.
+
+        Takes these plans out of `planned`.
+        """
         seen: set[int] = set()
         for part in stored:
             if numbers := [number for number in _row_numbers(part) if number <= last and number not in seen]:

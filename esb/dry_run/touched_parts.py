@@ -106,8 +106,8 @@ class TouchedParts:
         self._by_new = [(part.new, part.name) for part in self._parts.values() if part.new]
 
     def reached_by(self, old: Collection[Place], new: Collection[Place]) -> set[str]:
-        """Returns the names of the touched parts that a message has reached, from the marks of its old and its new
-        plan.
+        """Returns the names of the changed parts of the configuration that a message has reached. `old` and `new` are
+        the places that its two plans have used.
         """
         found = {self._by_old[mark] for mark in old if mark in self._by_old}
         return found | {name for mark, name in self._by_new if mark in new}

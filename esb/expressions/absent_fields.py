@@ -73,7 +73,9 @@ class BodyUse:
         return {named[-1] for named in (below - self._guarded) or below}
 
     def absences(self, reads: Iterable[Read], tree: Any, rules: TreeRules) -> list[Absence]:
-        """The lists that the tree lacks, and the other names that it lacks beside a similar one."""
+        """Returns the paths that expressions read and the body `tree` lacks: lists of loops, and other fields beside
+        which it has a similar name.
+        """
         gaps: dict[Keys, bool] = {}
         for read in (read for read in reads if read.use != "value" and not is_present(read, tree)):
             for path in sorted(read.paths):

@@ -54,7 +54,7 @@ class FilledKey(Struct, frozen=True, gc=False):
 
     @property
     def former(self) -> str | None:
-        """In format 2, the differing text of format 1."""
+        """The key's spelling in configuration format 1, if format 2 is in use and spells it otherwise; else None."""
         return self.other if self.is_by_value else None
 
     def as_text(self) -> str:
@@ -139,7 +139,9 @@ class KeyTemplate:
 
     @cached_property
     def _are_in_payload(self) -> list[bool]:
-        """For each placeholder, whether the payload tells its `1.1` from `1.10`. It does not for a header."""
+        """For each placeholder, whether it reads only `body` and `parent`. Then the payload tells its `1.1` from
+        `1.10`, which it does not for a header.
+        """
         return [set(map(root_of, program.fields)) <= {"body", "parent"} for program in self._programs]
 
     def _with_stored_name(self, program: ExpressionProgram, value: Any, scope: Mapping[str, Any]) -> Any:
@@ -275,7 +277,9 @@ class KeyTemplate:
             note_empty_keys([value], defaults_in(program.tree), self.text)
 
     def _watch(self, written: str, key: str) -> None:
-        """Notes a key that comes in a second spelling. Only hashes are remembered, no values of messages."""
+        """Records a difference between formats 1 and 2 when one normalised key comes in a second spelling. Only hashes
+        are remembered, no values of messages.
+        """
         require_bus()
         if len(self._spellings) >= MAX_REMEMBERED_KEYS:
             self._spellings.clear()
@@ -294,7 +298,7 @@ def _searched_key(value: Any, decimal_mark: str, place: str) -> str:
 
 
 def _is_own_key(value: Any) -> bool:
-    """Whether both formats certainly have the text of a value as its key. Most keys need no more work."""
+    """Whether a value certainly needs no normalising as a key, in configuration format 1 or 2. Most keys are so."""
     if isinstance(value, str):
         return value.isdigit() or (value[:1].isalpha() and not value[-1].isspace() and value not in TRUTH_KEYS)
     return type(value) is int

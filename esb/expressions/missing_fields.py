@@ -33,15 +33,15 @@ def check_missing(error: ExpressionError, scope: Any, test: Any = None) -> None:
 
 
 def note_missing(scope: Any, name: str, compared: str = "") -> None:
-    """Tells the watch of the running route that the field `name` is missing. `compared` is the spelling of the field if
-    it is in `<` or `>`.
+    """Tells the route's detector of missing fields that a message lacks the field `name`. `compared` is the spelling of
+    the field if it is in `<` or `>`.
     """
     if (watch := WORK.get().watch) is not None:
         watch.note_missing(body_scope(scope), name, compared)
 
 
 def note_compared(field: str) -> None:
-    """Gives the information that `<` or `>` has met a missing field."""
+    """Reports a notice that a missing field has made a comparison with `<` or `>` false."""
     meaning = "a missing field makes < and > false"
     remedy = (
         f'{MISSING_REMEDY} has(x) or default(x, ...). To hold such messages at the cases, write missing = "quarantine"'

@@ -35,7 +35,9 @@ _OF_CALENDAR: Final = re.compile(
 
 
 def is_field(node: Any) -> bool:
-    """Whether a part gives fields as they were sent. A result such as `round(x, 1)` keeps its places."""
+    """Whether a node gives fields of the message as they were sent, and no computed result such as `round(x, 1)`, which
+    keeps its decimal places.
+    """
     match node:
         case Macro(name="default", operand=operand) | Macro(name="map", arguments=(*_, operand)):
             return is_field(operand)

@@ -107,7 +107,9 @@ def as_list(scope: Any, value: Any, use: ListUse) -> Any:
 
 
 def _note_meaning(value: Any, use: ListUse, rules: TreeRules, names: tuple[str, ...], *, is_one: bool) -> None:
-    """Records the meaning of a single value, if a name or a literal has decided it."""
+    """Notes a guess about a repeatable field that came once: it is taken for a list of one, for its fields or for its
+    characters, and only a name or a literal has decided that.
+    """
     is_element = rules.xml and not is_attribute(names[-1]) and names[-1] != TEXT_KEY
     has_fields = type(operand_text(value)) is dict
     has_signs = use.fields or use.as_key or use.as_text or use.as_number
@@ -308,7 +310,7 @@ def absent_list(scope: Any, error: ExpressionError, use: ListUse, offset: int) -
 
 
 def refuse_member(rules: TreeRules, tree: Any, name: str, place: str) -> None:
-    """Raises ExpressionError when a list that a message seems to lack stands within its groups."""
+    """Raises M752 if the segments `name` seem to be missing, but are nested in a group of segments, as OBX in OBR."""
     if not rules.numbered:
         return
     head = _head_above(tree, name)
@@ -342,8 +344,11 @@ def _is_empty_list(rules: TreeRules, names: tuple[str, ...], use: ListUse) -> bo
 
 
 def refuse_several(scope: Any, body: Any, name: Any, known: Collection[str]) -> None:
-    """Raises ExpressionError when a body of several messages is asked for a name of one. None stands for all names.
-    An expression that reads a name of the envelope (`known`) is meant for such a body."""
+    """Raises ExpressionError if a body has several messages, as an HL7 batch does, and an expression reads the field
+    `name` of a single message.
+
+    None stands for all names. An expression that reads a name of the envelope (`known`) is meant for such a body.
+    """
     rules = TREE_RULES[body_scope(scope).format]
     if rules.of_message is None or type(body) is not dict or rules.messages in known:
         return

@@ -178,7 +178,7 @@ def ordering(operator: str, *, as_texts: bool = False, has_word: bool = False) -
 
 
 def _quick_keys(left: Any, right: Any) -> tuple[Any, Any] | None:
-    """The `order_keys` of the usual pairs, which need no search for a reading; else None."""
+    """Returns the sort keys of two values of the usual types, as a fast path of `order_keys`; None for any others."""
     if type(left) is not type(right):
         is_number_text = type(left) is str and type(right) in (int, Decimal) and _is_plain_number(left)
         return (Decimal(left), right) if is_number_text else None

@@ -340,12 +340,16 @@ class KeyedMap(dict[Any, Any]):
         self._names: dict[str, Any] = {}
 
     def add(self, key: str, name: Any, value: Any) -> None:
-        """Adds an entry. `key` is the key of its name, and takes its place where Python equates 1 and true."""
+        """Adds an entry under `name`. `key` is the normal form of that name, and takes its place where Python equates 1
+        and true.
+        """
         self._names[key] = name = key if super().__contains__(name) else name
         self[name] = value
 
     def alike(self, entries: dict[Any, Any]) -> KeyedMap:
-        """A map of other values for some of these names."""
+        """Returns a KeyedMap of these entries, whose names are among those of this map and are found by the same
+        spellings.
+        """
         made = KeyedMap(self._decimal_mark)
         made.update(entries)
         made._names = {key: name for key, name in self._names.items() if name in entries}

@@ -64,8 +64,11 @@ YIELDING_KEYS: Final[Mapping[str, frozenset[str]]] = {
 
 @runtime_checkable
 class ListKey(Protocol):
-    """The key of a target that takes whole lists. With `fields` it also takes single rows, by the values of these. A
-    list replaces the rows that have its values in the fields of `scope`."""
+    """Identifies the rows that a delivery overwrites, at a target with the trait "whole lists".
+
+    With `fields` the target also takes single rows, by the values of these. A list replaces the rows that have its
+    values in the fields of `scope`.
+    """
 
     @property
     def fields(self) -> tuple[str, ...]: ...
@@ -78,7 +81,7 @@ class ListKey(Protocol):
         ...
 
     def read_scopes(self, chunks: Iterable[bytes], /) -> set[str]:
-        """Reads a list, and returns the scopes whose rows it replaces."""
+        """Reads a list of rows, and returns the values of the `scope` fields whose earlier rows it replaces."""
         ...
 
 

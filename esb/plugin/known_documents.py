@@ -48,7 +48,7 @@ class Partner:
 
     @property
     def has_list(self) -> bool:
-        """Whether a good document with the list is known."""
+        """Whether the partner has sent a good document with the expected list of items before."""
         return self._evidence.names is not None
 
     @property
@@ -127,7 +127,7 @@ class Partner:
         return reason
 
     def learn(self, place: ListPlace) -> None:
-        """Adds the field names of a good document to the evidence."""
+        """Remembers the field names of a good document, to compare the partner's later documents with them."""
         names = list(map(list, place.owners))
         if names != self._last_names:
             self._last_names = names if sum(map(len, names)) <= MAX_NAMES else None
@@ -145,7 +145,7 @@ class Partner:
 
 
 class KnownDocuments:
-    """Holds the evidence about all partners of a bus.
+    """Remembers what the good documents of each partner looked like, so that an unexpected one can be recognised.
 
     A running bus fills `evidence` from its store, and sets `on_change` and `is_waived`.
     """

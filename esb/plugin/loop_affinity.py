@@ -21,7 +21,8 @@ class GivenUp(BaseException):
 
 
 class LoopAffinity:
-    """Records whether a step or a route has unmarked code.
+    """Records whether a step or a route has third-party code that is not marked as blocking, and so needs the event
+    loop.
 
     If it `is_bound`, its small bodies stay on the event loop.
     """
@@ -38,7 +39,7 @@ _IS_MOVED: Final = ContextVar("is_moved", default=False)
 
 
 def require_loop() -> None:
-    """Binds the current step or route to the event loop, because unmarked code is about to run.
+    """Binds the current step or route to the event loop, because third-party code without `blocking` is about to run.
 
     Raises GivenUp if the planning was moved into a thread.
     """
@@ -75,7 +76,7 @@ def _call_on_loop(function: Callable[..., R], /, *arguments: Any, **options: Any
 
 @contextmanager
 def noting_affinity() -> Iterator[LoopAffinity]:
-    """Yields an affinity that is bound when the block has opened or called unmarked code."""
+    """Yields a LoopAffinity that is bound when the block has opened or called third-party code without `blocking`."""
     affinity = LoopAffinity()
     token = AFFINITY.set(affinity)
     try:
@@ -85,8 +86,9 @@ def noting_affinity() -> Iterator[LoopAffinity]:
 
 
 def run_moved(affinity: LoopAffinity, plan: Callable[[], R]) -> R:
-    """Plans a small body in a thread, which must have its own copy of the context. Raises GivenUp before unmarked code
-    would run."""
+    """Plans a small body in a thread, which must have its own copy of the context. Raises GivenUp before third-party
+    code without `blocking` would run.
+    """
     AFFINITY.set(affinity)
     _IS_MOVED.set(True)
     return plan()

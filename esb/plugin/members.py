@@ -259,7 +259,8 @@ _NEEDED_BY_BODY: Final = {
 
 
 def step_members(step: object, effect: StepEffect, *, trusted: bool) -> StepMembers:
-    """Returns the members of a step, with the defaults that follow from its trust.
+    """Reads the optional attributes of an opened step. One that is not `trusted` counts as `foreign`, and a foreign
+    step stores bodies unless it says otherwise.
 
     Raises OptionError when the step lacks a member that its effect needs.
     """

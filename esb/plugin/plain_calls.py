@@ -31,9 +31,9 @@ _WITHOUT_TEXTS: Final = frozenset((int, bool, bytes, float, Decimal, type(None))
 
 
 class _PlainCopies:
-    """Makes the plain copies for one call, and remembers their typed originals.
+    """Replaces each `TypedText` by a plain `str` for one call of third-party code, and remembers the originals.
 
-    `is_used` says whether it has made any.
+    `is_used` says whether it has made any copy.
     """
 
     __slots__ = ("_texts_by_id", "is_used")
@@ -43,7 +43,7 @@ class _PlainCopies:
         self.is_used = False
 
     def plain(self, value: Any, _before: Any = None) -> Any:
-        """Returns the value without types. A branch that has none is not copied."""
+        """Returns the value with a plain `str` for each `TypedText`. A branch that has none is not copied."""
         if type(value) is str or type(value) in _WITHOUT_TEXTS:
             return value
         if isinstance(value, TypedText):
@@ -80,7 +80,7 @@ class _PlainCopies:
 
 
 def _is_plain(value: Any) -> bool:
-    """Returns whether a value certainly has no types.
+    """Returns whether a value certainly contains no `TypedText`.
 
     Most have none, and this is much faster than `_PlainCopies.plain`.
     """
@@ -131,7 +131,7 @@ _COPIES: Final[ContextVar[_PlainCopies | None]] = ContextVar("copies", default=N
 
 
 def for_caller(value: Any) -> Any:
-    """Returns the value without types if third-party code is the caller, and otherwise unchanged."""
+    """Returns the value with a plain `str` for each `TypedText` if third-party code is the caller, else unchanged."""
     copies = _COPIES.get()
     return value if copies is None else copies.plain(value)
 
@@ -224,12 +224,12 @@ def _view_class(class_name: str, names: tuple[str, ...]) -> type:
 
 
 def plain_step(step: object) -> Any:
-    """Wraps a third-party step, so that its methods get plain texts."""
+    """Wraps a third-party step, so that its methods get a plain `str` for each `TypedText`."""
     return _make_view(step, _call_plugin)
 
 
 def plain_function(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wraps a third-party function, so that it gets plain texts.
+    """Wraps a third-party function, so that it gets a plain `str` for each `TypedText`.
 
     The wrapper has the attributes of the function. A function that is async or has `wants_types` is returned as it is.
     """

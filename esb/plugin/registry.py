@@ -149,7 +149,9 @@ class Registry(Struct, frozen=True, kw_only=True):
         return {name.partition(".")[0] for name in (*installed, *local) if not is_shipped_file(name)}
 
     def numberings(self) -> dict[str, Numbering]:
-        """Returns the numbering of each format that has one, by media type. No plugin is imported for it."""
+        """Returns the control numbering, as of EDI, of each format that has one, by media type. No plugin is imported
+        for it.
+        """
         components = self.components.loaded() if isinstance(self.components, Components) else self.components.values()
         return {
             component.numbering.media_type: _bound_numbering(component.numbering)
@@ -190,7 +192,7 @@ class Registry(Struct, frozen=True, kw_only=True):
 
 
 def _bound_numbering(numbering: Numbering) -> Numbering:
-    """Wraps the functions of a numbering, so that they stay on the event loop."""
+    """Wraps a format's functions for control numbers, so that they stay on the event loop."""
     calls = {name: loop_bound(value) for name, value in asdict(numbering).items() if callable(value)}
     return replace(numbering, **calls)
 

@@ -34,7 +34,9 @@ _owner: ContextVar[str] = ContextVar("owner of threads", default="bus")
 
 @contextmanager
 def threads_of(owner: str) -> Iterator[None]:
-    """Counts the calls of the block, and of the tasks that it starts, against the share of this owner."""
+    """Counts the `asyncio.to_thread` calls of the block, and of the tasks that it starts, against the thread limit of
+    `owner`, a source or target.
+    """
     previous_owner = _owner.get()
     _owner.set(owner)
     try:
@@ -44,7 +46,7 @@ def threads_of(owner: str) -> Iterator[None]:
 
 
 class SharedThreads(ThreadPoolExecutor):
-    """An executor whose threads serve all owners, each up to its share.
+    """A thread pool for all sources and targets (the owners), in which each may use only its share of threads at once.
 
     It starts a thread when a call is within its owner's share and no thread is idle. A pool for each owner would keep
     idle threads for each. asyncio requires the base class, whose own threads are not used.

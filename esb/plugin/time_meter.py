@@ -35,7 +35,7 @@ def may_lack_processor(passed: Times) -> bool:
 
 
 def counted_seconds(passed: Times, interval_s: float, limit_s: float, share: float = 1.0) -> float:
-    """Returns the seconds between two samples that count against the limit.
+    """Returns how many of the seconds between two readings of a call's clocks count against `step_timeout`.
 
     The samples were meant to be `interval_s` apart. One sample never uses up the limit: a virtual machine may report
     its pause as processor time. `share` is the part of the time in which the process has not waited for a processor.

@@ -49,7 +49,10 @@ POOLED_ATTEMPT: Final[ContextVar[PooledAttempt | None]] = ContextVar("pooled_att
 
 @contextmanager
 def waiting_unsent() -> Iterator[None]:
-    """Withdraws the record of the current attempt during the block, unless it has had a client. Raises NotAttempted."""
+    """Marks the current delivery attempt as not under way while the block waits for a client of a pool.
+
+    It does nothing if the attempt has had a client. Raises NotAttempted.
+    """
     attempt = POOLED_ATTEMPT.get()
     if attempt is None or attempt.had_client or attempt.task is not asyncio.current_task():
         yield
@@ -63,7 +66,10 @@ def waiting_unsent() -> Iterator[None]:
 
 
 def note_client() -> None:
-    """Notes that the current attempt may send from now on, in any of its tasks. Raises NotAttempted."""
+    """Notes that the current delivery attempt has a client of a pool, and so may send from now on, in any of its tasks.
+
+    Raises NotAttempted.
+    """
     attempt = POOLED_ATTEMPT.get()
     if attempt is not None:
         attempt.had_client = True

@@ -76,7 +76,7 @@ def raise_in_thread(thread: int, error: type[BaseException] | None) -> None:
 
 
 class _Withdrawn(BaseException):
-    """Takes the place of an error that has not arrived in its thread."""
+    """A dummy error that a thread raises in itself and catches, to replace a pending error of `raise_in_thread`."""
 
 
 class StepStopped(StepTimeout):

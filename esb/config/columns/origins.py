@@ -49,14 +49,14 @@ class TableOrigin(Struct, frozen=True):
     """The `fields` that only some messages get. In the others they are still columns."""
 
     def with_field(self, keys: Sequence[str], value: TableOrigin) -> TableOrigin:
-        """The origin with a value at this path."""
+        """Returns a copy in which the field at the path `keys` has the origin `value`."""
         if not keys:
             return value
         inner = self.fields.get(keys[0], NO_ROW).with_field(keys[1:], value)
         return TableOrigin(self.tables, {**self.fields, keys[0]: inner}, self.uncertain - {keys[0]})
 
     def with_item(self, item: TableOrigin) -> TableOrigin:
-        """The scope within an `each`."""
+        """Returns the origins of the variables within an `each`, whose items have the origin `item`."""
         outer = self.fields.get("item") or self.fields.get("body", NO_ROW)
         return TableOrigin(fields={**self.fields, "item": item, "group": item, "outer": outer})
 
@@ -77,7 +77,7 @@ def row_of(*tables: Place) -> TableOrigin:
 
 
 def any_of(*origins: TableOrigin) -> TableOrigin:
-    """The origin of a value that has one of these origins."""
+    """Merges the origins of several alternatives, for a value that may be a row of any of their tables."""
     names = {name for origin in origins for name in origin.fields}
     fields = {name: any_of(*(origin.fields[name] for origin in origins if name in origin.fields)) for name in names}
     uncertain = frozenset(name for name in names if any(origin.tables_of(name) for origin in origins))
@@ -97,7 +97,7 @@ def _item_variable(node: Any) -> str:
 
 
 def _only_hands_on(node: Any) -> bool:
-    """Whether a node uses no columns of its operands but those that it names."""
+    """Whether a node of an expression uses only the table columns that it names, and not whole rows of its operands."""
     match node:
         case Select() | Index(index=Constant() | Selector()) | Ternary() | ListLiteral():
             return True

@@ -32,8 +32,11 @@ _BODY: Final = ("body",)
 
 
 def with_named_columns(config: Config, folder: Path) -> Config:
-    """The configuration with its `named_columns`, and with the columns of its tables as it spells them. `folder` has
-    its contracts and templates."""
+    """Returns the configuration with `named_columns`: the columns of each file and table that its routes refer to.
+
+    The columns of lookups and decision tables get the spelling of these references. `folder` has the contracts and
+    templates.
+    """
     if not (config.lookups or config.decisions or any(map(_reads_rows, steps_of_routes(config)))):
         return config
     flow = _Flow(config, folder)
@@ -96,7 +99,9 @@ class _Flow:
         self._within: list[Place] = []
 
     def _is_new(self, place: Place, scope: TableOrigin) -> bool:
-        """Notes a visit of a route or a target. It is not new in a circle, or with rows that were there before."""
+        """Records a visit of a route or a target, and returns whether it must be walked. It need not in a cycle, or
+        when an earlier visit had variables with the same origins.
+        """
         seen = self._entered.setdefault(place, [])
         if place in self._within or scope in seen:
             return False

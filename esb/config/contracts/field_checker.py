@@ -359,7 +359,7 @@ class FieldChecker:
                         yield self._problem(text, value, item.path, field.spec.severity)
 
     def _is_hidden(self, path: TreePath) -> bool:
-        """Whether a line with a class names this field, one above it or one within it."""
+        """Whether the field list gives a data class, such as `pii`, to this field, one above it or one within it."""
         lines = (*self._field_list.lines, *(line for some in self._numbered_lines.values() for line in some))
         classed = (line.path.keys for line in lines if line.field.spec.data_class is not None)
         return any(keys[: len(path.keys)] == path.keys[: len(keys)] for keys in classed)

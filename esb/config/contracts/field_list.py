@@ -142,7 +142,9 @@ class FieldList(Struct, frozen=True):
 
 
 def _hidden_names(path: TreePath, formats: Iterable[TreeRules]) -> Sequence[str]:
-    """The names under which a field is hidden. A component hides its whole field, which may come as one text."""
+    """Returns the names under which the value of a sensitive field is masked. A component, as in HL7, masks its whole
+    field, which may come as one text.
+    """
     for rules in formats:
         keys = rules.resolved(path)[0].keys
         at = next((at for at, key in enumerate(keys) if is_position(key)), 0)
@@ -189,7 +191,7 @@ def _field_schema(field: ListedField, *, closed: bool) -> dict[str, Any]:
 
 
 def length_keywords(field: ListedField) -> dict[str, Any]:
-    """The length of a field in JSON Schema. An open end is None."""
+    """Returns the JSON Schema keywords for a field's `length`, such as `minLength`. An open end is None."""
     minimum, maximum = ("minItems", "maxItems") if field.spec.type == "list" else ("minLength", "maxLength")
     return {} if field.length is None else {minimum: field.length.low, maximum: field.length.high}
 

@@ -33,7 +33,10 @@ class KnownFields(Struct, frozen=True):
         return "string" if self.values == "texts" else str(shape.limits.get("result", ""))
 
     def lacks(self, keys: Sequence[str]) -> bool:
-        """Whether the shape has no field at a path. The name "" stands for any, and a prefix does not count."""
+        """Whether the body's shape has no field at a path.
+
+        The name "" matches any field, and XML prefixes are ignored.
+        """
         *above, name = (key.rpartition(":")[2] for key in keys)
         return "" not in keys and self.shape.at(above).field(name) is None
 

@@ -93,7 +93,7 @@ def find_restrictions(before: SchemaReader, after: SchemaReader, old: Any, new: 
 
 
 def _note_other_places(paths: Sequence[Path]) -> str:
-    """Names the other fields that have the type."""
+    """Returns the note "also in ..." for a changed type of a schema, with the other fields of that type."""
     names = [name for name in dict.fromkeys(path[-1] for path in paths if path) if (name,) != paths[0][-1:]]
     names[_MAX_NAMES:] = ["..."] * (len(names) > _MAX_NAMES)
     return f"also in {', '.join(names)}" if names else "also elsewhere"
@@ -119,7 +119,9 @@ def _count_again(root: _Pair) -> bool:
 
 
 def _find_places(root: _Pair) -> Mapping[StricterRule, Sequence[tuple[tuple[int, ...], Path, str]]]:
-    """The nearest places of each change, with their positions in the schema."""
+    """Returns the field paths nearest to the root at which each stricter rule applies, with their positions in the
+    schema.
+    """
     places = defaultdict(list)
     visits: Counter[_Pair] = Counter()
     waiting: list[tuple[int, tuple[int, ...], _Pair, Path, str]] = [(0, (), root, (), "")]

@@ -122,7 +122,7 @@ class UnusedLines:
         return not any(0 < MAX_SKIPS - self._skips[name] <= more for name, more in counts.skips.items())
 
     def add(self, counts: LineCounts) -> None:
-        """Adds the counts of a process of the pool."""
+        """Adds the counts of checked messages and skipped rules that a process of the planning pool has made."""
         self._until_next -= counts.messages
         self._skips.update(counts.skips)
         self.applied |= counts.applied

@@ -125,7 +125,9 @@ def _check_unmarked_requests(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def _needs_mark(config: Config, step: StepSpec) -> bool:
-    """Whether a step uses its responses, and has neither `only_reads` nor `safe_to_repeat` although it could."""
+    """Whether a step uses the responses to its requests, and could declare `only_reads` or `safe_to_repeat` but does
+    not.
+    """
     if step.component.promises is None or step.effect.undoes or _MARKS & written_keys(config, step.place).keys():
         return False
     return bool(step.effect.responses) or step.effect is UNKNOWN_EFFECT

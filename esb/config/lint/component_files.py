@@ -32,7 +32,9 @@ class DescribedPeer(Protocol):
 
 
 class ComponentFiles(NamedTuple):
-    """The problems in the files, and the peers that they describe, by the place of the source or target."""
+    """The result of checking the files of sources and targets, such as a WSDL: their problems, and the peers that they
+    describe by the place of the source or target.
+    """
 
     problems: list[Problem]
     peers: dict[Place, DescribedPeer]

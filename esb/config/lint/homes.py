@@ -52,7 +52,7 @@ def check_homes(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def _find_divided_groups(config: Config) -> list[RouteGroup]:
-    """The groups that get no common home, because their sources name different nodes."""
+    """Returns the groups of related routes that get no common home node, because their sources name different nodes."""
     return [it for it in find_groups_of_several_nodes(config) if it not in find_remembering(config).values()]
 
 
@@ -84,7 +84,9 @@ def _find_missing_homes(config: Config) -> Iterator[GroupRisk]:
 
 
 def _find_homes_apart(config: Config) -> Iterator[GroupRisk]:
-    """Yields W318 for routes without `strict` whose home does not keep the order behind a tap or a request."""
+    """Yields W318 for routes without `strict` whose messages can overtake each other behind a tap or a request, because
+    their home node does not keep that order.
+    """
     if not config.bus.homes:
         return
     made = find_remembering(config)

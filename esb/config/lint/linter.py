@@ -500,7 +500,9 @@ class Linter:
 
     @cached_property
     def _harmless_targets(self) -> set[str | None]:
-        """The targets that only lend their keys, or only get requests that are safe to repeat or not repeated."""
+        """Returns the targets at which a repeated delivery is no risk. They are only inherited from with `like`, or
+        only get requests that are safe to repeat or are not repeated.
+        """
         config = self._config
         safe = (used_targets(config) | config.lending_targets) - used_targets(config, with_promises=False)
         return safe | list_unrepeated_targets(config)

@@ -24,7 +24,10 @@ _VARIABLE = re.compile(r"(?<![\w.])(body|raw|header|source|part|parent|message|l
 
 
 def check_questions(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
-    """Reports a question that cannot be asked or could do harm, and warns of a lost response that somebody needs."""
+    """Checks `ask_first`, by which a target asks whether a delivery has arrived before repeating it.
+
+    Reports a question that cannot be asked or could do harm, and warns of a lost response that a route needs.
+    """
     for target in config.targets.values():
         if (question := target.ask_first) is None:
             continue
@@ -90,7 +93,10 @@ def _unfit(config: Config, question: AskFirst, asked: TargetSpec) -> Iterator[tu
 
 
 def _sent_body(config: Config, question: AskFirst, call: str) -> str:
-    """The body of the question as a template. For a map it has only the variables that the map names."""
+    """Returns the body of an `ask_first` request as a template.
+
+    For a map it has only the variables that the map names.
+    """
     if call.startswith(_WITHOUT_BODY):
         return ""
     if isinstance(question.body, RequestMap) and question.body.name in config.maps:
@@ -113,7 +119,7 @@ def _route_with_response(config: Config, name: str) -> str:
 
 
 def _may_ask(step: StepSpec, name: str) -> bool:
-    """Whether a lost response to a request of the step leads to the question of this target."""
+    """Whether this target would use its `ask_first` when the response to a request of the step is lost."""
     return name in step.callees and name not in step.promises
 
 

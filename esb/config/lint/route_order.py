@@ -65,7 +65,7 @@ def check_route_order(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def written_keys(config: Config, place: Place) -> Mapping[str, Any]:
-    """The keys as they are written at this place."""
+    """Returns the raw section at a place of the configuration, without defaults; {} if there is none."""
     found: Any = config.raw_values
     try:
         for name in place:
@@ -249,7 +249,7 @@ def _ways_to(
 
 
 def _asked_order(config: Config, source: SourceSpec) -> str | None:
-    """The key of the order that the configuration asks for at a source."""
+    """Returns the template of the key by which a source is configured to keep its messages in order, or None."""
     if "subscription" in source.traits:
         topics = (topic for name, topic in config.topics.items() if topic_matches(source.options.topic, name))
         return "{source.key}" if any(topic.partition_by is not None for topic in topics) else None

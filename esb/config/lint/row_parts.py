@@ -43,8 +43,8 @@ def check_row_parts(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def with_parts_for_lists(config: Config) -> Config:
-    """Returns the configuration with a default `size` for each split before a target that takes whole lists, unless
-    something is against it. Such a target has one line, so single rows would each need a transaction.
+    """Returns the configuration with a default `size` for each split before a target that takes whole lists, unless the
+    route forbids it. Such a target has one connection, so single rows would each need a transaction.
     """
     routes = dict(config.routes)
     for name, route in config.routes.items():

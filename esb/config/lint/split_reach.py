@@ -13,7 +13,9 @@ from esb.config.toml.diagnostics import Diagnostics, message_prefix
 
 
 def check_split_reach(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
-    """Warns of a condition that is meant for parts, and of a carried value that contains all parts."""
+    """Warns of a split's `if` that seems meant for each part but sees the whole message, and of a `carry` that copies
+    all parts into each part.
+    """
     if (split := find_split(route)) is None:
         return
     prefix = message_prefix(split.place)
@@ -40,7 +42,7 @@ def _asks_for_column(route: RouteSpec, split: StepSpec) -> bool:
 
 
 def _asks_for_any_part(split: StepSpec, path: str) -> bool:
-    """Whether the condition says that the list is not empty."""
+    """Whether the `if` of a split tests that the list at `path` is not empty."""
     name = re.escape(path)
     size = rf"(?:(?:size|count|length)\({name}\)|{name}\.size\(\))"
     pattern = rf"(?<![\w.])(?:{size}(?:>0|!=0|>=1)|{name}!=\[\])(?![\d.])"

@@ -54,7 +54,7 @@ def used_targets(config: Config, *, with_promises: bool = True) -> set[str | Non
 
 
 def _check_lenders(config: Config, diagnostics: Diagnostics) -> None:
-    """Warns of keys that have no effect in a target that only lends its keys."""
+    """Warns of keys that are not inherited, in a target that gets no messages and is only named in `like`."""
     for name in sorted(config.lending_targets - used_targets(config)):
         for key in sorted(config.raw_values["target"][name].keys() & NOT_INHERITED - {"about"}):
             message = f'target "{name}": {key} has no effect: it is not inherited, and nothing is sent to {name}'

@@ -50,7 +50,9 @@ def check_whole_lists(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def _check_sending_steps(config: Config, target: TargetSpec, diagnostics: Diagnostics) -> None:
-    """Reports each step that sends to the target. It is a warning among the steps of a tapped or asked target."""
+    """Reports E993 for each step that sends a copy or a request to a target that takes whole lists. It is a warning
+    among the steps of a tapped or asked target.
+    """
     for route in config.routes.values():
         own_steps = steps_of(route, config.targets, without=BY_STEPS)
         for step in steps_of(route, config.targets):

@@ -18,7 +18,10 @@ _NAMES_ATTRIBUTE: Final = re.compile(r"""["'.]@""")
 def with_attribute_defaults(
     steps: Sequence[StepSpec], cases: Sequence[CaseSpec], to: Sequence[RecipientSpec], targets: Mapping[str, TargetSpec]
 ) -> Iterator[StepSpec]:
-    """The steps, with `attributes = "warn"` in each `map` whose result needs none. `cases` and `to` follow them."""
+    """Yields the steps, with `attributes = "warn"` in each `map` after which nothing can use XML attributes.
+
+    `cases` and `to` follow these steps.
+    """
     for index, step in enumerate(steps):
         if step.effect.map is not None and step.option("attributes", True) is None:
             recipients = [*to, *(item for case in cases for item in case.to)]

@@ -61,7 +61,7 @@ class MappedField(Struct, frozen=True, dict=True):
 
     @cached_property
     def each(self) -> EachList:
-        """The list of a field with `inner`."""
+        """The evaluator for the list of an `each` field, whose items the map `inner` is applied to."""
         assert self.program is not None
         assert self.inner is not None
         return EachList(self.program, self.inner().programs, self.by)
@@ -191,7 +191,7 @@ class CompiledMap:
 
     @cached_property
     def _named(self) -> list[tuple[str, EvaluateFunction, tuple[str, ...]]]:
-        """The name of each named value, its function, and the path that it comes from."""
+        """The name of each `let` value, the function that computes it, and the field path that it comes from."""
         return [(let.path[0], self._function_of(let), let.origin) for let in self.entries if let.role == "let"]
 
     def _function_of(self, let: MappedField) -> EvaluateFunction:
@@ -368,7 +368,7 @@ def _run_or_explain(run: EvaluateFunction, explain: EvaluateFunction, scope: Map
 
 
 def _rooted(paths: Collection[str], roots: Mapping[str, Collection[str]]) -> set[str]:
-    """The paths, with the paths that a variable stands for in its place."""
+    """Replaces the variable at the start of each field path, such as `item`, by the paths that `roots` has for it."""
     return {one + path[len(root_of(path)) :] for path in paths for one in roots.get(root_of(path), (root_of(path),))}
 
 

@@ -52,7 +52,10 @@ class NamedScope(InnerScope):
 
     @property
     def origins(self) -> Mapping[str, Names]:
-        """The paths of this and the outer named values. Few items need them."""
+        """The field paths that this and the outer `let` values come from, by name.
+
+        Built late, as few items need them.
+        """
         if self._origins is None:
             self._origins = {**getattr(self._outer, "origins", {}), self._name: full_names(self._outer, self._names)}
         return self._origins
@@ -74,7 +77,7 @@ class NamedScope(InnerScope):
 
 
 def value_origin(tree: Any) -> Names:
-    """The path that a named value comes from; for a computed list, the path of the list that has its items."""
+    """Returns the field path that a `let` value comes from; for a computed list, that of the list with its items."""
     names = origin(tree, {})
     if names and not split_path(tree)[1]:
         return names
@@ -229,7 +232,9 @@ def _are_only_in_first_rows(values: Sequence[Any], keys: Sequence[str]) -> bool:
 
 
 def watched_path(program: ExpressionProgram) -> Names:
-    """The names below `body` that lead to the list of an `each`; none if the expression allows for its absence."""
+    """Returns the path below `body` of the list of an `each`, to detect when messages lack that list. It is empty if
+    the expression allows for its absence.
+    """
     names = item_origin(program.tree, {})
     if names[:1] != ("body",) or any(word in program.text for word in ("default(", "?")):
         return ()
@@ -237,7 +242,7 @@ def watched_path(program: ExpressionProgram) -> Names:
 
 
 def note_list(path: Names, scope: Scope, items: Any) -> None:
-    """Tells the watch of the running route whether the list of an `each` at this path had items."""
+    """Tells the route's detector of missing fields whether the list of an `each` at this path had items."""
     watch = WORK.get().watch
     if watch is not None:
         watch.note_list(body_scope(scope), path, has_items=bool(items))

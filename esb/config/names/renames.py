@@ -16,14 +16,16 @@ def list_parts(kind: PartKind, config: Config) -> Collection[str]:
 
 
 def find_renames(kind: PartKind, before: Config, after: Config) -> dict[str, str]:
-    """The earlier written name of each renamed part, by its new one."""
+    """Returns the routes or targets that were renamed between two configurations: each old name by its new one."""
     kept = [stored for stored in list_parts(kind, after) if stored in list_parts(kind, before)]
     names = {after.names.shown(kind, stored): before.names.shown(kind, stored) for stored in kept}
     return {new: old for new, old in names.items() if new != old}
 
 
 def with_later_names(before: Config, after: Config) -> Config:
-    """The earlier configuration with the written names of the later one, to compare it with `after.written`."""
+    """Returns the configuration `before` with its routes and targets renamed as in `after`, so that it can be compared
+    with `after.written`.
+    """
     names = find_later_names(before, after)
     return replace(bind(before.written, names), names=NO_NAMES, unbound=None) if names else before.written
 

@@ -20,7 +20,7 @@ _FACTOR_LIMIT: Final = re.compile(r"(p95) > (\d+(?:\.\d+)?)x")
 
 
 class CanaryLimit(Struct, frozen=True):
-    """One limit of `undo_if`: a share from 0 to 1, or a factor for `p95`."""
+    """A threshold of `undo_if` at which a canary trial is undone: a share from 0 to 1, or a factor for `p95`."""
 
     measure: Measure
     limit: float

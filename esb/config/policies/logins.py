@@ -13,7 +13,7 @@ Algorithm = Literal["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256
 
 
 class TokenRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The keys of `oauth2` for more fields, a signed assertion, and the consent of a user."""
+    """The further settings of an OAuth 2 token request: more fields, a signed assertion, and a user's consent."""
 
     audience: str | None = None
     resource: str | None = None

@@ -61,7 +61,7 @@ def _classes_aside(config: Config, contracts: Path) -> Iterator[tuple[RouteSpec,
 
 
 def _is_longer(retain: Retention, limit: ClassRetention) -> bool:
-    """Whether the limit would shorten one of these times."""
+    """Whether the retention limit of a data class would shorten one of these retention times."""
     return limit_retention(retain, limit) != limit_retention(retain, ClassRetention())
 
 
@@ -96,7 +96,7 @@ def _checked_by(steps: Iterable[StepSpec]) -> list[str]:
 
 
 def _find_heirs(config: Config) -> defaultdict[str, list[str]]:
-    """For each route and topic, the routes and topics that get its classes."""
+    """Returns for each route and topic the routes and topics that inherit its data classes, such as `pii`."""
     # A topic has classes of its own, also for a subscriber to another bus. Only some dead letters pass a class on.
     graph = RouteGraph(config.routes, without=("topic", "dead", "dead copy"))
     heirs: defaultdict[str, list[str]] = defaultdict(list)

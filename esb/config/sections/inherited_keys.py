@@ -91,7 +91,9 @@ class InheritedKeys:
 
 
 class KeyMerge(msgspec.Struct, frozen=True):
-    """Gives a section the keys of the section that it names at `reference`."""
+    """Merges inherited keys into a section, and records where each is written. `reference` is the place at which the
+    section names the one that it inherits from.
+    """
 
     source_map: SourceMap
     reference: Place

@@ -86,7 +86,9 @@ def _own_key(target: TargetSpec) -> OverwrittenKey | None:
 
 
 def place_of(target: TargetSpec, key: OverwrittenKey) -> Hashable:
-    """The address of a target, without a method and the names of its values."""
+    """Returns a value that is equal for targets that overwrite the same records: their address, without the HTTP method
+    and the names in its placeholders.
+    """
     texts = [str(target.main_value), *([] if callable(key) else key)]
     address = [_PLACEHOLDER.sub(_without_name, _METHOD.sub("", text)) for text in texts]
     return target.component.name, key if callable(key) else None, *address
@@ -107,7 +109,7 @@ def may_name_many(key: OverwrittenKey) -> bool:
 
 
 def has_key_in_query(address: Sequence[str]) -> bool:
-    """Whether several values in the query make up the key."""
+    """Whether a URL identifies its record by several placeholders in its query, and by none in its path."""
     return not _path_values(address) and len(set(key_values(address)) - {MESSAGE_ID}) > 1
 
 

@@ -84,7 +84,9 @@ def body_fields(code: str) -> set[str]:
 
 
 def reads_only_fields(code: str) -> bool:
-    """Whether `body_fields` are all that an expression reads of a part and of the message around it."""
+    """Whether an expression reads a part of a split only by named fields (`body_fields`): neither the whole `body`, nor
+    `parent`, `head` or `foot`.
+    """
     return not re.search(r"""\b(parent|head|foot|body(?!\.\w+\b(?!\()|\[\s*["'][^"'\\]*["']\s*]))\b""", code)
 
 

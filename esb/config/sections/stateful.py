@@ -85,7 +85,9 @@ def _check_outside_do(route: RouteSpec, outside: Sequence[StepSpec], diagnostics
 
 
 def _check_pages(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
-    """Reports a step that names pages to a target which would give the first one again."""
+    """Reports E540 if a step follows links to next pages at a target that cannot request a page by its address, and so
+    would return the first one again.
+    """
     for step in route.do:
         if not step.effect.names_pages:
             continue

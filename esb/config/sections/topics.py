@@ -52,8 +52,8 @@ def retention_by_name(config: Config) -> dict[str, Retention]:
 
 
 def limit_retention(retain: Retention, limit: ClassRetention) -> Retention:
-    """Returns the retention with each time cut to the limit of a data class. No body outlasts the class's journey, and
-    no sent record its body unless the class says so.
+    """Returns the retention with each time cut to the limit of a data class. No body is kept longer than the class
+    keeps the message's history (`journey`). No record of what was sent outlasts its body, unless the class says so.
     """
 
     def shortest(*times: Any) -> Any:
@@ -98,14 +98,15 @@ def is_shared(config: Config, topic: str) -> bool:
 
 
 def is_shared_unasked(config: Config, topic: str) -> bool:
-    """Whether the events of a topic leave an encrypted bus although its section does not ask for that."""
+    """Whether a topic's events go to the broker in clear, although the bus is encrypted and `shared` is not set."""
     is_unsaid = config.topics.get(topic, TopicSpec()).shared is None
     return is_unsaid and config.bus.encrypt is not None and is_shared(config, topic)
 
 
 def _check_sharing(config: Config, diagnostics: Diagnostics) -> None:
-    """Warns of each topic that is shared unasked, and of a subscription by the broker to a topic of this bus that
-    does not go there."""
+    """Reports W640 for each topic whose events leave an encrypted bus in clear without `shared`, and for a subscription
+    through the broker to a topic of this bus whose events do not go there.
+    """
     if config.bus.broker == "embedded":
         return
     places = {topic: to.place for _, to, topic in reversed(list(publications(config)))}

@@ -86,7 +86,10 @@ class ColumnReader:
         return amount if amount and self._has_number_ranges and not self._has_digit_codes else None
 
     def _respell_areas(self, text: str) -> str:
-        """The prefixes for `50` or `50-53` among whole postcodes. The text is empty for any other cell."""
+        """Rewrites a cell such as `50` or `50-53` in a column of whole postcodes as a `(starts with)` condition.
+
+        Returns "" for any other cell.
+        """
         areas = [_AREAS.fullmatch(item.strip()) for item in re.split("[|,;]", text)]
         cells = [list_prefixes(found[1], found[2] or found[1]) if found else "" for found in areas]
         if not all(cells) or not self._has_whole_codes or not self._reader.describe(text):

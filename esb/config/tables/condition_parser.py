@@ -75,7 +75,9 @@ def split_prefixes(text: str) -> tuple[str, str, tuple[str, ...]]:
 
 
 def _values_of(name: str, parse_number: ParseNumber) -> list[Any]:
-    """The values that a name stands for: its text, the number or boolean of it, and the items of a list `DE, AT`."""
+    """Returns the values that match one item of a condition cell: its text, the number or boolean that it spells, and
+    the items of a list `DE, AT`.
+    """
     if name.lower() == NO_VALUE_CELL:
         return [name, ""]
     number = parse_number(name)

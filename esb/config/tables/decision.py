@@ -199,7 +199,7 @@ def finite_number(value: Any) -> Decimal | None:
 
 
 def is_label(value: Any) -> bool:
-    """Whether a value meets the cell `100-500` only by being written like it."""
+    """Whether a value is a string that is no number. It matches a cell such as `100-500` only by having that text."""
     return isinstance(value, str) and not _NUMBER_TEXT.fullmatch(value)
 
 

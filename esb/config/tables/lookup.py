@@ -99,11 +99,13 @@ class Lookup(Struct, frozen=True, dict=True):
 
     @cached_property
     def _cells(self) -> list[frozenset[str]]:
-        """For each column of the key, the cells that a type may spell otherwise."""
+        """The cells of each key column whose spelling would change if they were typed, as `0100` becomes 100."""
         return [frozenset(filter(may_be_respelled, cells)) for cells in zip(*self.rows, strict=True)]
 
     def _sent_keys(self, value: Any, written: Key) -> list[Key]:
-        """The other rows that a key may have named before the read gave it its types."""
+        """Returns the keys of other rows that the sender may have written, such as `0100` for a key that a read has
+        made 100.
+        """
         parts = [element_text(part) for part in self._parts_of(value)]
         if not any(map(is_typed_key, parts)) or not any(self._cells):
             return []

@@ -232,7 +232,9 @@ class CellReader:
         return meant if end is not None and type(end.value) is Decimal else None
 
     def _split(self, text: str, working: set[str], separators: Sequence[tuple[str, Sign | None]]) -> Iterator[_Item]:
-        """Splits a text until each part is a working item, a known form, or has no separator."""
+        """Splits a cell into its items, each with the condition that it looks like. It stops at a part that is among
+        the `working` items, has a known form, or has no separator.
+        """
         text = text.strip()
         if not text:
             return

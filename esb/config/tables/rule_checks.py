@@ -28,7 +28,9 @@ def find_unreachable(rules: Sequence[DecisionRule]) -> Iterator[tuple[DecisionRu
 
 
 def _without_list_texts(cell: Condition) -> Condition:
-    """The cell with only its items. `DE, AT` also matches that whole text, but nobody writes its row for that."""
+    """Returns a condition such as `DE, AT` with only its items. It also matches that whole text, but nobody writes a
+    row for that.
+    """
     if cell.negated or len(cell.values) < 3:
         return cell
     items = {text: list_items(text) for text in cell.values if type(text) is str}

@@ -75,7 +75,9 @@ class ConditionColumn:
         return type(cell) is not str or self._listed.isdisjoint(cell_number(cell, mark) for mark in (",", "."))
 
     def is_plain(self, value: Any) -> bool:
-        """Whether a value certainly needs no reading, and meets the same cells in both formats."""
+        """Whether a value certainly needs no conversion, and matches the same cells in configuration formats 1 and
+        2.
+        """
         if isinstance(value, str):
             return value in self._plain_texts or (self._has_plain_words and value.isalpha() and value[0] not in "tTfF")
         return self._has_plain_numbers and (type(value) is int or type(value) is Decimal)
@@ -111,7 +113,9 @@ class ConditionColumn:
         return (Decimal(key) if is_number_key(key) else key) in self._listed
 
     def _as_listed(self, value: Any, key: str) -> Any:
-        """The cell that is written like a value, else one that equals it, else the key."""
+        """Returns the form in which the column's cells list a value: the cell with the same spelling, else one with an
+        equal value, else `key`, the value's normal form.
+        """
         if (written := str(value).strip()) in (self._listed if isinstance(value, str) else self._twins):
             return written
         listed = Decimal(key) if is_number_key(key) else key
@@ -253,7 +257,7 @@ class RuleFinder:
         note_example(GuessExample(meaning, code, text))
 
     def _lines(self, match: Callable[[], Iterator[DecisionRule]]) -> list[int] | None:
-        """The lines of the rules that apply; None for a refusal."""
+        """Returns the line numbers of the rules that `match` finds, or None if it raises MessageError."""
         try:
             return [rule.line for rule in islice(match(), self._compared_rules)]
         except MessageError:

@@ -185,7 +185,7 @@ def describe_case(case: CaseSpec) -> dict[str, Fact]:
 
 
 def describe_sources(route: RouteSpec) -> dict[str, dict[str, Fact]]:
-    """The facts of each source, by its place. The first fact is the address."""
+    """Describes the settings of each source of a route as texts, under `from` or `source N`. The address is first."""
     facts = {}
     for number, source in enumerate(route.sources, 1):
         name = "from" if len(route.sources) == 1 else f"source {number}"

@@ -56,7 +56,7 @@ class ChangedFact(Struct, frozen=True):
 def compare_facts(
     before: Mapping[str, Fact], after: Mapping[str, Fact], path: tuple[str, ...] = ()
 ) -> list[ChangedFact]:
-    """The facts that differ, in the order of the new ones."""
+    """Compares two descriptions of settings, and returns the settings that differ, in the order of the new ones."""
     changed: list[ChangedFact] = []
     for name in [*after, *(name for name in before if name not in after)]:
         old = before.get(name)
@@ -240,7 +240,11 @@ def _compare_sources(before: RouteSpec, after: RouteSpec) -> Iterator[ChangedFac
 
 
 def _find_origins(old: Mapping[str, Mapping[str, Fact]], new: Mapping[str, Mapping[str, Fact]]) -> dict[str, str]:
-    """The old place of each source that stays: that of an equal one, or of one with its address, or its own."""
+    """Matches a route's new sources with its old ones, and returns the old label of each by its new one, such as
+    `source 2`.
+
+    It prefers an equal source, then one with the same address, then the one at the same position.
+    """
     pairs = list(product(new, old))
     equal = [(place, origin) for place, origin in pairs if new[place] == old[origin]]
     at_address = [(place, origin) for place, origin in pairs if _address_of(new[place]) == _address_of(old[origin])]

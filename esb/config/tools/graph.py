@@ -43,7 +43,9 @@ class RouteLinks(Struct, frozen=True, omit_defaults=True):
 
 
 class Graph(Struct, frozen=True):
-    """The whole graph. `contracts` and `owners` map each contract and each owner to their routes."""
+    """The graph of a configuration's sources, routes, targets and topics. `contracts` and `owners` map each contract
+    and each owner to their routes.
+    """
 
     systems: Sequence[System]
     routes: Sequence[RouteLinks]

@@ -139,9 +139,10 @@ def _parse_servers(address: str) -> list[Remote]:
 
 
 def _at_unknown_server(adapter: str, address: str, place: Place) -> _End:
-    """Names a bucket, or the server or data source of ODBC.
+    """Names the system behind an address that no component explains: a bucket, or the server or data source of ODBC.
 
-    Any other address may be a login, so its system is named after the section that has it."""
+    Any other address may be a login, so its system is named after the section that has it.
+    """
     odbc = _ODBC_SERVER.search(_ODBC_QUOTED.sub("", address)) if address.startswith("odbc:") else None
     known = odbc[1].strip().lower() if odbc else Remote.of_url(address).host
     name = known or f"of {place[0]} {place[1]}"
@@ -149,7 +150,7 @@ def _at_unknown_server(adapter: str, address: str, place: Place) -> _End:
 
 
 def _at_listener(spec: ComponentSpec) -> _End | None:
-    """The callers of a source that listens."""
+    """Returns the system "callers" that stands for the clients of a listening source; None for any other component."""
     component = spec.component
     if component.kind != "source":
         return None

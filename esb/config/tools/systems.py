@@ -50,7 +50,7 @@ class SystemUse(Struct, frozen=True):
 
 
 class Onward(Struct, frozen=True):
-    """A route that messages enter next."""
+    """The next route that the messages of a route enter, and the kind of edge that leads there."""
 
     route: str
     edge: Edge
@@ -337,7 +337,7 @@ class _Network:
 
 
 def _complete(systems: Iterable[System], routes: Sequence[RouteSystems], joins: Sequence[Join]) -> SystemMap:
-    """The map with everything that follows from the routes' own uses."""
+    """Builds the system map from the systems that each route uses, with the flows between them and their outages."""
     network = _Network(routes, joins)
     by_name = {system.name: system for system in systems}
     used = sorted({use.system for route in routes for use in route.uses})

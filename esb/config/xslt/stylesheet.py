@@ -103,7 +103,9 @@ def _instructions(root: Any) -> Iterator[Any]:
 
 
 def _asked_for(root: Any) -> set[str]:
-    """The functions and elements that a module uses only after it has asked whether they are there."""
+    """Returns the XSLT functions and elements whose availability a stylesheet module tests, as by
+    `function-available`.
+    """
     return {name for element in root.iter(etree.Element) for name in _ASKED_FOR.findall(element.get("test", ""))}
 
 

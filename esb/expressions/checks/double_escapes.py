@@ -18,7 +18,9 @@ ESCAPES: Final = {
 
 
 def double_escapes(tree: Any, pattern: str) -> Iterator[Problem]:
-    """Yields a warning for the first piece of the result that has the pattern."""
+    """Yields W951 if an expression escapes its result by hand, although esb escapes it too. `pattern` matches such
+    escapes.
+    """
     if not pattern:
         return
     for piece in _pieces(tree):

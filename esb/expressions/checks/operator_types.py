@@ -75,7 +75,9 @@ def _type_by_value(operator: str, left: Any, right: Any) -> str | None:
 
 
 def _is_read_text(node: Any) -> bool:
-    """Whether a part is a text that may spell another value. `string(x)` asks for the letters."""
+    """Whether a node is a string of the message, which may spell a number or another value. `string(x)` is not: it asks
+    for a comparison as text.
+    """
     return node.type == "string" and node.rules is not None and not is_text_cast(node)
 
 
@@ -113,14 +115,16 @@ def meaning_of_plus(left: Any, right: Any) -> Literal["numbers", "texts", "unkno
 
 
 def variable_type(value: Any, *, may_change: bool = False) -> str:
-    """The type of a variable that gets this value; in the place of "dyn" its meaning for `+`, if it has one."""
+    """Returns the static type of a variable that is bound to this node. In place of "dyn" it returns "numbers" or
+    "texts" if the node shows whether `+` adds or joins it.
+    """
     if value.type != "dyn" and not may_change:
         return str(value.type)
     return "dyn" if (meaning := _meaning(value)) == "unknown" else meaning
 
 
 def typed_variable(node: Name, kind: str) -> Name:
-    """A use of a variable with this `variable_type`."""
+    """Returns the node of a local variable with the type `kind`, which is a result of `variable_type`."""
     has_meaning = kind in ("numbers", "texts")
     return replace(node, local=True, type="dyn", meaning=kind) if has_meaning else replace(node, local=True, type=kind)
 

@@ -39,7 +39,7 @@ _AS_DAY: Final = "plainDate() gives the date in both formats"
 
 
 class TimeChecks:
-    """The checks for one bus."""
+    """Checks the dates and times in expressions, for the time zone, configuration format and holidays of one bus."""
 
     def __init__(self, zone: tzinfo, format: ConfigFormat, holidays: Holidays, known: Mapping[str, Function]) -> None:
         """`known` are all functions. A function of a plugin has no types, and may replace another one."""
@@ -50,7 +50,10 @@ class TimeChecks:
         self._is_new = format.applies("day")
 
     def review(self, written: Any, node: Any, findings: list[ExpressionFinding]) -> Any:
-        """Returns a checked part as it is to be evaluated, and adds its findings. `written` is the part as parsed."""
+        """Checks the dates and times of one type-checked node, adds its findings, and returns the node to evaluate.
+
+        `written` is the node as it was parsed.
+        """
         if isinstance(node, Call):
             if node.name in self._known and not self._known[node.name].argument_types:
                 return self._of_plugin(node)
@@ -66,7 +69,9 @@ class TimeChecks:
         return node
 
     def _of_plugin(self, node: Call) -> Call:
-        """A timestamp of a plugin is taken to the zone of the bus."""
+        """In format 2, wraps the call of a plugin's function that returns a timestamp, to convert it to the bus's
+        zone.
+        """
         gives = getattr(self._known[node.name].call, "__annotations__", {}).get("return")
         return _wrapped(node, "timestamp", "timestamp") if self._is_new and gives in ("datetime", datetime) else node
 
@@ -155,7 +160,9 @@ def days_among_results(tree: Any) -> Iterator[Any]:
 
 
 def with_day_texts(operator: str, operands: tuple[Any, ...]) -> tuple[Any, ...]:
-    """The operands of an operator. A text that is known to be a day loses its type where it is calculated with."""
+    """Returns the operands of an operator. In date arithmetic a string that is known to be a day gets the type "dyn",
+    so that the type check allows it.
+    """
     has_duration = any(part.type == "duration" for part in operands)
     if (operator in ("+", "-") and has_duration) or (operator == "-" and len(operands) == 2):
         return tuple(replace(part, type="dyn") if _is_day_text(part) else part for part in operands)
@@ -183,7 +190,9 @@ def _offsets(zone: tzinfo) -> set[timedelta | None]:
 
 
 def _as_in_format_2(node: Any) -> Any:
-    """A scope has the same variables in both formats."""
+    """Wraps `today`, `now` and `message.accepted` in conversions to their values of format 2. A scope has the same
+    variables in both formats.
+    """
     match node:
         case Name(name="today", local=False):
             return _wrapped(node, "plainDate", "day")

@@ -402,7 +402,9 @@ class TypeChecker:
 
     @contextmanager
     def _bound(self, variables: Mapping[str, str], *values: Any) -> Any:
-        """`values` are the parts that the variables get their values from."""
+        """Declares local variables with their types during the block. `values` are the nodes that give them their
+        values.
+        """
         before = self._locals, self._literal_locals
         self._locals = {**self._locals, **variables}
         is_literal = bool(values) and all(value.rules is None for value in values)

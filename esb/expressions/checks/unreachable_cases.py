@@ -155,7 +155,9 @@ def _constraints(condition: Any) -> Iterator[Constraint]:
 
 
 def _distinct_values(subject: Any, literals: tuple[Any, ...]) -> tuple[Any, ...]:
-    """In format 2 the texts "1.1" and "1.10" are one number, and blanks around a text do not count."""
+    """Normalises the literals that `subject` is compared with. In format 2 the texts "1.1" and "1.10" are one number,
+    and blanks around a text do not count.
+    """
     if not is_new(subject) or is_text_cast(subject):
         return literals
     return tuple(_by_value(value) if type(value) is str else value for value in literals)

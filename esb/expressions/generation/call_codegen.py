@@ -121,7 +121,9 @@ def _call_code(compiler: CallCompiler, node: Call, function: Function, before: l
 
 
 def _prepared_call(node: Call, function: Function) -> Any:
-    """The function of the first argument alone, if the others are sound literals such as a format; else None."""
+    """Binds the literal arguments of a call ahead of time, such as a date format. Returns a function of the first
+    argument alone, or None unless all others are valid literals.
+    """
     literals = list(map(_literal_text, node.arguments[1:]))
     if function.prepare is None or not literals or None in literals:
         return None
@@ -140,7 +142,7 @@ def _literal_text(node: Any) -> Any:
 
 
 def _noted_place(node: Call) -> str:
-    """The text of a call at which format 1 notes its differences; "" in format 2."""
+    """Returns the text of a call, by which format 1 reports that format 2 would give another result; "" in format 2."""
     return "" if node.rules is None or is_new(node) else node.rules.text[node.start : node.end][:200]
 
 
@@ -246,7 +248,7 @@ def _read_argument(compiler: CallCompiler, node: Call, function: Function, index
 
 
 def _takes_texts(node: Call, function: Function, index: int) -> bool:
-    """Whether a function uses the letters of this argument, or of its items, also where they are those of a number."""
+    """Whether a function uses this argument, or its items, as text even if it is a number."""
     accepted = function.accepted_types(index)
     if function.call is format_text:
         return "%s" in str(getattr(node.arguments[0], "value", "%s"))

@@ -140,7 +140,9 @@ class ExpressionCompiler:
         return self.module_source()
 
     def treat_as_condition(self, tree: Any) -> None:
-        """Lets a test that is false for lack of a value raise MissingField, where that has the same effect."""
+        """Compiles the tree as a condition: a test of a field without a value raises MissingField instead of giving
+        false, wherever that error has the effect of false.
+        """
         self.is_condition = True
         self.deciding = value_codegen.deciding_tests(tree)
 
@@ -263,7 +265,9 @@ class ExpressionCompiler:
 
     @property
     def skip(self) -> path_codegen.Skip | None:
-        """The `skipped_if_absent` around the next line, unless a loop or a handler of errors is in between."""
+        """The block of `skipped_if_absent` that an absent field in the next line may leave by `break`. None without
+        one, or if a loop or a handler of errors is in between.
+        """
         return self._skip if self._skip is not None and self._skip.blocks == self._blocks else None
 
     @contextmanager
@@ -289,7 +293,10 @@ class ExpressionCompiler:
         return self.constant(node.value) if isinstance(node, Constant) else self.atom(node)
 
     def value(self, node: Any) -> str:
-        """Returns a Python expression that cannot fail. Use it once."""
+        """Generates the lines of a node, and returns a Python expression for its value that cannot fail.
+
+        Use it once.
+        """
         return self._once(node, lambda: self._value(node)) if id(node) in self._invariants else self._value(node)
 
     def matches(self, node: Any, *, may_be_absent: bool) -> str:
@@ -392,7 +399,9 @@ class ExpressionCompiler:
         return self.assign(f"build_map(({entries}), {self.constant(frozenset(node.optional))})", node)
 
     def _entry_key(self, node: Any) -> str:
-        """In format 2 a fraction or a day of the message names an entry by its key."""
+        """Generates the key of an entry of a map. In format 2 a decimal or a day of the message is normalised by
+        `key_of`.
+        """
         name = self.scalar(node)
         if not is_new(node) or node.type not in ("dyn", "decimal", "day"):
             return name
@@ -447,7 +456,10 @@ class ExpressionCompiler:
         return name
 
     def _logic(self, node: Logic) -> str:
-        """An error in one part is raised only when no other part decides (cel-spec, logical operators)."""
+        """Generates a chain of `&&` or `||`, and returns the name of its result.
+
+        An error in one part is raised only when no other part decides (cel-spec, logical operators).
+        """
         result = self.new_name("r")
         error = self.new_name("x")
         undecided = result if node.operator == "&&" else f"not {result}"

@@ -107,7 +107,9 @@ def literal_codes(node: Call, function: Function) -> dict[str, Any] | None:
 
 
 def with_literal_codes(node: Call, function: Function, arguments: Sequence[str], general: str) -> str:
-    """The code of a call, which takes a code that is written like the value straight from its `literal_codes`."""
+    """Returns the code of `translate` with a literal map: a direct dict lookup for a string that is one of its keys,
+    and the `general` code for any other value.
+    """
     if literal_codes(node, function) is None:
         return general
     value, codes = arguments[:2]

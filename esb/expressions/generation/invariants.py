@@ -41,13 +41,13 @@ _FOLDS: Final = frozenset(("reduce", "accumulate"))
 
 
 class InvariantCompiler(macro_codegen.MacroCompiler, Protocol):
-    """The members of ExpressionCompiler that kept values use."""
+    """The members of ExpressionCompiler that are needed to cache the loop-invariant parts of an expression."""
 
     def memo(self) -> str: ...
 
 
 class Failure:
-    """An error that is kept in the place of a value."""
+    """The error of a loop-invariant part of an expression, which is cached in place of its value."""
 
     __slots__ = ("_error",)
 
@@ -66,13 +66,15 @@ def _copy_of(error: ExpressionError) -> ExpressionError:
 
 
 def memo_of(scope: Any) -> dict[Any, Any]:
-    """The memo that the scopes of all items share; a new one outside of such a scope."""
+    """Returns the cache of loop-invariant values that the scopes of all items share; a new one for any other scope."""
     memo: dict[Any, Any] | None = getattr(scope, "memo", None)
     return {} if memo is None else memo
 
 
 def value_in(scope: Mapping[str, Any], name: str) -> Any:
-    """The value of a variable. One that has no value is never the same object twice."""
+    """Returns the value of a variable, to check whether a cached result still holds. A variable without a value gives a
+    new object each time.
+    """
     try:
         return scope[name]
     except (ExpressionError, KeyError):
@@ -94,8 +96,11 @@ def keep_result(compute: Callable[[Any], Any], variables: frozenset[str]) -> Cal
 
 
 class InvariantParts:
-    """The parts of a tree that are worth keeping. `variables` has the variables that each reads, by the id of its node.
-    `changing` are the variables that differ between the evaluations of the whole tree."""
+    """Finds the costly parts of an expression that are the same for each item of a loop, and so are worth caching.
+
+    `variables` has the variables that each reads, by the id of its node. `changing` are the variables that differ
+    between the evaluations of the whole tree.
+    """
 
     def __init__(self, tree: Any, functions: Mapping[str, Function], changing: frozenset[str]) -> None:
         self.variables: dict[int, frozenset[str]] = {}
@@ -132,8 +137,11 @@ class InvariantParts:
         return _is_loop(node) or ends_with_selector(node)
 
     def _choose(self, node: Any, changing: frozenset[str], cached_by: frozenset[str], *, is_collected: bool) -> None:
-        """`cached_by` are the variables of the kept part around the node. A list that a loop collects is not kept: its
-        steps limit the size of the result."""
+        """Adds the parts that are worth caching, at this node and below it, to `variables`.
+
+        `cached_by` are the variables of the cached part around the node. A list that a loop collects is not cached: its
+        steps limit the size of the result.
+        """
         if id(node) not in self._costly:
             return
         reads = self._reads[id(node)]
@@ -161,7 +169,11 @@ class InvariantParts:
 def invariant_parts(
     tree: Any, functions: Mapping[str, Function], changing: frozenset[str]
 ) -> dict[int, frozenset[str]]:
-    """The `variables` of `InvariantParts`. Most trees are evaluated once and have no loop, and are not measured."""
+    """Returns the loop-invariant parts of an expression by the ids of their nodes, each with the variables that it
+    reads.
+
+    Most trees are evaluated once and have no loop, and are not measured.
+    """
     return InvariantParts(tree, functions, changing).variables if changing or any(map(_is_loop, walk(tree))) else {}
 
 

@@ -15,7 +15,10 @@ from esb.message.xml.element_text import TEXT_KEY
 
 
 class Skip(Struct, frozen=True):
-    """Lines that an absent field leaves by `break`. `blocks` is their depth; for `handle` see `skipped_if_absent`."""
+    """A block of generated lines that an absent field leaves by `break`, which is faster than raising.
+
+    `blocks` is its depth; for `handle` see `skipped_if_absent`.
+    """
 
     blocks: int
     handle: Callable[[str], None] | None
@@ -64,7 +67,10 @@ def _select(compiler: PathCompiler, node: Select) -> str:
 
 
 def field_chain(node: Any) -> list[Select]:
-    """The last fields of a path, which one line reads. A number begins a new chain."""
+    """Returns the last field selections of a path, which one generated line reads.
+
+    A numbered field begins a new chain.
+    """
     steps: list[Select] = []
     while isinstance(node, Select) and not node.optional:
         steps.insert(0, node)
@@ -93,7 +99,7 @@ def _subscripted(start: str, steps: list[Select]) -> str:
 
 
 def _optional_owner(node: Select | Index, owner: str) -> str:
-    """Null and an empty element lack every field."""
+    """Returns the code for the left side of `.?` or `[?]`. In format 2 null and an empty element lack every field."""
     return f"NONE if has_no_value({owner}) else {owner}" if is_new(node) else owner
 
 

@@ -51,7 +51,7 @@ def compile_has(compiler: PresenceCompiler, node: Macro) -> str:
 
 
 def _is_filled(value: str) -> str:
-    """The code of a quick test for a value, which spares the usual message the call of the rule."""
+    """Returns the code that tests whether a value is not empty. Usual values need no call of `has_no_value`."""
     return f"(n.strip() if isinstance(n := {value}, str) else type(n) in ALWAYS_FILLED or not has_no_value(n))"
 
 
@@ -104,8 +104,11 @@ def compile_default(compiler: PresenceCompiler, node: Macro) -> str:
 
 
 def _add_untyped_fallback(compiler: PresenceCompiler, node: Macro, result: str, is_lacking: str) -> None:
-    """Only the value of such a fallback shows whether a text is wanted, which `<Phone type="work"/>` lacks. That
-    element needs no fallback, so for it the fallback may be missing."""
+    """Generates the fallback of `default(x, other)` where the type of `other` is not known.
+
+    Only its value shows whether a text is wanted, which `<Phone type="work"/>` lacks. That element needs no fallback,
+    so for it the fallback may be missing.
+    """
     is_needed = compiler.new_name("r")
     other = compiler.new_name("r")
     is_bare = f"type({result}) is dict and {compiler.constant(no_value.has_no_text)}({result})"
@@ -123,7 +126,10 @@ def _add_untyped_fallback(compiler: PresenceCompiler, node: Macro, result: str, 
 
 
 def _unless_same(lacks: Callable[[Any], bool], other: Any) -> Callable[[Any], bool]:
-    """`default(x, "")` of an empty text has the same result in both formats."""
+    """Wraps the test whether `default` takes its fallback, so that it is false for a value that equals the fallback.
+
+    `default(x, "")` of an empty text has the same result in both formats, and so is no difference to report.
+    """
     same = other.value if isinstance(other, Constant) else [] if isinstance(other, ListLiteral) else None
     return lambda value: _is_null(value) or (lacks(value) and operand_text(value) != same)
 

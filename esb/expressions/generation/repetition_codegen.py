@@ -182,7 +182,9 @@ def fields_of_variable(trees: Iterable[Any], variable: str) -> frozenset[str]:
 
 
 def loop_use(node: Macro) -> dict[str, Any]:
-    """The fields of `ListUse` for a loop."""
+    """Describes how a loop uses its variables, such as the fields that it reads of an item, as arguments for
+    `ListUse`.
+    """
     key = node.variables[0]
     item = node.variables[-1]
     with_key = [part for argument in node.arguments for part in _nodes_seeing(argument, key)]
@@ -275,7 +277,10 @@ def listed(compiler: RepetitionCompiler, node: Any, *, may_be_absent: bool = Tru
 
 
 def listed_name(compiler: RepetitionCompiler, node: Any, name: str, when: str = "True", **use: Any) -> str:
-    """The same for a value that has a name already. `when` is a condition for reading it as a list."""
+    """Generates the reading of the Python variable `name` as a list, and returns the name of the result.
+
+    A field that came once may become a list of one. `when` is a condition for reading it as a list.
+    """
     if not can_repeat(compiler, node):
         return name
     result = compiler.new_name()

@@ -59,7 +59,7 @@ class ValueCompiler(comparison_codegen.ComparisonCompiler, Protocol):
 
 
 def rule_of(node: Any) -> ConfigFormatRule:
-    """The rule of a part that reads the message."""
+    """Returns the rule that picks the behaviour of configuration format 1 or 2 for a node that reads the message."""
     return ConfigFormatRule(node.rules.format, node.rules.text[node.start : node.end][:200])
 
 
@@ -169,7 +169,7 @@ class Operands:
         return or_none(compiler, node, read, notes=self.rule if self._is_noted else None, test=self._test)
 
     def function(self, difference: str, old: Comparison, new: Comparison) -> str:
-        """Returns a name for the function of the test."""
+        """Returns the Python name of the comparison function to call: `old` in format 1, and `new` in format 2."""
         chosen = self.rule.choose(difference, old, new)
         return self._compiler.constant(_raising(chosen) if self.raises and self.rule.is_new else chosen)
 
@@ -228,7 +228,7 @@ def _equality(compiler: ValueCompiler, node: Call) -> str:
 
 
 def _are_texts(left: Any, right: Any) -> bool:
-    """Whether the expression asks for the letters: `string(x) == "1.10"`."""
+    """Whether two operands are compared letter by letter, because one is a cast: `string(x) == "1.10"`."""
     return left.type == right.type == "string" and (is_text_cast(left) or is_text_cast(right))
 
 
@@ -350,7 +350,9 @@ def _in_literals(compiler: ValueCompiler, node: Call, name: str, values: list[An
 
 
 def _is_other_text(name: str, texts: list[str]) -> str:
-    """The test for a text that equals none of the texts unless it has the letters of one."""
+    """Returns Python code that is true if the string `name` cannot be another spelling of one of the `texts`, so that a
+    plain comparison is enough.
+    """
     if all(map(is_word, filter(None, texts))):
         return f"{name}[:1].strip() and {name}[-1].strip()"
     if all(text.isdigit() or is_word(text) or (len(text) < 4 and text.isalpha()) for text in filter(None, texts)):
@@ -387,7 +389,9 @@ def compile_calculation(compiler: ValueCompiler, node: Call, left: str, right: s
 
 
 def _may_have_calendar_days(node: Any) -> bool:
-    """Days of the calendar need the time zone of the bus, in format 1 too."""
+    """Whether a node may be a duration with calendar days, such as `P14D`. These need the time zone of the bus, in
+    format 1 too.
+    """
     return node.type == "duration" and (not isinstance(node, Constant) or isinstance(node.value, CalendarDuration))
 
 
@@ -399,7 +403,10 @@ def _with_quick_ints(operator: str, left: str, right: str, general: str) -> str:
 
 
 def _beside_fraction(compiler: ValueCompiler, name: str, other: Any) -> str:
-    """A price of 100 is multiplied by 1.19 as 100.0 is."""
+    """Generates the conversion of a whole number to a decimal if the other operand is a fraction, and returns its name.
+
+    So a price of 100 is multiplied by 1.19 as 100.0 is.
+    """
     if not (_is_fraction(other) and name.isidentifier()):
         return name
     return compiler.assign(f"Decimal({name}) if type({name}) is int else {name}", None)

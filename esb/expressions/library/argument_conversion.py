@@ -24,8 +24,11 @@ _NUMBERS: Final = frozenset(("int", "uint", "double", "decimal"))
 def call_converted(
     scope: Any, error: ExpressionError, function: Function, before: Sequence[Any], arguments: Sequence[Any]
 ) -> Any:
-    """Returns the result for the converted arguments. `before` are the scope and the meter, if the function takes them.
-    Raises NoValue when the function fails for a field without a value, and else its error."""
+    """Calls a function again after `error`, with its arguments converted to the types that it declares.
+
+    `before` are the scope and the meter, if the function takes them. Raises NoValue when the function fails for a field
+    without a value, and else its error.
+    """
     if isinstance(error, (BudgetExceeded, MissingField)):
         raise error
     typed = zip(arguments, map(function.accepted_types, range(len(arguments))), strict=True)
@@ -45,7 +48,10 @@ def call_converted(
 
 
 def _is_sound(value: Any, accepted: frozenset[str], error: ExpressionError) -> bool:
-    """A text that the function takes stays as it is, unless the error is about it: `007` must not become 7."""
+    """Whether an argument needs no conversion: it is a string that the function takes, and the error is not about it.
+
+    `007` must not become 7.
+    """
     if not isinstance(value, str) or "string" not in accepted:
         return False
     refused = error.values if isinstance(error, TypeMismatch) else (getattr(error, "value", None),)
@@ -68,7 +74,10 @@ def _convert(scope: Any, value: Any, accepted: frozenset[str]) -> Any:
 
 
 def _from_text(scope: Any, text: str, accepted: frozenset[str]) -> Any:
-    """A fraction stays a text for a function that takes texts: `int("2.5")` is refused, and not cut off."""
+    """Converts a string argument to a number, a boolean or a time, if the function accepts that type.
+
+    A fraction stays a text for a function that takes texts: `int("2.5")` is refused, and not cut off.
+    """
     number = number_in(scope, text) if accepted & _NUMBERS else None
     if number is not None:
         return int(number) if _is_whole(number) else text.strip() if "string" in accepted else number

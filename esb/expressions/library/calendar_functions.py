@@ -24,12 +24,15 @@ _SATURDAY: Final = 5
 
 
 def no_holidays(name: str) -> frozenset[date]:
-    """Stands for the files where there is no configuration."""
+    """Raises M461 for any holiday file of `addWorkdays`. It is their reader where there is no configuration."""
     raise ExpressionError(f"there is no file lookups/{name:.60} here", code="M461")
 
 
 class CalendarFunctions:
-    """A text is taken as its day in the zone of the bus. The functions that add keep the time of day of a timestamp."""
+    """The calendar functions of expressions, such as `addDays` and `daysBetween`.
+
+    A text is taken as its day in the zone of the bus. The functions that add keep the time of day of a timestamp.
+    """
 
     def __init__(self, dates: DateFunctions, holidays: Holidays) -> None:
         self._dates = dates

@@ -60,7 +60,10 @@ def to_int(value: Any) -> int:
 
 
 def _truncate(value: Decimal | float) -> int:
-    """The same value is refused as a text, so the format of a message must not decide in silence."""
+    """Cuts the fraction off a number for `int()`, and notes a guess if it had one.
+
+    The same value is refused as a text, so the format of a message must not decide in silence.
+    """
     if isinstance(value, Decimal) and value.adjusted() > 30:
         raise ExpressionError("the decimal is over 64 bit, which is too large for an integer", code="M255")
     if (whole := int(value)) != value:

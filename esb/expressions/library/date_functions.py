@@ -44,8 +44,11 @@ class NoDay(UnreadableValue):
 
 
 class DateFunctions:
-    """The time zone of the bus applies when a text has none. `place` names the expression where a message shows a
-    difference between the formats of the configuration."""
+    """The functions of expressions that parse and format dates, such as `date` and `formatDate`.
+
+    The time zone of the bus applies when a text has none. `place` names the expression where a message shows a
+    difference between the formats of the configuration.
+    """
 
     def __init__(self, zone: tzinfo, format: ConfigFormat | None = None, place: str = "") -> None:
         self.zone: Final = zone
@@ -268,7 +271,10 @@ class DateFunctions:
         return lambda value: _start_of_day(day(value), zone or self.zone, self.zone, is_written=self._shows_zone)
 
     def _read(self, text: str, reader: DateReader, zone: tzinfo | None) -> ReadDate:
-        """The moment has an offset if the text has one, or its format while no zone is named."""
+        """Parses a text by one date format. Raises ExpressionError.
+
+        The moment has an offset if the text has one, or its format while no zone is named.
+        """
         form = reader.form
         try:
             read = reader.read(text, zone or self.zone)
@@ -344,7 +350,10 @@ def day_of_number(number: Decimal | int) -> date | None:
 
 
 def _text_of(value: Any, function: str) -> str:
-    """A compact date such as 20261224 is a number in JSON and in a workbook. A shorter one may have lost a zero."""
+    """Returns the text of a date that is to be parsed, also from a number. Raises TypeMismatch.
+
+    A compact date such as 20261224 is a number in JSON and in a workbook. A shorter one may have lost a zero.
+    """
     if isinstance(value, str):
         return value
     if type(value) is not bool and isinstance(value, NUMBERS):
@@ -380,7 +389,7 @@ def _in_utc(moment: datetime, nanosecond: int = 0) -> datetime:
 
 
 def _agreeing(forms: list[ParsedFormat], parsers: list[Callable[[Any], T]], function: str) -> Callable[[Any], T]:
-    """One parser for those of a list of formats."""
+    """Combines the parsers of several date formats into one, which fails unless all formats that fit agree."""
     if len(parsers) == 1:
         return parsers[0]
     return lambda value: _only_result(_text_of(value, function), forms, parsers)

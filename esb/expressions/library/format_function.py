@@ -55,7 +55,9 @@ def format_text(scope: Any, value: Any, arguments: Any) -> str:
 
 
 def format_values(scope: Any, value: Any, arguments: Any) -> str:
-    """The same for the values of a message in format 2: it rounds as `round` does, and null is an empty text."""
+    """Implements `"%s".format([...])` for the values of a message in format 2. It rounds as `round` does, and null is
+    an empty text.
+    """
     return _fill(scope, value, arguments, by_value=True)
 
 

@@ -37,7 +37,10 @@ class UnknownCode(UnreadableValue):
 
 
 class KeyFunctions:
-    """The functions for one configuration. Each gets the scope, which has the decimal mark of the file."""
+    """`translate` and `groupBy` for one configuration, whose format decides which values count as equal.
+
+    Each gets the scope, which has the decimal mark of the file.
+    """
 
     def __init__(self, format: ConfigFormat) -> None:
         self._format = format
@@ -112,7 +115,9 @@ class KeyFunctions:
 
 
 def _lacks_word(codes: Mapping[Any, Any], value: Any) -> bool:
-    """Whether a small map certainly has no other spelling of a word. An index of it would take longer."""
+    """Whether the value is a word that a small map of `translate` certainly lacks in any spelling. Indexing the map
+    would take longer.
+    """
     if (
         not isinstance(value, str)
         or len(codes) > _MAX_SCANNED_CODES
@@ -140,7 +145,7 @@ def _group_by_key(pairs: Sequence[Any], mark: str) -> KeyedMap:
 
 
 def _group_name(value: Any) -> Any:
-    """The key as the result shows it: the value of the group's first item."""
+    """Returns the name of a group in the result of `groupBy`, from the key value of the group's first item."""
     if has_no_value(value):
         return ""
     if isinstance(value, (list, tuple)):
@@ -193,7 +198,9 @@ def has_default(key: Any) -> bool:
 
 
 def defaults_in(key: Any) -> int:
-    """A bit for each position in a list of keys that has a default; -1 if the whole key has one."""
+    """Returns a bit mask of the parts of a key expression that have a default for a missing value: a bit for each
+    position in a list of keys, or -1 if the whole key has one.
+    """
     items = key.items if isinstance(key, ListLiteral) else ()
     return -1 if has_default(key) else sum(has_default(item) << at for at, item in enumerate(items))
 

@@ -177,7 +177,10 @@ def quote(value: Any) -> str:
 
 
 def _measure_pattern(pattern: Any) -> int:
-    """RE2 allocates its programs itself: one for each direction, with about 16 bytes for an instruction."""
+    """Estimates the bytes of a compiled pattern, for the size limit of the cache.
+
+    RE2 allocates its programs itself: one for each direction, with about 16 bytes for an instruction.
+    """
     return 32 * int(pattern.programsize)
 
 

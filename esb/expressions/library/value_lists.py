@@ -20,8 +20,10 @@ from esb.message.xml.element_text import operand_text
 
 
 def _ranks(scope: Any, values: Sequence[Any], function: str, *, as_texts: Any = False) -> list[Any]:
-    """Keys that Python sorts. No value comes last. A list is a key of several parts, and `as_texts` may then be a
-    tuple with a flag for each part."""
+    """Returns a sort key for each value, by the order of format 2. Empty values come last.
+
+    A list is a key of several parts, and `as_texts` may then be a tuple with a flag for each part.
+    """
     if any(type(value) is list for value in values):
         columns = zip_longest(*(value if type(value) is list else [value] for value in values))
         flags = chain(as_texts if type(as_texts) is tuple else (), repeat(False))
@@ -105,7 +107,9 @@ def filled_items(scope: Any, meter: Meter, value: Any, function: str) -> list[An
 
 
 def choose_function(rule: ConfigFormatRule, old: Callable[..., Any]) -> Callable[..., Any]:
-    """The function for the format. Lists of numbers or of words have one result in both, and take the shorter way."""
+    """Returns the variant of the list function `old`, such as `sort`, for the configuration's format. Lists of numbers
+    or of words have one result in both formats, and take the faster `old`.
+    """
     is_refused = old is lists.total  # format 1 refuses all that differs
     chosen = old if is_refused and not rule.is_new else rule.choose("lists", old, BY_VALUE[old])
     has_pairs = old is sort_by_in_format_1

@@ -47,7 +47,9 @@ class ExpressionProblems(EsbError):
 
 
 class ValueRules(Struct, frozen=True):
-    """The format whose rules hold for the values of a message, and the text of the whole expression."""
+    """The configuration format (1 or 2) by which a node compares and converts the values of a message, and the text of
+    the whole expression.
+    """
 
     format: ConfigFormat
     text: str

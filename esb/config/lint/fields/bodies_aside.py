@@ -19,7 +19,10 @@ from esb.plugin.option_types import RequestTemplate
 
 
 class BodiesAside:
-    """Checks the copies and requests of one route. Targets that are `incomplete` have an error already."""
+    """Checks that the targets which get copies or requests from the steps of one route can work on the bodies sent.
+
+    Targets that are `incomplete` have an error already.
+    """
 
     def __init__(
         self, config: Config, diagnostics: Diagnostics, new_flow: Callable[[], BodyFlow], incomplete: Collection[Place]

@@ -302,7 +302,9 @@ class BodyFlow:
         return ShapedBody(body.fields.shape, {path.rpartition(".")[2] for paths in types for path in paths})
 
     def _check_amounts(self, write: StepSpec, body: BodyState) -> None:
-        """Warns of amounts that a shape keeps from becoming numbers of the written format."""
+        """Warns of amounts that a write step outputs as text and not as numbers, because their schema declares
+        strings.
+        """
         if body.fields is None or write.options.codec_options.get("decimal") == ".":
             return
         columns = [(str(place[-1]), place) for place in self._copied_amounts.get(body.fields.origin, ())]
@@ -358,7 +360,9 @@ class BodyFlow:
             self._diagnostics.add(where, "E375", f"{self._prefix}contract {name} can never apply: {reason}", hint)
 
     def _check_paths(self, step: StepSpec, body: BodyState) -> None:
-        """Warns of paths that reach nothing, and of texts that the format would not take apart."""
+        """Warns of a step's paths that match no field, and of strings with separators (as `^` in HL7) that the format
+        would escape instead of splitting them into components.
+        """
         effect = step.effect
         rules = TreeRules.of(body.format)
         known = body.fields

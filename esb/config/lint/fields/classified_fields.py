@@ -131,7 +131,7 @@ class Classified(Struct, frozen=True):
         return state.with_values(("item",), source).in_map(each.map, maps, depth)
 
     def _below(self, keys: Keys) -> Iterator[tuple[Keys, str]]:
-        """The labels within the value at a path."""
+        """Yields the classified fields within the value at a path, each as its relative path and its label."""
         for path, label in self.labels.items():
             if path[: len(keys)] == keys:
                 yield path[len(keys) :], label
@@ -145,7 +145,7 @@ class Classified(Struct, frozen=True):
 
 
 def merge(states: Sequence[Classified]) -> Classified:
-    """The fields after one of several branches. A field is safe only when it is safe in all."""
+    """Merges the classified fields of alternative branches. A field is protected only when it is so in all."""
     first = states[0]
     safe = {keys: SAFE for keys in first.labels if all(state.labels.get(keys) == SAFE for state in states)}
     exposed = {keys: label for state in states for keys, label in state.labels.items() if label != SAFE}

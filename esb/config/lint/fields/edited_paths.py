@@ -51,7 +51,7 @@ def unreachable(path: TreePath, rules: TreeRules, body: KnownFields | None) -> I
 
 
 def named_fields(tree: Any, rules: TreeRules) -> Iterator[Advice]:
-    """Warns of a numbered field that an expression reads by its name. The tree has only the number."""
+    """Warns of an expression that reads a numbered field, as in HL7, by its name. The body has only the number."""
     for field in fields_read(tree):
         path = TreePath(".".join(("body", *field.keys)), "body", field.keys)
         if (keys := rules.resolved(path)[0].keys) != field.keys:
@@ -60,7 +60,9 @@ def named_fields(tree: Any, rules: TreeRules) -> Iterator[Advice]:
 
 
 def joined_texts(tree: Any, keys: Keys, rules: TreeRules) -> Iterator[Advice]:
-    """Warns of the texts with separators that an expression gives to the field at `keys`."""
+    """Warns where an expression sets the field at `keys` to a string with separators, such as `^` in HL7. They would be
+    escaped, and make no components.
+    """
     if rules.joined_text is None:
         return
     for node, place in _results(tree, keys):
@@ -94,7 +96,9 @@ def _results(node: Any, keys: Keys) -> Iterator[tuple[Any, Keys]]:
 
 
 def compared_texts(tree: Any, rules: TreeRules) -> Iterator[Advice]:
-    """Warns of a field that is compared with a text with separators."""
+    """Warns where a field with components is compared with a string with separators, such as `^` in HL7. The two are
+    never equal.
+    """
     for part in children(tree):
         yield from compared_texts(part, rules)
     if rules.joined_text is None or not (isinstance(tree, Call) and tree.name in ("==", "!=", "in")):

@@ -107,7 +107,9 @@ class GivenFields:
 
     @cached_property
     def _whole_places(self) -> frozenset[tuple[str, Place]]:
-        """The places before a split and behind the joining of its parts, each with the name of the route."""
+        """The places at which a message is whole and so has no `part`: before a split, and after its parts are joined.
+        Each comes with the name of its route.
+        """
         return frozenset((route.name, reading.place) for route, reading in self.readings if reading.is_whole)
 
     @cached_property

@@ -43,8 +43,11 @@ _RESULT_MACROS: Final = frozenset({"map", "transformList", "bind", "optMap", "op
 
 
 class TextOrigin(Struct, frozen=True):
-    """The step that has made the strings: a read, or the request whose response is at the path `into`.
-    `has_rows`: the read puts the rows of a table into the field `rows`."""
+    """The step that has parsed a document into untyped strings: a read, or the request whose response is at the path
+    `into`.
+
+    `has_rows`: the read puts the rows of a table into the field `rows`.
+    """
 
     into: str = ""
     has_rows: bool = False
@@ -205,7 +208,9 @@ class ValueTracer:
 
 
 def _copied(tree: Any, text: str, place: Place, variables: Variables) -> TextValue:
-    """The value of a whole expression, which remembers that expression."""
+    """Returns which parts of an expression's result are untyped strings, and records that this expression copied
+    them.
+    """
     value = _value_of(tree, variables)
     if value == NO_TEXT or (isinstance(tree, Name) and tree.name == "body"):
         return value

@@ -206,7 +206,7 @@ class UnsentValues:
 
 
 def _is_plain(step: StepSpec) -> bool:
-    """Whether a step passes the body only to the next one."""
+    """Whether a step is known to pass the body only to the next step: it sends nothing, and keeps no state."""
     has_other_ways = step.callees or step.target_names or step.inner or step.effect.replies_to
     is_known = step.component.trusted and step.component.effect is not None
     return is_known and not step.component.stateful and not has_other_ways

@@ -151,7 +151,7 @@ def _copies_of(readings: Sequence[VariableUse], expressions: ExpressionChecker) 
 
 
 def _copied_columns(node: Any) -> Iterator[str]:
-    """The columns, and the lookups, whose letters can be the result of an expression."""
+    """Yields the columns and the lookups whose text an expression may copy unchanged into its result."""
     base = chain_start(node)
     if node.type not in ("dyn", "string", "list", "map"):
         return

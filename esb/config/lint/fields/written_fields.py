@@ -31,8 +31,11 @@ Kind = Literal["absent", "present"]
 
 
 class ResultShapes:
-    """The shapes of the results of maps and expressions. Their `limits` have the type in expressions as `result`, the
-    `constants` that they may give, the expression that they `copy`, and the list that `each` goes through."""
+    """Infers the shapes (fields and types) of the results of maps and expressions.
+
+    The `limits` of a shape have its type in expressions as `result`, the `constants` that it may give, the expression
+    that it is a `copy` of, and the list that `each` goes through.
+    """
 
     def __init__(self, maps: Mapping[str, MapSpec], expressions: ExpressionChecker) -> None:
         self._maps = maps

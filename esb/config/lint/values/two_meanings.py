@@ -24,8 +24,11 @@ Parser = Callable[[str], ExpressionProgram | None]
 
 
 class BodyFacts(NamedTuple):
-    """The facts about a body that settle a meaning. `is_declared` tells for a path whether `arrays` or a shape says
-    how often it occurs. `has_root`: the first name of a path is the root element, which cannot repeat."""
+    """The facts about a body that show whether one of its fields can repeat.
+
+    `is_declared` tells for a path whether `arrays` or a shape says how often it occurs. `has_root`: the first name of a
+    path is the root element, which cannot repeat.
+    """
 
     rules: TreeRules
     is_declared: Callable[[Names], bool]

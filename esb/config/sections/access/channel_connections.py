@@ -17,7 +17,9 @@ CHANNEL_KEYS: Final = frozenset({*_USED, *_REFUSED, "tls"})
 
 
 def channel_values(section: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
-    """The values that a connection gives to a channel, without the address. Raises OptionError."""
+    """Returns the keys that a `[notify.NAME]` takes from its `[connection.NAME]`, without the address. Raises
+    OptionError.
+    """
     tls = section.get("tls")
     flat = {**tls, **section} if isinstance(tls, Mapping) else section
     for key in _REFUSED:

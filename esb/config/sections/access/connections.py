@@ -214,7 +214,9 @@ def _record_address(merge: KeyMerge, place: Place, origin: Place, added: Values)
 
 
 def _system_keys(adapters: list[Component[Any]]) -> set[str]:
-    """The keys of both sources and targets, such as `tls`. A use that lacks one of them must not ignore it."""
+    """Returns the keys of a connection that apply to both sources and targets, such as `tls`. A source or target whose
+    adapter lacks one of them must not ignore it.
+    """
     targets, sources = (
         {key for item in adapters if item.kind == kind for key in _option_keys(item)} for kind in _KINDS
     )

@@ -39,8 +39,12 @@ def overlay_values(
 def without_replaced_adapter(
     below: Mapping[str, Any], above: Mapping[str, Any], kind: Kind | None, components: ComponentNames
 ) -> Mapping[str, Any]:
-    """The values below without the options of their adapter, when `above` names another adapter. The keys of the bus
-    stay. A key that is an option of the adapter below names no other one. A new `connection` replaces the address."""
+    """Returns the base values `below` without the options of their adapter, if the overriding values `above` name
+    another adapter.
+
+    The keys of the bus stay. A key that is an option of the adapter below names no other one. A new `connection`
+    replaces the address.
+    """
     if kind is None:
         return below
     adapters = [components[kind, key] for key in below if (kind, key) in components]

@@ -21,8 +21,9 @@ MISSING_FILE_HINT: Final = f"create it in {LOOKUPS_FOLDER}/ with one date per li
 
 
 def read_holiday_files(folder: Path, texts: Mapping[str, str], stored: Mapping[str, bytes]) -> dict[str, bytes]:
-    """The files in `lookups` whose names are in the configuration, its templates or its field lists, if any of these
-    calls the function."""
+    """Reads the holiday files of `addWorkdays`: those in `lookups` whose names are in the configuration, its templates
+    or its field lists. There are none unless one of these calls the function.
+    """
     written = "\n".join([*texts.values(), *_companion_texts(folder)])
     files = sorted((folder / LOOKUPS_FOLDER).glob("*")) if FUNCTION in written else []
     return {

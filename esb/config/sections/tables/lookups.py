@@ -96,8 +96,9 @@ class LookupQuery(Struct, frozen=True):
         return hashlib.sha256(f"{self.url}\0{scope}".encode()).hexdigest()[:12]
 
     def origin_file(self, folder: Path) -> Path:
-        """The file with the id of the database that owns NAME.sql.csv. With this suffix it is copied and hashed like
-        the rows."""
+        """Returns the file that says from which database the saved rows in NAME.sql.csv come. It has their suffix, so
+        that it is copied and hashed like them.
+        """
         return folder / LOOKUPS_FOLDER / f"{self.name}.origin{QUERY_RESULT_SUFFIX}"
 
     def result_file(self, folder: Path) -> Path:
