@@ -134,7 +134,9 @@ def _list_watched_targets(spec: AlertSpec, config: Config) -> Iterator[tuple[str
 
 
 def _move_to_connection(findings: dict[FindingKey, AlertFinding], key: FindingKey, outage: Incident) -> None:
-    """Joins the finding of a part with those of the other parts, so that people get one notification."""
+    """Moves the finding of one user of a failed connection to that connection, so that people get one notification for
+    the whole outage.
+    """
     moved = replace(
         findings.pop(key),
         subject=outage.component,

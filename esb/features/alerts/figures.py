@@ -64,7 +64,9 @@ class CertificateEnd(TypedDict):
 
 
 class IncidentCopies(TypedDict):
-    """The incidents of one store as JSON text, so that merging leaves them alone."""
+    """One store's alert incidents as JSON text, so that the merging of the workers' and nodes' responses leaves them
+    alone.
+    """
 
     name: Identity[str]
     incidents: str
@@ -127,7 +129,7 @@ async def read_certificates(control: ControlBus) -> list[CertificateEnd]:
 
 
 def _list_keys(asks: Iterable[Callable[[], Mapping[str, float]]]) -> list[CertificateEnd]:
-    """Lists when each key of the steps expires.
+    """Lists when each cryptographic key of the steps expires.
 
     Steps may use one key for different purposes; the earliest end wins.
     """
@@ -148,7 +150,9 @@ def list_certificates(config: Config) -> list[CertificateEnd]:
 
 
 def _certificate_files(config: Config) -> Iterator[tuple[str, bool]]:
-    """Each file, and whether it is our own certificate."""
+    """Yields each certificate file of the configuration, and whether it is our own certificate and not an
+    authority's.
+    """
     named = [(config.bus.broker_ca, False)]
     named += [(channel.ca, False) for channel in config.channels.values()]
     named += [(name, True) for name in find_certificate_uses(config) if not name.startswith("secret:")]

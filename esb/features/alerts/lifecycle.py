@@ -129,7 +129,7 @@ def _list_recipients(
 
 
 def _list_causes(findings: Iterable[AlertFinding], channel: str, config: Config) -> set[str]:
-    """The causes of the findings whose alerts have this channel."""
+    """Returns the ids of the causes of held items, from the findings whose alerts notify this channel."""
     own = (
         item for item in findings if item.alert in config.alerts and channel in config.alerts[item.alert].spec.channels
     )

@@ -97,7 +97,7 @@ class AlertFinding(Struct, frozen=True, kw_only=True):
 
     @property
     def rank(self) -> int:
-        """0 is the worst."""
+        """The severity of the finding as a sort key. 0 is the worst."""
         return WORST_FIRST.index(self.kind)
 
     @property
@@ -181,7 +181,7 @@ def incident_json(incident: AlertIncident) -> IncidentJson:
 
 
 def list_other_titles(incident: AlertIncident) -> list[str]:
-    """The titles of the subject's other findings."""
+    """Returns the titles of an incident's findings, except those that the title of its leading finding contains."""
     return list(dict.fromkeys(item.title for item in incident.findings if item.title not in incident.leading.title))
 
 

@@ -111,8 +111,11 @@ class TargetQuestion:
         return with_deliveries(self._context.mask if mask is None else await hidden.read(mask, [row]), [row])
 
     def _request(self, row: StoredDelivery) -> StoredDelivery | None:
-        """The question as a request of the message; None without its values. Each has an id of its own, because a
-        target that recognises ids would repeat its earlier answer."""
+        """Builds the request that asks whether a delivery has arrived. Returns None if the delivery lacks a value for
+        it.
+
+        Each request has an id of its own, because a target that recognises ids would repeat its earlier answer.
+        """
         request = replace(
             row,
             target=self._asked,
@@ -246,7 +249,10 @@ class TargetQuestion:
         self._lane.outcomes.commits.settle(outcome)
 
     def _entry(self, row: StoredDelivery, code: str, text: str, started: float) -> AttemptRecord:
-        """A line of the journey. The answer itself is not stored: it may be about other messages too."""
+        """Builds the record of a question for the message's history of attempts.
+
+        The answer itself is not stored: it may be about other messages too.
+        """
         now = self._context.clock.now()
         return AttemptRecord(
             n=1,

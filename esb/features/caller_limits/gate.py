@@ -41,7 +41,10 @@ Results = Sequence[Accepted | Exception]
 def guard(
     bus: Bus, zone: tzinfo, accept: ClosableAccept, state: SourceState, context: IngressContext
 ) -> ClosableAccept:
-    """Puts a gate in front of a source that needs one. Raises OSError when the counts of its limits cannot be kept."""
+    """Wraps a source's `accept` in a `Gate` if the source has limits, versions or logins.
+
+    Raises OSError when the counts of its limits cannot be kept.
+    """
     route = bus.config.routes.get(state.route.name, state.route)
     spec = state.spec
     name = state.name
@@ -230,7 +233,9 @@ class Gate:
         return None
 
     async def many_after(self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /) -> Results:
-        """Like `Acceptor.many_after`. A batch that has all its tokens is planned while the one before is written."""
+        """Like `Acceptor.many_after`. A batch that the rate limit admits whole is planned while the one before is
+        written.
+        """
         limits = self._limits
         callers = set(map(caller_key, messages))
         if limits is None and self._version is None:
@@ -256,8 +261,11 @@ class Gate:
         messages: Sequence[Incoming],
         pending: Awaitable[Results],
     ) -> Results:
-        """Gives back what was taken for messages that are not stored now. A source that offers its whole page again
-        would otherwise spend each grant on the same duplicates."""
+        """Awaits the results of a batch, and refunds the rate tokens and the quota of the messages that were not stored
+        now.
+
+        A source that offers its whole page again would otherwise spend each grant on the same duplicates.
+        """
         try:
             results = await pending
         except Exception:

@@ -100,7 +100,10 @@ class CallerLimits:
         raise Busy("the limits cannot be checked now: another worker holds them")
 
     async def give_back(self, caller: str, grant: SlotGrant, tokens: int, quota: int) -> None:
-        """Returns a part of a grant. It stays taken when another worker does not release the file."""
+        """Refunds rate tokens and quota that a caller was granted and has not used.
+
+        They stay taken when another worker does not release the shared file of the counts.
+        """
         for _ in range(LOCK_TRIES):
             now = self._now()
             day = self._today(now)

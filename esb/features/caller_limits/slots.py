@@ -118,7 +118,9 @@ class CallerSlots:
                 fcntl.flock(self._file, fcntl.LOCK_UN)
 
     def _find(self, key: int, now: float, day: int) -> tuple[int, float, int]:
-        """The place of a caller's slot, with its tokens and its messages of the day."""
+        """Returns the offset of a caller's record in the file, with its rate tokens and its number of messages of the
+        day.
+        """
         first = _FIRST_AT + key % self._slots * _SLOT.size
         free = 0
         burst = self._allowance.burst

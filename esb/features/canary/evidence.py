@@ -90,27 +90,29 @@ class CanaryEvidence:
 
     @property
     def compared(self) -> int:
-        """The number of comparisons here that count."""
+        """The number of messages compared in this process, of which only the newest `MAX_COMPARISONS` count."""
         return len(self._comparisons)
 
     @property
     def reached(self) -> frozenset[str]:
-        """The changed parts that the messages compared here have reached."""
+        """The changed parts of the configuration that the messages compared in this process have passed through."""
         return frozenset(self._comparison.reached)
 
     @property
     def left_out(self) -> list[str]:
-        """The changed parts whose effect no member has compared, each with the reason."""
+        """The changed parts of the configuration whose effect no worker or node has compared, each with the reason."""
         return self._comparison.left_out(self.total.reached)
 
     @property
     def has_reached_all(self) -> bool:
-        """Whether compared messages have reached every changed part."""
+        """Whether the compared messages have passed through every changed part of the configuration."""
         return not self._comparison.touched.left_out(self.total.reached)
 
     @property
     def own(self) -> Evidence:
-        """The evidence of this process."""
+        """The trial's results in this process: the counts of comparisons, the planning times and the outcomes of
+        deliveries.
+        """
         return Evidence(
             compared=self.compared,
             fails=sum(comparison.kind == "fails" for comparison in self._comparisons),
@@ -123,18 +125,22 @@ class CanaryEvidence:
 
     @property
     def summary(self) -> Evidence:
-        """The evidence of this process for the other members, with as many times as a decision needs."""
+        """This process's results for the other workers and nodes, with only as many planning times as a decision
+        needs.
+        """
         own = self.own
         return msgspec.structs.replace(own, took=own.took[-MIN_MESSAGES:])
 
     @property
     def total(self) -> Evidence:
-        """The evidence of all members."""
+        """The trial's results in all workers and nodes together."""
         return merge_evidence([self.own, *self.others.values()]) if self.others else self.own
 
     @property
     def counts(self) -> Mapping[str, int]:
-        """The numbers of this process since the trial began."""
+        """How many messages of this process were the same, failed, differed or were not compared since the trial
+        began.
+        """
         fails = self.impact.counts.get("fails", 0)
         return {"same": self.impact.same, "fails": fails, "differ": self.impact.changed - fails, "missed": self.missed}
 

@@ -46,7 +46,10 @@ def _require_trial(bus: Bus, trial: CanaryTrial) -> None:
 
 
 async def _require_same_access(bus: Bus, trial: CanaryTrial) -> None:
-    """The file may be older than a revocation, and a promotion shows no plan."""
+    """Raises ConfigError if promoting the canary would change users, keys or limits of access.
+
+    Its file may be older than a revocation, and a promotion shows no plan.
+    """
     if trial.spec.is_config_hash:  # it has got the present access
         return
     if names := await asyncio.to_thread(list_access_changes, bus.config, trial.config, bus.registry):

@@ -68,5 +68,7 @@ def read_outcomes(db: sqlite3.Connection, after: int, routes: Iterable[str]) -> 
 
 
 def count_sent(db: sqlite3.Connection, after: int, config_hash: str) -> list[TargetMessages]:
-    """Where the messages after a row go that this configuration planned."""
+    """Counts, by route and target, the messages after the row `after` that the configuration with this hash has
+    planned.
+    """
     return [TargetMessages(*row) for row in db.execute(_SENT, (after, config_hash))]

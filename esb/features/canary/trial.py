@@ -48,7 +48,7 @@ REST_FACTOR: Final = 4.0
 
 
 async def _share_with_nobody(seen: Evidence) -> None:
-    """The `share` of a process without other members."""
+    """Does nothing. It is `TrialGroup.share` for a bus without other workers or nodes."""
 
 
 class TrialGroup(Struct, frozen=True):
@@ -147,7 +147,7 @@ class CanaryTrial:
 
     @property
     def requested_plan(self) -> PlannedChange:
-        """The same change as operators sign it."""
+        """The change from the running to the tried configuration, in the form in which operators sign it."""
         return requested_plan(self._configs.running.config, self.config)
 
     @property

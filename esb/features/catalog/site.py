@@ -52,8 +52,10 @@ STATIC_FILES: Final = ("style.css", "catalog.css", "icon.svg")
 
 
 class Box(Struct, frozen=True):
-    """One part of the picture. `kind` is source, route, case, target or end. `to` are the names of the boxes in later
-    columns that it leads to."""
+    """One box in the diagram of a route.
+
+    `kind` is source, route, case, target or end. `to` are the names of the boxes in later columns that it leads to.
+    """
 
     name: str
     kind: str

@@ -112,7 +112,9 @@ def esb_cli() -> CliPart:
 
 
 def _add_owner_sender(setup: Setup, cluster: Cluster, context: ClusterContext) -> Cluster:
-    """The cluster with a sender for the targets that lead to the owners of keys."""
+    """Returns `cluster` with a sender for the internal targets that forward a message to the node which owns its
+    aggregation key.
+    """
     from esb.engine.store.staged.key_owners import is_owner_target
 
     def make_sender(spec: TargetSpec, source: LaneSource) -> Sender | None:

@@ -29,7 +29,7 @@ def order_key(name: GroupKey) -> str:
 
 
 class Options(Struct, frozen=True):
-    """The target to key owners has no options."""
+    """The empty options of the internal target that forwards a message to the node which owns its aggregation key."""
 
 
 @asynccontextmanager
@@ -50,8 +50,10 @@ OWNER = Component(
 
 
 def add_owner_targets(config: Config, has_deliveries: Callable[[str], bool]) -> Config:
-    """The configuration with a further target for each route that keeps state. Without a broker the target is added
-    only while deliveries for it remain from a time with one (`has_deliveries`)."""
+    """Adds an internal target for each route that keeps state, which forwards a message to the node that owns its key.
+
+    Without a broker the target is added only while deliveries for it remain from a time with one (`has_deliveries`).
+    """
     owner_targets = [_owner_target(route) for route in config.routes.values() if is_stateful(route)]
     needed = {way.name: way for way in owner_targets if config.bus.broker != "embedded" or has_deliveries(way.name)}
     return replace(config, targets={**config.targets, **needed}) if needed else config

@@ -21,8 +21,11 @@ _GROUP_PARTS: Final = ("broker", "control", "counters", "homes", "keys", "topics
 
 
 def list_group_components(bus: Bus) -> Iterator[str]:
-    """The parts of the group, the sources that fetch, and the sources and targets that use its broker. A paused
-    source is not among them."""
+    """Yields the components whose failure leaves a node ready, because they would fail at every node.
+
+    These are the parts of the group, the sources that fetch, and the sources and targets that use its broker. A paused
+    source is not among them.
+    """
     if (node := find_node(bus)) is None:
         return
     yield from (name for name in bus.services.healths if name in _GROUP_PARTS or name.startswith("queue."))

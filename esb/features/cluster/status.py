@@ -147,7 +147,7 @@ async def mark_problems(control: ControlBus) -> list[ProblemJson]:
 
 
 async def list_losses(control: ControlBus) -> list[LossJson]:
-    """The losses of the forgotten nodes."""
+    """Lists what was lost with the store of each node that was removed from the group."""
     from esb.features.cluster.losses import read_losses
 
     return await control.query(read_losses)

@@ -129,13 +129,17 @@ def record(transaction: Transaction, answer: Acknowledgement) -> bool:
 
 
 def read_open(db: sqlite3.Connection, now: float, limit: int) -> list[AwaitedDocument]:
-    """The open entries: the refused ones, then the others by their deadline."""
+    """Reads the sent documents that a partner has refused, then those that wait for an acknowledgement, by their
+    deadline.
+    """
     query = f"SELECT {_COLUMNS} FROM awaited WHERE {_IS_OPEN} ORDER BY state, due LIMIT :limit"
     return [AwaitedDocument(*row) for row in db.execute(query, {"now": now, "limit": limit})]
 
 
 def read_problems(db: sqlite3.Connection, now: float, limit: int) -> tuple[list[AwaitedDocument], int]:
-    """The newest entries that are refused or overdue, and the number of all."""
+    """Reads the newest documents that are refused or whose acknowledgement is overdue, and the number of all such
+    documents.
+    """
     given = {"now": now, "limit": limit}
     rows = db.execute(f"SELECT {_COLUMNS} FROM ({_PROBLEMS}) ORDER BY n DESC LIMIT :limit", given).fetchall()
     total = len(rows) if len(rows) < limit else db.execute(f"SELECT count(*) FROM ({_PROBLEMS})", given).fetchone()[0]
@@ -143,7 +147,9 @@ def read_problems(db: sqlite3.Connection, now: float, limit: int) -> tuple[list[
 
 
 def close(transaction: Transaction, ids: Sequence[str], target: str | None = None) -> list[str]:
-    """Closes these open entries, and all problems of a target. Returns their titles."""
+    """Stops awaiting and reporting the documents with these ids, and all refused or overdue ones of `target`. Returns
+    their titles.
+    """
     db = transaction.db
     given = {"now": transaction.now, "expires": transaction.now + ENDED_LIFETIME_S}
     rows = [row for item in ids for row in db.execute(_CLOSE.format(f"id = :id AND {_IS_OPEN}"), given | {"id": item})]
@@ -153,6 +159,6 @@ def close(transaction: Transaction, ids: Sequence[str], target: str | None = Non
 
 
 def delete_expired(transaction: Transaction, limit: int) -> int:
-    """Deletes up to `limit` expired entries; returns how many."""
+    """Deletes up to `limit` expired records of awaited acknowledgements; returns how many."""
     query = "DELETE FROM awaited WHERE rowid IN (SELECT rowid FROM awaited WHERE expires <= ? LIMIT ?)"
     return transaction.db.execute(query, (transaction.now, limit)).rowcount

@@ -33,7 +33,9 @@ MAX_NOTED_NUMBERS = 4
 
 
 class Prepared(Struct, eq=False):
-    """A delivery with its numbers. `tickets` name them at the owner of the counters."""
+    """A delivery with its control numbers inserted. `tickets` are the keys under which the owner of the counters
+    remembers them.
+    """
 
     delivery: Delivery
     tickets: Sequence[bytes] = ()
@@ -85,8 +87,11 @@ class Numberer(SendWrapper):
         return [result if isinstance(result, Exception) else item.noted(result) for item, result in outcomes]
 
     async def _prepare(self, delivery: Delivery, rows: Sequence[StoredDelivery]) -> Prepared:
-        """Gets the numbers and announces the delivery. Test messages and copies keep their marks. Raises Unavailable
-        while the counters cannot be used, and Rejected for a body that cannot be read."""
+        """Inserts the control numbers into a delivery, and registers the acknowledgements that it waits for.
+
+        Test messages and the copies of a tap keep their placeholders. Raises Unavailable while the counters cannot be
+        used, and Rejected for a body that cannot be read.
+        """
         if delivery.probe:
             return Prepared(delivery)
         if all(row.made == "tap" for row in rows):
@@ -106,7 +111,9 @@ class Numberer(SendWrapper):
         return prepared
 
     async def _describe_copy(self, delivery: Delivery) -> str:
-        """The note for a copy that has the mark. The first such copy is logged."""
+        """Returns the note for a tap's copy that has a placeholder in place of its control numbers. The first such copy
+        is logged.
+        """
         numbering = self.formats.get(delivery.media_type)
         if numbering is None or not await contains_mark(delivery, numbering.mark):
             return ""

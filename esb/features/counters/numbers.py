@@ -99,7 +99,9 @@ def set_next(transaction: Transaction, name: str, number: int) -> None:
 
 
 def find_given(transaction: Transaction, tickets: Sequence[bytes], names: Sequence[str]) -> list[int] | None:
-    """The numbers that one of these tickets has got from the same counters."""
+    """Returns the numbers that the same counters have given before under one of these tickets (idempotency keys), or
+    None.
+    """
     for ticket in tickets:
         found = select_value(transaction.db, "SELECT numbers FROM counted WHERE ticket = ?", (ticket,))
         if found is None:
@@ -126,14 +128,14 @@ def count(transaction: Transaction, names: Sequence[str]) -> list[int]:
 
 
 def save_given(transaction: Transaction, tickets: Sequence[bytes], names: Sequence[str], given: Sequence[int]) -> None:
-    """Saves the numbers under each ticket."""
+    """Saves the given numbers under each ticket (idempotency key), so that a repeat gets the same ones."""
     packed = msgspec.msgpack.encode((names, given))
     expires = transaction.now + TICKET_LIFETIME_S
     transaction.db.executemany(_SAVE_TICKET, [(ticket, packed, expires) for ticket in tickets])
 
 
 def keep_longer(transaction: Transaction, tickets: Sequence[bytes]) -> None:
-    """Extends the lifetime of tickets whose delivery has failed."""
+    """Remembers the numbers of a failed delivery for longer, under its tickets (idempotency keys)."""
     expires = transaction.now + FAILED_LIFETIME_S
     transaction.db.executemany("UPDATE counted SET expires = ? WHERE ticket = ?", [(expires, item) for item in tickets])
 
@@ -146,7 +148,7 @@ def merge(transaction: Transaction, node: str, counters: Mapping[str, int]) -> N
 
 
 def delete_expired(transaction: Transaction, limit: int) -> int:
-    """Deletes up to `limit` expired tickets; returns how many."""
+    """Deletes up to `limit` expired records of given numbers; returns how many."""
     query = "DELETE FROM counted WHERE ticket IN (SELECT ticket FROM counted WHERE expires <= ? LIMIT ?)"
     return transaction.db.execute(query, (transaction.now, limit)).rowcount
 

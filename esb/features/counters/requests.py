@@ -14,7 +14,10 @@ from esb.plugin.declarations.numbering import Acknowledgement
 
 
 class Count(Struct, frozen=True, tag="count"):
-    """Asks for a number of each counter. If one of the tickets has got them before, all get those."""
+    """A request for the next number of each counter.
+
+    `tickets` are idempotency keys: if one of them has got the numbers before, all get those.
+    """
 
     tickets: Sequence[bytes]
     counters: Sequence[str]
@@ -65,7 +68,7 @@ AskOwner = Callable[[CounterRequest], Awaitable[CounterReply]]
 
 
 def make_ticket(*parts: object) -> bytes:
-    """The ticket of the use that these texts, numbers and bytes identify."""
+    """Hashes texts, numbers and bytes into a ticket: the idempotency key of one use of the counters."""
     return sha256(repr(parts).encode()).digest()[:16]
 
 

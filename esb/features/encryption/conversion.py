@@ -47,8 +47,11 @@ ROW_GROWTH_BYTES: Final = 150
 
 
 class ConversionPosition(Struct, frozen=True):
-    """How far the conversion has come: the tables that are `finished`, and in the next one the key of the last row that
-    is done. Rows behind `last` were written with the current key."""
+    """The progress of encrypting a store's rows with its current key.
+
+    It has the tables that are `finished`, and in the next one the primary key of the last row that is done. Rows behind
+    `last` were written with the current encryption key.
+    """
 
     finished: tuple[str, ...] = ()
     after: RowKey | None = None

@@ -392,7 +392,9 @@ async def _parse(control: ControlBus, request: SubjectRequest) -> tuple[Subject,
 def _survey(
     db: sqlite3.Connection, sources: Sources, subject: Subject, links: Collection[str]
 ) -> tuple[ErasureScope, Effects, set[str]]:
-    """Plans an erasure without changing anything. Returns the plan, its effects, and the links for other stores."""
+    """Plans an erasure without changing anything. Returns the plan, its effects, and the references by which other
+    stores find their related data.
+    """
     plan = erasure.plan_erasure(db, sources, subject, links)
     more = traces.find_links(db, plan.family, plan.erased)
     return plan, erasure.count_effects(db, plan), plan.family.links | more

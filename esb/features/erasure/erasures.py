@@ -123,7 +123,9 @@ def describe_sources(config: Config, bodies: BodyFiles) -> Sources:
 
 
 def _text_keys(route: RouteSpec) -> set[str]:
-    """The keys that may be declared texts. Then 1.1 and 1.10 are two people."""
+    """Returns the names of a route's business keys whose values may be declared as texts. Then 1.1 and 1.10 are two
+    people.
+    """
     reads = [step for step in route.do if step.effect.body == "read"]
     types = [getattr(read.options, "types", None) or read.options.codec_options.get("types", {}) for read in reads]
     signs = ["string(", *(path.rpartition(".")[2] for one in types for path, kind in one.items() if kind == "text")]

@@ -57,7 +57,9 @@ class Holds(TypedDict):
 
 
 class Placed(Holds):
-    """The holds after one was placed. `not_seen` are the messages that its key cannot find."""
+    """The response to placing a legal hold: all holds, and in `not_seen` the messages that its business key cannot
+    find.
+    """
 
     not_seen: list[Place]
 

@@ -156,7 +156,7 @@ class FinalSearch:
 
 
 def _field_names(config: Config, key: str) -> set[str]:
-    """The last name in each template of the key: `no` for `{body.customer.no}`."""
+    """Returns the names of the fields from which routes compute a business key: `no` for `{body.customer.no}`."""
     texts = (keys.get(key, "") for route in config.routes.values() for keys in (route.keys, part_keys(route)))
     return {name for text in texts for name in _FIELD.findall(text)}
 

@@ -94,7 +94,7 @@ class DateTerms:
         self.readings: Final = [term for column in scope.columns for term in self._read(column)]
 
     def _read(self, column: SourceColumn) -> Iterator[Term]:
-        """Terms that give the day or the time of a column."""
+        """Yields the candidate expressions that parse a source field as a date or a time."""
         values = self._scope.probe(column)
         copy = Term.of(column)
         texts = [text_of(value) for value in values]

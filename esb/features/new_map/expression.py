@@ -80,12 +80,12 @@ def literal(value: Any) -> str:
 
 
 def field_step(key: str, form: str) -> str:
-    """The step to a field: `.name` or `["@id"]`."""
+    """Returns the part of an expression's path that selects a field: `.name` or `["@id"]`."""
     return f".{key}" if _PLAIN_NAME.fullmatch(key) or (form == "hl7" and key.isdigit()) else f"[{literal(key)}]"
 
 
 def spell(expression: Expression) -> str:
-    """Writes an expression as text with its full paths, for the reason of a mark."""
+    """Writes an expression as text with its full paths, for a GUESS or GAP comment."""
     return "".join(part if isinstance(part, str) else part.variable + "".join(part.steps) for part in expression)
 
 

@@ -116,9 +116,9 @@ class FieldChooser:
         yield from list_fallbacks(self._list_partial(wanted), wanted)
 
     def _list_partial(self, wanted: Wanted) -> Iterator[Term]:
-        """Yields simple terms that give only some of the wanted values, as parts of a fallback rule.
+        """Yields simple candidate rules that give only some of the wanted values, as parts of a `default(a, b)` rule.
 
-        There are none unless a related field lacks its value in some case.
+        There are none unless a related field lacks its value in some sample or list item.
         """
         related = [one for one in self._find_related(wanted, wanted.probes) if not one.doubt]
         is_sparse = any(not has_value(column.values[case]) for column in related for case in wanted.probes)
@@ -132,7 +132,9 @@ class FieldChooser:
                     yield term
 
     def _find_doubt(self, fitting: Sequence[Term], wanted: Wanted) -> str:
-        """Why the best of these terms is not proven; "" if it is."""
+        """Returns why the samples do not prove the best of these candidate rules, so that it is a GUESS; "" if they
+        do.
+        """
         best, *others = _rank(fitting, wanted)
         rival = next((other for other in others if _is_rival(other, best, wanted)), None)
         if rival is not None:
@@ -167,7 +169,9 @@ class FieldChooser:
         return None
 
     def _neutral_operand(self, best: Term, wanted: Wanted) -> str:
-        """Returns a doubt if a quantity of 1 or a charge of 0 could hide a calculation of an amount."""
+        """Returns a reason to doubt the rule of an amount if a quantity of 1 or a charge of 0 in the samples could hide
+        a calculation.
+        """
         if not wanted.name.has(*_MONEY) or any(number_of(value) is None for value in _plain(wanted)):
             return ""
         if len(best.sources) == 1 and not best.sources[0].is_derived and _has_same_name(best.sources[0], wanted):
@@ -306,7 +310,9 @@ def _has_same_name(column: SourceColumn, wanted: Wanted) -> bool:
 
 
 def _is_plausible(term: Term, wanted: Wanted) -> bool:
-    """Whether a term is more probable than a constant. A short value has many explanations."""
+    """Whether a candidate rule explains the wanted values better than a constant does. A short value has many
+    explanations.
+    """
     if _resembles(term, wanted) or _is_total_of_one(term):
         return _resembles(term, wanted)
     is_direct = term.keeps_values and term.total_cost < 1 and not wanted.name.has("version", "type")
@@ -314,9 +320,9 @@ def _is_plausible(term: Term, wanted: Wanted) -> bool:
 
 
 def _is_rival(other: Term, best: Term, wanted: Wanted) -> bool:
-    """Whether `other`, which fits the samples too, is likely enough to make the best term a guess.
+    """Whether another candidate rule, which fits the samples too, is likely enough to make the best one a GUESS.
 
-    A needlessly complex term is no rival, nor is a field that means the same.
+    A needlessly complex rule is no rival, nor is a field that means the same.
     """
     own = best.sources[0]
     its = other.sources[0]

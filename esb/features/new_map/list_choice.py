@@ -31,10 +31,11 @@ Leaves = dict[tuple[int, int], list[Any]]
 
 
 class Arrangement(Struct, frozen=True, kw_only=True):
-    """A candidate for the `each` of a map: an expression for a source list, with its items in each case.
+    """A candidate for the `each` of a map: an expression for a source list, with the items that it gives in the
+    samples.
 
-    With `by`, an item is the list of a group's rows. With `levels`, it holds the item of each level. `keys` lead to the
-    innermost list.
+    With `by`, an item is the list of a group's rows. With `levels`, it holds the item of each flattened list. `keys`
+    lead to the innermost list.
     """
 
     expression: Expression

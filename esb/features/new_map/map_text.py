@@ -118,7 +118,7 @@ class MapWriter:
         return name
 
     def _write_map(self, name: str, node: Node, path: Keys | None, names: NamedValues) -> None:
-        """Without a `path` the only field of the map is the whole document."""
+        """Writes the TOML lines of `[map.NAME]`. Without a `path` the only field of the map is the whole document."""
         assert isinstance(node, Fields)
         self._maps[name] = []  # keeps its place before the maps within
         own = _FieldWriter(self, name, names, path)
@@ -264,7 +264,9 @@ class _FieldWriter:
 
 
 def _name_field(path: Keys) -> str:
-    """The last name of a path; for HL7 that of the segment with the numbers behind it."""
+    """Returns a short name for the field at a path: its last key, or for HL7 the segment with its numbers, such as
+    `PID-3`.
+    """
     keys = [local_name(key) for key in ("code", *field_path(path)) if key != "#text"]
     return "-".join(keys[max(at for at, key in enumerate(keys) if not key.isdigit()) :])
 
@@ -287,9 +289,9 @@ def _is_gap(node: Node) -> bool:
 
 
 def with_doubt(node: Node, doubt: str) -> Node:
-    """Marks a node, or each field of an object, with a doubt.
+    """Marks a rule, or each field of an object, as a GUESS with the reason `doubt`.
 
-    This is used for a list at the top of a document, which has no path of its own for a mark.
+    This is used for a list at the top of a document, which has no path of its own for the comment.
     """
     if not doubt or isinstance(node, MapGap):
         return node

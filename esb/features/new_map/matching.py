@@ -197,7 +197,9 @@ class _Matcher:
         return Each(expression, found.by, item, found.keys[-1] if found.keys else "", doubt, is_optional)
 
     def _enter(self, scope: Scope, found: Arrangement) -> Scope:
-        """The scope of the items of a list."""
+        """Returns the source values that the map inside a loop over this list can read: the item's fields, and those
+        around it.
+        """
         items = [item for items in found.items for item in items]
         parents = [case for case, items in enumerate(found.items) for _ in items]
         reader = ScopeReader(self._source, self._repeating)
@@ -240,7 +242,8 @@ def _reads_first_item(node: Node) -> bool:
 
 
 def _unless_open(node: Node) -> Node:
-    """Replaces an object by one gap if none of its fields has a rule, or if its rules are all weak guesses.
+    """Replaces the rules of a wanted object by one GAP if none of its fields has a rule, or if its rules are all weak
+    guesses.
 
     They are weak if one reads the first item of a list, and the object has constants or reads a nested first item.
     """

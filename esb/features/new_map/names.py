@@ -133,12 +133,12 @@ def is_line_name(name: str) -> bool:
 
 
 def is_in_line(path: Sequence[str]) -> bool:
-    """Whether a wanted path passes a list of lines."""
+    """Whether a path of the wanted result lies within a list of line items, such as order lines."""
     return any(is_line_name(above) for above, key in pairwise(path) if key == "[]")
 
 
 def can_repeat_in_hl7(segment: str, field: str) -> bool:
-    """Whether version 2.5.1 lets a field repeat."""
+    """Whether HL7 2.5.1 lets a field of a segment repeat."""
     from hl7apy.v2_5_1.segments import SEGMENTS
 
     fields: Any = SEGMENTS.get(segment, ("", ()))[1]
@@ -147,7 +147,7 @@ def can_repeat_in_hl7(segment: str, field: str) -> bool:
 
 @lru_cache(5000)
 def _hl7_names(keys: tuple[str, ...]) -> list[str]:
-    """The names that version 2.5.1 has for a field and its component."""
+    """Returns the segment of a numbered HL7 path, and the names that HL7 2.5.1 has for its field and component."""
     from hl7apy.v2_5_1.fields import FIELDS
 
     start = max((at for at, key in enumerate(keys) if not key.isdigit()), default=0)

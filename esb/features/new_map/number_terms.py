@@ -162,7 +162,7 @@ def list_operands(scope: Scope, columns: Sequence[SourceColumn], most: int = _MA
 
 
 def combine(template: str, compute: Callable[..., Any], *terms: Term, cost: float = 1) -> Term:
-    """Builds the term for a calculation from terms that have one source each."""
+    """Builds the candidate rule for a calculation, from operands that read one source field each."""
 
     def calculate(*values: Any) -> Any:
         return compute(*(Decimal(term.compute(value)) for term, value in zip(terms, values, strict=True)))
@@ -274,7 +274,9 @@ def _multiply(one: Term, other: Term) -> Term:
 
 
 def _results_of(term: Term, found: SourceList, scope: Scope, case: int) -> list[Any]:
-    """The results of a term for the items of a case; only ABSENT if one fails."""
+    """Evaluates a candidate rule for each item of a source list, in one sample or outer item. Returns [ABSENT] if one
+    fails.
+    """
     paths = [column.keys[len(found.keys) :] for column in term.sources]
     rows = ([single_of(item, path, scope.source) for path in paths] for item in found.items[case])
     try:

@@ -110,7 +110,7 @@ def rewrite(node: Node, change: Callable[[Keys, Node], Node], path: Keys = ()) -
 
 
 def with_gaps(root: Node, reasons: Mapping[Keys, str]) -> Node:
-    """The tree with a gap at each of these paths."""
+    """Returns the tree of rules with a GAP, a field without a rule, at each of these paths."""
 
     def change(path: Keys, node: Node) -> Node:
         is_gap = path in reasons and (path or isinstance(node, MapRule)) and not isinstance(node, MapGap)
@@ -120,7 +120,9 @@ def with_gaps(root: Node, reasons: Mapping[Keys, str]) -> Node:
 
 
 def without_doubts(root: Node, is_marked: Callable[[str], bool]) -> Node:
-    """Removes the doubts for which `is_marked` is true, because the mark of the enclosing list covers them."""
+    """Removes the GUESS from each rule for whose reason `is_marked` is true, because the GUESS of the enclosing list
+    covers it.
+    """
 
     def change(path: Keys, node: Node) -> Node:
         return node if isinstance(node, (Fields, MapGap)) or not is_marked(node.doubt) else replace(node, doubt="")
@@ -149,6 +151,6 @@ def _as_text(rule: Expression) -> Expression:
 
 
 def format_path(path: Keys, form: str) -> str:
-    """A path as a mark names it: `lines[].unit`."""
+    """Formats a field's path for a GUESS or GAP comment: `lines[].unit`."""
     names = (local_name(key) if form == "xml" else key for key in path if key != "#text" or form != "xml")
     return "".join(name if name == "[]" else f".{name}" for name in names).removeprefix("[].").removeprefix(".") or "[]"

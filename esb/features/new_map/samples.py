@@ -226,7 +226,10 @@ def make_read_step(source: Side, *, is_one_row: bool = False) -> dict[str, Any]:
 
 
 def _text_columns(source: Side) -> list[str]:
-    """The columns with letters. Beside a decimal comma, a later `100.200` in one of them would be refused."""
+    """Returns the CSV columns that have letters, and so must be read as texts.
+
+    Beside a decimal comma, a later `100.200` in one of them would otherwise be refused.
+    """
     cells = (cell for tree in source.trees for row in tree["rows"] for cell in row.items())
     return list({name: None for name, value in cells if any(map(str.isalpha, value))})
 

@@ -239,7 +239,9 @@ def _choose(file: str, noun: str, wish: str, usual: Mapping[str, str], others: M
 
 
 def _list_requests(folder: Path, main: str) -> dict[str, str]:
-    """The element of each operation's request; by its local name, unless the WSDL has that name twice."""
+    """Returns the XML element of the request of each WSDL operation: its local name, unless the WSDL has that name
+    twice.
+    """
     reader = wsdl_reader()
     documents = reader.read_documents(main, folder.joinpath)
     names = [one.get("name") for document in documents for one in document.root.iterfind(".//{*}element[@name]")]

@@ -33,7 +33,9 @@ Keys = tuple[str, ...]
 
 
 class Computed:
-    """A read-only sequence whose value for a case is computed on access."""
+    """A read-only sequence whose items are computed on access. Its index is the number of a sample, or of a list item
+    in the samples.
+    """
 
     def __init__(self, compute: Callable[[int], Any]) -> None:
         self._compute = compute
@@ -43,7 +45,8 @@ class Computed:
 
 
 class SourceColumn(Struct, frozen=True, eq=False, kw_only=True):
-    """The values that one source expression has in all cases.
+    """A source expression, usually a field, with its value in each case: in each sample, or each item of a list in
+    them.
 
     `keys` are the names on the path from the body. `cost` grows with the complexity of the expression. `doubt` says why
     the samples cannot prove it.
@@ -90,7 +93,9 @@ class SourcePath(Struct, frozen=True):
 
 
 def child_of(node: Any, key: str, source: Side) -> Any:
-    """The field of a node. A single value is its own text."""
+    """Returns a field of a parsed node, or ABSENT. A single value is returned for the format's text key, such as
+    `#text`.
+    """
     if isinstance(node, dict):
         return node.get(key, ABSENT)
     return node if key == source.text_key and not isinstance(node, list) else ABSENT
@@ -125,7 +130,10 @@ def keys_of(nodes: Sequence[Any]) -> list[str]:
 
 
 class ScopeReader:
-    """Lists the columns and the lists below a variable. `repeating` are elements that are known to be lists."""
+    """Walks the source samples, and collects the fields (`columns`) and lists below a variable such as `body`.
+
+    `repeating` are elements that are known to be lists.
+    """
 
     def __init__(self, source: Side, repeating: frozenset[Keys] = frozenset()) -> None:
         self._source = source
@@ -161,7 +169,9 @@ class ScopeReader:
         return self
 
     def read_group(self, place: SourcePath, groups: Sequence[Sequence[Any]]) -> None:
-        """Reads the first row of each group, and the group as a list."""
+        """Collects what a map can read of grouped rows: the fields of each group's first row, and the group as a
+        list.
+        """
         self.read_item(place, [rows[0] for rows in groups])
         for at, column in enumerate(self.columns):
             if not is_uniform(groups, column.keys[len(place.keys) :], self._source):
@@ -207,7 +217,11 @@ class ScopeReader:
             self._read_first(place, lists, has_qualifier=self._read_qualified(place, lists))
 
     def _read_qualified(self, place: SourcePath, lists: Sequence[Sequence[Any]]) -> bool:
-        """Reads the items by their most probable qualifier, and returns whether they have one."""
+        """Collects the fields of list items that a qualifier selects, as in `[@role=BY]`, by the most probable
+        qualifier.
+
+        Returns whether the items have one.
+        """
         ranks = {} if place.doubt else dict(self._rank_qualifiers(place.keys, lists))
         if ranks:
             best = max(ranks, key=ranks.__getitem__)
@@ -350,7 +364,10 @@ def is_uniform(lists: Sequence[Sequence[Any]], path: Keys, source: Side) -> bool
 
 
 class Scope(Struct, frozen=True, eq=False, dict=True):
-    """All source columns and lists that one map can read, in `size` cases. `depth` counts the lists around the map."""
+    """All source fields and lists that one map can read, with their values in each of its `size` cases.
+
+    A case is one run of the map: on a sample, or on a list item in a sample. `depth` counts the lists around the map.
+    """
 
     source: Side
     depth: int
@@ -384,18 +401,18 @@ class Scope(Struct, frozen=True, eq=False, dict=True):
         return Scope(self.source, self.depth + 1, len(parents), [*own.columns, *columns], [*own.lists, *lists])
 
     def select(self, cases: Sequence[int]) -> Scope:
-        """The same scope in some of its cases."""
+        """Returns the scope reduced to the samples or list items with these numbers."""
         columns = [replace(column, values=_inherit(column.values, cases)) for column in self.columns]
         lists = [replace(found, items=_inherit(found.items, cases)) for found in self.lists]
         return Scope(self.source, self.depth, len(cases), columns, lists)
 
     @cached_property
     def probes(self) -> Sequence[int]:
-        """Some cases from the beginning and from the rest, for tests that need no certainty."""
+        """The numbers of some samples or list items, from the beginning and from the rest, for spot checks."""
         return sorted({*range(min(self.size, 20)), *range(0, self.size, self.size // 20 + 1)})
 
     def probe(self, column: SourceColumn) -> list[Any]:
-        """Returns the non-empty values of a column in the probed cases."""
+        """Returns the non-empty values of a source field in the spot checks that `probes` selects."""
         values = [column.values[case] for case in self.probes]
         return [value for value in values if has_value(value)]
 

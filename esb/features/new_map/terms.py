@@ -25,7 +25,9 @@ _AMOUNT: Final = re.compile(r"-?\d+[.,]\d\d")
 
 
 class Wanted:
-    """The values that one field must have in the cases of a scope."""
+    """The values that one field of the result must have in each case: in each sample, or each item of a list in
+    them.
+    """
 
     def __init__(self, path: Keys, values: Sequence[Any], side: Side) -> None:
         self.path: Final = path
@@ -36,7 +38,7 @@ class Wanted:
 
     @cached_property
     def probes(self) -> Sequence[int]:
-        """The first cases that have different values."""
+        """The numbers of the first samples or list items in which the field has different values."""
         cases: dict[str, int] = {}
         for case in self.filled:
             if cases.setdefault(text_of(self.values[case]), case) == case and len(cases) == _PROBED_VALUES:
@@ -161,7 +163,9 @@ class Term(Struct, frozen=True, kw_only=True):
         return self.doubt or next((column.doubt for column in self.sources if column.doubt), "")
 
     def result(self, case: int) -> Any:
-        """The result in a case: ABSENT if a source has no value, None if the expression fails."""
+        """Evaluates the candidate rule for one sample or list item: ABSENT if a source has no value, None if the
+        expression fails.
+        """
         values = [column.values[case] for column in self.sources]
         if not self.takes_blanks and not all(map(has_value, values)):
             return ABSENT

@@ -137,7 +137,9 @@ class MapTrial(Struct, frozen=True):
 
 
 def mark_order(samples: Sequence[SampleDocument], results: Sequence[bytes], side: Side, make_codec: MakeCodec) -> str:
-    """The marks for elements and columns that the results have in another order than the wanted samples."""
+    """Returns GUESS comments for the XML elements and CSV columns that the results have in another order than the
+    wanted samples.
+    """
     format = DocumentFormat(
         side.format, make_codec(side.format, side.options).decode, side.options.get("encoding", "utf-8")
     )

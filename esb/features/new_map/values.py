@@ -41,7 +41,7 @@ def text_of(value: Any) -> str:
 
 
 def show(value: Any) -> str:
-    """A value for the reason of a mark."""
+    """Formats a sample's value briefly for a GUESS or GAP comment."""
     return quoted(value, 40) if isinstance(value, str) else "nothing" if value is ABSENT else text_of(value) or "null"
 
 
@@ -91,7 +91,10 @@ def loose_keys(text: str) -> frozenset[str]:
 
 
 def weigh_evidence(values: Iterable[Any]) -> float:
-    """How unlikely it is that a rule gives these different values by chance, in digits."""
+    """Scores how unlikely it is that a rule gives these different values by chance.
+
+    Each digit other than 0 scores 1.
+    """
     weight = 0.0
     for value in values:
         text = "1" if isinstance(value, bool) or value in ("true", "false") else text_of(value)

@@ -139,8 +139,11 @@ def _connect(left: Box, right: Box, per_minute: int, tone: str = "") -> MapConne
 
 
 def _lead_back(target: Box, queue: Box, level: float, lane: int) -> MapConnector:
-    """The line from a target to the queue that it fills. It runs between the columns, and at `level` between two
-    bands. Lines with different lanes stay apart."""
+    """Draws the line from a target back to the queue that it fills, which a route reads as a source.
+
+    It runs between the columns, and at the height `level` between two routes. Lines with different `lane` numbers stay
+    apart.
+    """
     gutter = COLUMNS["target"][0] - 10 - 5 * (lane % 6)
     path = f"M{COLUMNS['target'][0]} {target.y + 16:.0f}H{gutter}V{level:.0f}H4V{queue.y:.0f}H{COLUMNS['source'][0]}"
     return MapConnector(f"{path}m-6 -4l6 4l-6 4", "joining", 1.25)
@@ -238,7 +241,7 @@ class _Sketch:
         self._bottom: float = _TOP
 
     def add_route(self, row: FigureRow) -> None:
-        """Adds the band of a route below the others."""
+        """Adds a route with its sources and cases, as a horizontal strip below the others."""
         sources = self._list_sources(row.name)
         cases = self._list_cases(row.name)
         case_boxes = [box for box, _ in cases]
@@ -259,7 +262,10 @@ class _Sketch:
         self._bottom += height + _BAND_GAP
 
     def _list_sources(self, route: str) -> list[tuple[Box, int | None]]:
-        """The box of each source and each caller, with the number of the join that it reads."""
+        """Returns the box of each source and each caller of a route.
+
+        Each has the number of its `Join`, a queue, topic, table or folder that routes fill, or None.
+        """
         links = self._routes.get(route)  # another node may run other routes
         names = self._sources.get(route, links.sources if links else ())  # a node of 0.5.0 has only the links
         uses = self._match_uses(route, names)
@@ -321,7 +327,9 @@ class _Sketch:
         return ", ".join(titles) if len(titles) < 4 else f"{format_count(len(titles), 'case')}: {titles[0]}, …"
 
     def _group_by_case(self, route: str, cases_of: Mapping[str, Sequence[str]]) -> list[tuple[str, Sequence[str]]]:
-        """The recipients of each box. A case is in one box, together with the cases that have the same recipients."""
+        """Returns the title and the recipients of each box of a route's cases. Cases with the same recipients share one
+        box.
+        """
         ordered = sorted(cases_of, key=lambda name: fmean(self._bands[name]))  # fewer lines cross
         recipients_of = group_pairs((case, name) for name in ordered for case in cases_of[name] or [_WITHOUT_CASE])
         alike = group_pairs((tuple(names), case) for case, names in recipients_of.items())

@@ -74,7 +74,7 @@ async def _show_routes(
 
 
 def _choose_routes(systems: SystemMap, choice: Mapping[str, str]) -> set[str]:
-    """The routes of the chosen box or arrow."""
+    """Returns the routes behind the box or arrow that the user has chosen in the picture of systems."""
     if "system" in choice:
         return list_routes_at(systems, choice["system"])
     arrows = bundle_arrows(systems).get((choice.get("from", ""), choice.get("to", "")), [])

@@ -109,7 +109,10 @@ async def offer_items(page_request: PageRequest, kind: str, items: Sequence[Held
 
 
 async def needs_consent(page_request: PageRequest, selection: HeldSelection, *, as_stored: bool) -> bool:
-    """Whether a replay of these items would pass a doubt, as Send anyway does. A newer value is guarded in any case."""
+    """Whether a replay of these held items would override the reason for holding one, as Send anyway does.
+
+    A newer value at the target is guarded in any case.
+    """
     found = await page_request.get(HeldList, "/held/{kind}", **selection.parameters, limit=MAX_SHOWN, answers="1")
     members: list[GroupJson | HeldRow] = [*found["groups"], *found["deliveries"], *found["messages"]]
     doubted = [item for item in members if item.get("hold") == "doubted" and item["target"]]
@@ -120,7 +123,7 @@ async def needs_consent(page_request: PageRequest, selection: HeldSelection, *, 
 
 
 async def offer_messages(page_request: PageRequest, ids: Sequence[str]) -> list[tuple[list[HeldRow], OfferedActions]]:
-    """The held items of these messages by cause, each cause with its offer."""
+    """Returns the held items of these messages grouped by cause, each group with its action buttons."""
     if not ids:
         return []
     found = await page_request.get(HeldList, "/held/{kind}", kind="held", ids=list(ids[:MAX_SHOWN]), answers="1")

@@ -144,7 +144,9 @@ def _find_hub(pairs: Sequence[Pair]) -> str | None:
 
 
 def _list_slots(count: int) -> list[tuple[complex, complex]]:
-    """The side of each slot, and its rough position in a square around 0."""
+    """Distributes `count` positions for boxes over the four sides of a square around 0. Returns the side and the rough
+    point of each.
+    """
     longest_row = 3 if count <= 12 else 4
     top = min(longest_row, (count + 1) // 4)
     bottom = min(longest_row, count // 4)
@@ -158,7 +160,10 @@ def _list_slots(count: int) -> list[tuple[complex, complex]]:
 
 
 def _assign_sides(names: Sequence[str], pairs: Sequence[Pair]) -> dict[str, complex]:
-    """The side of each box, in the order of the slots. Boxes swap while arrows get shorter or point to the right."""
+    """Chooses the side of the picture for each box, in the order of their positions.
+
+    Boxes swap positions while arrows get shorter or point to the right.
+    """
     slots = _list_slots(len(names))
     inflow = Counter(end for _, end in pairs)
     inflow.subtract(start for start, _ in pairs)
@@ -194,7 +199,7 @@ def _cover(middle: complex, width: float, height: float) -> Iterator[Cell]:
 
 
 class _Ring:
-    """Arranges the boxes around the empty field, and computes the curves between them."""
+    """Arranges the boxes of systems around an empty central area, and computes the arrows' curves within that area."""
 
     def __init__(self, names: Sequence[str], pairs: Sequence[Pair], hub: str | None) -> None:
         self._hub = hub
@@ -214,8 +219,9 @@ class _Ring:
         self.curves = {pair: self._bend(pair, ports[pair[0], pair], ports[pair[1], pair]) for pair in self._pairs}
 
     def _measure_field(self) -> tuple[int, int]:
-        """Returns the width and the height of the empty field. It outgrows the screen only if a column or the labels
-        need the room.
+        """Returns the width and the height of the empty area between the boxes.
+
+        It outgrows the screen only if a column or the labels need the room.
         """
         count = len(self._port_counts.keys() | self._side_of.keys())
         if count == 1:
@@ -277,7 +283,7 @@ class _Ring:
         return cmath.phase(offset - 1), name == pair[0]  # seen from in front, so that the boxes of one side differ
 
     def _bend(self, pair: Pair, start: _Port, tip: _Port) -> Curve:
-        """The curve between two ports. It swerves as little as the hub allows."""
+        """Computes the curve of an arrow between two boxes. It swerves just enough to pass the box in the middle."""
         end = _Port(tip.point + tip.facing * _HEAD_LENGTH, tip.facing)
         across = cmath.rect(1, cmath.phase(end.point - start.point)) * 1j
         for distance, sign in product(range(0, 600, 15), (1, -1)):
@@ -294,7 +300,7 @@ class _Ring:
         return curve
 
     def _find_control(self, port: _Port, other: _Port, swerve: complex) -> complex:
-        """The control point in front of a port."""
+        """Returns the Bézier control point in front of the spot at which an arrow meets a box."""
         span = (other.point - port.point) / port.facing
         if port.facing == other.facing:
             reach = min(36 + abs(span) * (0.75 if port.facing.real else 0.3), 300)  # the field is wider than high

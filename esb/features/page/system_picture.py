@@ -61,7 +61,7 @@ class Bundle(Struct, frozen=True, kw_only=True):
 
     @property
     def symbols(self) -> list[str]:
-        """The signs before the count: that of a loop, and that of a problem."""
+        """The names of the icons before the arrow's count: one for a loop, and one for a problem."""
         loop = [] if self.curve else ["replay"]
         return loop if self.tone in ("flowing", "idle") else [*loop, self.tone]
 
@@ -152,10 +152,12 @@ def fit_labels(bundles: Sequence[Bundle], boxes: Collection[Rectangle]) -> list[
 
 
 def _find_main_ways(systems: SystemMap, links: Sequence[RouteLinks]) -> set[tuple[str, str]]:
-    """Each route that takes from one system, with each target that it reaches without a case, a step or a group.
+    """Returns the pairs of route and target for which the route's message count is also the count of the arrow.
 
-    Messages are counted by route, so on any other way the count is only an upper limit. So it is in a route
-    with a tap, whose copies count as its messages."""
+    Such a route takes from one system, and reaches the target without a case, a step or a group. Messages are counted
+    by route, so on any other way the count is only an upper limit. So it is in a route with a tap, whose copies count
+    as its messages.
+    """
     mixed = {route.name for route in systems.routes if len(route.takes_from) > 1}
     mixed |= {route.name for route in links if any("tap" in labels for labels in route.to.values())}
     unmixed = [route for route in links if route.name not in mixed]
@@ -178,7 +180,7 @@ def _count_deliveries(arrows: Sequence[Arrow], overview: Overview, uncounted: Co
 
 
 def _count_messages(arrows: Sequence[Arrow], overview: Overview, main_ways: Collection[tuple[str, str]]) -> _Count:
-    """Today's messages of the last routes of these arrows."""
+    """Counts today's messages on these arrows, at the last route of each. The count may be only an upper limit."""
     targets = {target for arrow in arrows for target in arrow.targets}
     last_routes = {route for arrow in arrows for route in arrow.last_routes}
     counted = [row for row in overview.routes if row.name in last_routes and row.traffic.get("today")]
@@ -212,7 +214,7 @@ def _draw_box(system: System, label: str, systems: SystemMap, overview: Overview
 
 
 def _wrap_name(name: str) -> list[str]:
-    """At most two lines. A longer name loses its middle, since its end has the port."""
+    """Wraps a system's name into at most two lines. A longer name loses its middle, since its end has the port."""
     lines = wrap_address(name, _NAME_CHARS)
     return lines if len(lines) <= 2 else [name[:_NAME_CHARS], "…" + name[_NAME_CHARS:][1 - _NAME_CHARS :]]
 

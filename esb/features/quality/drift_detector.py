@@ -143,7 +143,10 @@ class DriftDetector:
 
 
 def _choose_rows(newest: Sequence[tuple[int, str, float]], known: Mapping[str, field_profile.Baseline]) -> list[int]:
-    """The rows to read, the routes in turn: the oldest ones that complete a baseline, then the newest."""
+    """Chooses the row ids of the stored messages to sample, alternating between the routes.
+
+    For each route these are the oldest ones that complete its baseline, then the newest.
+    """
     unread = group_pairs(
         (route, row) for row, route, _ in reversed(newest) if route not in known or row > known[route].row
     )

@@ -97,8 +97,11 @@ class ProfiledField(Struct, omit_defaults=True):
         return all(_KINDS.get(kind, "a text") in self.types for kind in set(map(type, values)))
 
     def learn_file(self, texts: set[str], key: bytes) -> None:
-        """Takes the values of all parts of a message. A single one may describe the file, as its day or its number
-        does, so it is not new until the files have shown that they repeat it."""
+        """Learns from the values that this field has in all parts of one split file.
+
+        A value that all parts share may describe the file, as its day or its number does. So another such value is no
+        deviation until the files have shown that they repeat theirs.
+        """
         self.files = None if self.files is None or len(texts) > 1 else self.files + 1
         if self.files is not None and self.values is not None:
             [text] = texts
@@ -156,8 +159,10 @@ class Baseline(Struct, omit_defaults=True):
             self.fields[place].learn_file(set(columns[place]), key)
 
     def sort_news(self, is_used: Callable[[str], bool]) -> None:
-        """Marks the deviations in unused fields, and keeps the first ones of both kinds. A stored deviation has only
-        its text, which begins with its field."""
+        """Divides the deviations into those in used and in unused fields, and keeps the first `MAX_NEWS` of each kind.
+
+        A stored deviation has only its text, which begins with its field.
+        """
         used: list[str] = []
         unused: list[str] = []
         for text in self.news:

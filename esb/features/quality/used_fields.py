@@ -63,7 +63,10 @@ class UsedFields:
 
 
 def _list_ways(route: CompiledRoute) -> Iterator[tuple[Sequence[CompiledStep], CompiledRecipients | None]]:
-    """Each recipient with all steps before it. A route without recipients has one way, to its reply."""
+    """Yields each recipient of a route, with all steps that a message passes on the way to it.
+
+    A route without recipients yields its steps with None, for its reply.
+    """
     if not route.spec.recipients:
         yield route.steps, None
     for steps, items in [((), route.always), *((case.steps, case.to) for case in route.cases)]:

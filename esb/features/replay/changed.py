@@ -120,7 +120,7 @@ async def _try_rows(
 
 
 def _is_unknown(item: StoredItem, trial: DeliveryTrial, running: str, change: ChangeScope | None) -> bool:
-    """Whether a delivery may have an old value, though its trial shows none."""
+    """Whether a delivery may have gone out with an outdated value, although planning it again shows no difference."""
     if trial.verdict != "same":
         return trial.verdict == "untried"
     is_older = item.message.config_hash != running

@@ -43,8 +43,11 @@ class ReplayOptions(Struct, frozen=True):
 
 
 def list_repeatable(message: Mapping[str, Any]) -> dict[str, str]:
-    """The target of each delivery whose last round is delivered, by the id of that round. A dropped message has its
-    own id, and no target."""
+    """Returns the deliveries of a message that can be sent again, as targets by id.
+
+    Of a delivery that was resent only the last copy counts, and it must be delivered. A dropped message has its own id,
+    and no target.
+    """
     if message["state"] == "dropped" and not message["deliveries"]:
         cause = received_cause(message.get("cause"), "message", message["state"], message["reason"])
         return {} if cause in ("duplicate", "discarded") else {message["id"]: ""}

@@ -233,7 +233,9 @@ async def redactor_for(control: ControlBus, redactor: Redactor, name: str) -> Re
 async def describe_trial(
     control: ControlBus, trial: DeliveryTrial, redactor: Redactor, request: Withholding
 ) -> TrialDetails:
-    """A trial with its outputs, as the caller may see it."""
+    """Describes the dry run of one replayed item with the outputs that it would send, masked as the caller may see
+    them.
+    """
     if trial.origin:
         redactor = await redactor_for(control, redactor, trial.origin)
     redactor = await redactor_for(control, redactor, trial.id)

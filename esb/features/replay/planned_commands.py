@@ -76,7 +76,9 @@ _LEFT_OUT_WORDS = {"same": "have the same content as before: left out", "elsewhe
 
 
 class _Trials(TypedDict):
-    """The output that a preview, an update and a replay have in common."""
+    """The JSON fields that the commands for a preview, an update and a replay share: the deliveries as planned again,
+    with counts.
+    """
 
     deliveries: list[TrialJson]
     counts: dict[str, int]

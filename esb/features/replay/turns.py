@@ -54,7 +54,9 @@ class Turns:
         self._others = await self._control.query(list_other_stores, self._control.config)
 
     def add(self, item: Selected, at: float, keys: Collection[str]) -> None:
-        """Adds the next item. The times never fall, so that two stores cannot wait for each other."""
+        """Adds the next item to replay, with its time and its order keys. The times never fall, so that two stores
+        cannot wait for each other.
+        """
         if self._others and keys:
             self._last_at = max(self._last_at, at)
             known = () if len(keys) > MAX_KEYS or ANY_KEY in keys else keys

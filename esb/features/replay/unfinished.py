@@ -104,6 +104,6 @@ def read_command(db: sqlite3.Connection, run: ReplayRun, redactor: Redactor, nam
 
 
 def _read_keys(db: sqlite3.Connection, uid: str) -> list[tuple[str, str, str]]:
-    """The route, name and value of each key."""
+    """Reads the route, name and value of each business key of a message."""
     found = db.execute("SELECT route, keys FROM message WHERE id = ?", (find_row(db, uid),)).fetchall()
     return [(route, name, value) for route, keys in found for value, name, _ in keyed_rows(unpack_keys(keys), 0)]

@@ -78,13 +78,13 @@ class PeriodFigures(Struct, frozen=True, kw_only=True):
 
 
 def period_start(since: float, now: float) -> int:
-    """The latest time, not after `since`, at which an entry of the accounting begins."""
+    """Rounds `since` down to the start of an entry of the accounting: to the hour, or for older times to the day."""
     hour = hour_of(since)
     return (hour if hour - hour % 24 >= hour_of(now) - HOURLY_HOURS else hour - hour % 24) * 3600
 
 
 def read_period(db: sqlite3.Connection, since: int, now: float) -> PeriodFigures:
-    """The figures from a `period_start` on."""
+    """Reads one store's figures for the report, from the time `since` on, which `period_start` has rounded."""
     given = {"since": since, "now": now}
     routes, targets = read_counts(db, since, _NEVER)
     causes = [

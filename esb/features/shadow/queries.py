@@ -62,7 +62,7 @@ class ResponseDifference(Struct, frozen=True):
 
 
 def save_answer(transaction: Transaction, item: Settlement) -> None:
-    """Saves one side's response, in the transaction of its outcome."""
+    """Saves the response of the old or the new target for comparison, in the transaction of the delivery's outcome."""
     side = item.shadow_answer
     message = item.delivery.uid
     assert side is not None
@@ -91,7 +91,7 @@ def count_differences(transaction: Transaction, found: Sequence[tuple[AnswerPair
 
 
 def count_waiting(db: sqlite3.Connection) -> dict[str, int]:
-    """Responses that wait for the other side, by target."""
+    """Counts, by compared target, the responses that still lack their counterpart from the old or the new target."""
     return dict(db.execute(_WAITING).fetchall())
 
 

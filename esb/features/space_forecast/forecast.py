@@ -77,14 +77,17 @@ def _count_by_day(db: sqlite3.Connection, route: str, hour: int) -> list[float]:
 
 
 def regular_count(counts: Sequence[float]) -> float:
-    """The mean of the days since the route has its regular volume, without peaks. The newest day comes first."""
+    """Estimates a route's usual number of messages per day from its daily counts, the newest first.
+
+    That is the mean of the days since the route has its regular volume, without peaks.
+    """
     regular = sorted(counts)[-REGULAR_DAYS]
     days = max(age for age, count in enumerate(counts, 1) if count >= regular)
     return sum(min(count, regular) for count in counts[:days]) / days
 
 
 def needed_bytes(daily: float, size: RouteSize, retain: Retention, space: int) -> float:
-    """The bytes of a route when as many messages expire as arrive."""
+    """Estimates the disk space of a route in the steady state, when as many messages expire as arrive."""
     bodies = daily * (size.message - size.journey) * retain.body / DAY_S
     if retain.space is not None and retain.space < space:
         bodies = min(bodies, retain.space)

@@ -226,7 +226,10 @@ def fetch(folder: Path, query: LookupQuery, secret: Callable[[str], str]) -> boo
 
 
 def read_ahead(bus: Bus, config: Config) -> None:
-    """Reads the running lookups that get another database. Blocks. The refresh after the change reports a failure."""
+    """Fetches the rows of the running lookups to which a new configuration gives another database. Blocks.
+
+    A failure is ignored here; the refresh after the change reports it.
+    """
     for query in read_queries(config.raw_values, config.environment):
         if query.name in bus.config.lookups and not query.result_file(config.folder).exists():
             with suppress(EsbError, OSError):

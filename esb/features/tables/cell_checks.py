@@ -107,7 +107,7 @@ def _check_letters(row: Mapping[str, str], encoding: str) -> Iterator[Fault]:
 
 
 class _RowCheck:
-    """Checks the rows, in their order, for one use of the table."""
+    """Checks a table's rows in their order, by the rules of one place in the configuration that uses the table."""
 
     def __init__(self, table: Table, use: TableUse) -> None:
         self._table = table

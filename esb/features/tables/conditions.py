@@ -37,7 +37,7 @@ _PADDED: Final = re.compile(r"\+|-?0\d")
 
 
 def open_reader(table: Table, use: TableUse) -> CellReader:
-    """The reader of conditions for one use of a table."""
+    """Returns the parser of a table's condition cells, for one place in the configuration that uses the table."""
     return CellReader(table.parse_number, lists_ranges=use.kind == "routing")
 
 

@@ -39,7 +39,10 @@ async def accept_file(control: ControlBus, request: DecisionRequest) -> TableOut
 
 
 def _build_rows(table: Table, decision: Decision) -> tuple[DraftRows, str]:
-    """The rows after a decision, and the sentence for the history. Raises BadRequest and TableConflict."""
+    """Builds the draft's rows that restore the edits which a deployed file lacks, or that accept the file.
+
+    Returns them with the sentence for the history. Raises BadRequest and TableConflict.
+    """
     known = read_all_edits(table.config).get(table.name)
     if known is None or not known.undecided:
         raise BadRequest(f"no deployed file of {table.name} waits for a decision")

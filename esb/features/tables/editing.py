@@ -341,7 +341,9 @@ async def _read_recorded(control: ControlBus, table: Table, change: str) -> list
 
 
 def _pair_changed(content: DraftRows, recorded: Sequence[RowChange]) -> DraftRows:
-    """Gives a row whose condition was changed one id on both sides. By their keys they would be two rows."""
+    """Gives a row whose condition was changed the same id in a draft and in its base. By their keys they would be two
+    rows.
+    """
     present = dict(content.rows)
     removed = {tuple(cells): id for id, cells in content.base if id not in present}
     ids = {}

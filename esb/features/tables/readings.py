@@ -21,7 +21,9 @@ Cell = tuple[str, str]
 
 
 def _readers_of(table: Table) -> dict[str, CellReader]:
-    """The reader of each column with conditions. The first use that names a column counts."""
+    """Returns the parser of each column with conditions. The first place in the configuration that names a column
+    counts.
+    """
     readers: dict[str, CellReader] = {}
     for use in table.uses:
         for name, spelled in zip(table.columns, table.columns_of(use), strict=True):
@@ -58,7 +60,10 @@ def read_cells(table: Table, rows: Sequence[Row], cells: Iterable[Cell]) -> list
 
 
 def _read_cell(column: str, text: str, reader: CellReader | None, misread: MisreadCell | None) -> CellReading:
-    """The reading of one cell. The key of a table with `on` has no `reader`."""
+    """Explains in words what one condition cell means, with a warning and other spellings if it is misread.
+
+    The key of a table with `on` has no `reader`.
+    """
     meaning = "only this exact key" if reader is None else reader.describe(text)
     offers: list[CellOffer] = []
     if reader is not None and (misread or not meaning):

@@ -187,7 +187,9 @@ def restore_edits(table: TableFile, edits: Sequence[RowEdit], order: Sequence[Na
 def _repeat_edits(
     table: TableFile, edits: Sequence[RowEdit], found: dict[int, Cells], first_id: int
 ) -> tuple[dict[int, Cells], list[RowEdit]]:
-    """The rows of one key after its edits, and the edits that had an effect."""
+    """Applies recorded edits to the rows `found` that have their key. Returns the resulting rows, and the edits that
+    had an effect.
+    """
     rows = dict(found)
     needed = []
     undone = _find_undone(edits)

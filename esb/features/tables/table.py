@@ -46,7 +46,9 @@ def key_columns(use: TableUse) -> list[str]:
 
 
 def named_columns(use: TableUse) -> list[str]:
-    """The columns that a use names. The file may have them in another letter case."""
+    """Returns the columns that one place in the configuration expects of a table. The file may have them in another
+    letter case.
+    """
     if use.kind == "routing":
         return [*key_columns(use), *CASE_COLUMNS]
     return [*key_columns(use), *use.options.get("types", ()), *filter(None, [use.options.get("value")])]
@@ -161,11 +163,13 @@ class Table(TableFile):
         return self._written.routes[str(use.place[1])]
 
     def columns_of(self, use: TableUse) -> list[str]:
-        """The columns as one use spells them."""
+        """Returns the table's column names in the letter case in which one place in the configuration spells them."""
         return self.columns if use is self.uses[0] else spell_columns(self.columns, named_columns(use))
 
     def use_key(self, use: TableUse, id: int, cells: Cells) -> str:
-        """The key under which the uses of a row are counted."""
+        """Returns the key under which the hits of a row are counted, for one place in the configuration that uses the
+        table.
+        """
         if use.kind == "routing" and use.options.get("when"):
             is_running = id <= len(self.rows) and self.key_of(self.rows[id - 1][1]) == self.key_of(cells)
             return self.route_of(use).cases[id - 1].name if is_running else ""

@@ -48,8 +48,11 @@ def ending(span: Span) -> Iterator[Span]:
 
 
 class TracedGrouping:
-    """A grouping whose attempts are traced. Each delivery of a batch has a span in the trace of its own message, with a
-    link to the span of the first delivery, whose context the request carries."""
+    """Wraps a lane's `Grouping`, which sends deliveries singly or in batches, so that each attempt is traced.
+
+    Each delivery of a batch has a span in the trace of its own message, with a link to the span of the first delivery,
+    whose context the request carries.
+    """
 
     def __init__(self, grouping: Grouping, tracer: Tracer) -> None:
         self._grouping = grouping
@@ -152,7 +155,9 @@ class TracedAccept:
         return await self.many(messages)
 
     def _start(self, message: Incoming) -> tuple[Span, Incoming]:
-        """The span, and the message with its context in place of the sender's."""
+        """Starts the `accept` span of a message. Returns it, and the message with the span's trace headers in place of
+        the sender's.
+        """
         headers = {name.lower(): value for name, value in message.headers.items()}
         parent = {name: headers.pop(name) for name in TRACE_HEADERS if name in headers}
         route = self._tracer.names.shown("route", self._route)

@@ -58,7 +58,7 @@ def make_stand_in(file: str, mark: str, item: WrittenValue, masked: str) -> Stan
 
 
 def fill_texts(texts: Mapping[str, str], stand_ins: Iterable[StandIn], *, is_real: bool) -> dict[str, str]:
-    """The texts with the real or the masked literals of these stand-ins."""
+    """Replaces the placeholders of hidden values in the configuration's texts, by the real values or by masked ones."""
     literals: dict[str, dict[tuple[tuple[str, ...], str], str]] = {name: {} for name in texts}
     for item in stand_ins:
         literals[item.file][item.keys, item.mark] = item.real if is_real else item.masked

@@ -96,7 +96,10 @@ class MessageForwarding:
         return replace(progress, claim=claim, key_holder=holder)
 
     async def _locate(self, claim: KeyClaim) -> tuple[int, KeyClaim]:
-        """Returns the worker that decides on a claim, and the claim with its spelling of the key. Raises Busy."""
+        """Finds the worker that decides whether a released message may have its idempotency key. Raises Busy.
+
+        Returns its number, and the claim with the key as that worker has stored it.
+        """
         by_key = self._ownership.owner_of_key(claim.route, claim.caller, claim.key)
         owner = self._ownership.group_owners.get(claim.route, by_key)
         found = await self._repeats.find_keys([claim.as_acceptance()], owner)

@@ -43,7 +43,7 @@ class Ownership:
         self.apply(config, owners)
 
     def apply(self, config: Config, owners: Owners) -> None:
-        """Switches to a configuration, and to the record that `place_routes` has made for it."""
+        """Switches to a configuration, and to its assignment of routes to stores, which `place_routes` has made."""
         self.owners = owners
         self._with_idempotency_key = {name for name, route in config.routes.items() if route.once is not None}
         self.group_owners = owners.find_stores(config.routes)
@@ -62,7 +62,10 @@ class Ownership:
             self.owners = replace(self.owners, routes=routes)
 
     def former_places(self, route: str) -> Sequence[FormerPlace]:
-        """The places that may have earlier keys of a route. Some may have expired since the last change."""
+        """Returns a route's earlier assignments to stores, which may still have its idempotency keys.
+
+        Some may have expired since the last change.
+        """
         places = self.places_of(route)
         return () if places is None else places.former
 

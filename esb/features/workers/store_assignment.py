@@ -31,9 +31,10 @@ UNION SELECT m.route FROM delivery d JOIN message m ON m.id = d.message WHERE d.
 
 
 def assign_stores(config: Config, count: int, now: float, load_last: LoadLast = lambda: None) -> list[int]:
-    """Saves the owners for `count` workers, and returns the numbers of all stores that need a process.
+    """Assigns the routes to the stores of `count` workers, and returns the numbers of all stores that need a process.
 
-    No bus may run. After a kill at any moment, the next call has the same result. Raises StoreError."""
+    No bus may run. After a kill at any moment, the next call has the same result. Raises StoreError.
+    """
     data = config.data_folder
     config = bind_offline(config)
     before = read_owners(config, load_last)
@@ -66,7 +67,10 @@ def copy_source_positions(data: Path, count: int) -> None:
 
 
 def _release_idle_groups(owners: Owners, config: Config, now: float) -> Owners:
-    """Lets the groups that remember nothing spread over another number of workers."""
+    """Unties each group of routes from its store if that has no keys, state or unfinished messages of it.
+
+    Such groups can then spread over another number of workers.
+    """
     folders = find_stores(config.data_folder)
     for group in list_groups(config):
         stores = {*owners.find_stores(group.routes).values(), *map(owners.resources.get, group.resources)}

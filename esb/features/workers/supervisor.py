@@ -127,7 +127,10 @@ class Supervisor:
         return self._code
 
     async def _report_start(self, workers: WorkersClient) -> None:
-        """Tells the manager how the start has ended. If some workers run, the others are restarted beside them."""
+        """Tells the service manager that the bus runs, or ends the bus if no worker has started.
+
+        If some workers run, the others are restarted beside them.
+        """
         await self._reports.wait()
         if any(1 <= number <= self._count for number in self._reports.ready):
             await report_running(self._manager, partial(_read_status, workers))

@@ -209,7 +209,9 @@ def _runs_source(group: WorkerGroup, ownership: Ownership, route: RouteSpec, sou
 
 
 def change_owners(bus: Bus, config: Config) -> ChangeSteps:
-    """The steps that place the routes of a new configuration, and publish its hash."""
+    """Returns the steps of a configuration change that assign its routes to the workers' stores, and publish its
+    hash.
+    """
     return ChangeSteps(
         before_swap=partial(_switch_owners, bus, config),  # the swap chooses the sources by them
         after_swap=partial(bus.parts[Membership].apply_config, config),

@@ -17,8 +17,10 @@ from esb.plugin.sources import Incoming
 
 
 async def store_frames(bus: Bus, frames: Sequence[InboxFrame], messages: Sequence[Incoming]) -> None:
-    """Stores the messages of these frames, and then their tickets. Raises a Refusal or a StoreError if they must come
-    again."""
+    """Stores the messages of these inbox frames, and then the frames' tickets, which prove that to the sending nodes.
+
+    Raises a Refusal or a StoreError if the frames must come again.
+    """
     stored = await _store_messages(bus, frames[0], messages)
     tickets = [frame.ticket for frame in frames if frame.ticket is not None]
     promised = [uid for ticket in tickets for uid in ticket.uids]

@@ -37,7 +37,10 @@ _SAVED: Final = ("", "inboxes")
 
 
 class Inboxes:
-    """Puts a forwarder before each acceptor of a bus, and runs an `Inbox` for each group."""
+    """Manages a node's inboxes: the broker queues that take messages to the home node of their route.
+
+    It puts a forwarder before each acceptor of the bus, and runs an `Inbox` for each group of routes.
+    """
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
@@ -133,7 +136,10 @@ class Inboxes:
         return None
 
     async def _ask_for_counts(self, nodes: set[str]) -> dict[str, Mapping[str, int]]:
-        """The deposits of this node and of those that answer in time, by node and inbox. Raises Disconnected."""
+        """Counts the messages that nodes have left in inboxes and that still wait, by node and inbox.
+
+        It covers this node and the nodes that answer in time. Raises Disconnected.
+        """
         peers = self._node.membership
         counts: dict[str, Mapping[str, int]] = {peers.local_id: self.ledger.count_by_inbox()}
         if not nodes:

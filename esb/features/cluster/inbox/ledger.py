@@ -72,7 +72,10 @@ class DepositLedger:
 
     @property
     def ticketing_s(self) -> float:
-        """The seconds since this node began to save tickets. Unlike a time, they need no equal clocks."""
+        """The seconds since this node began to save tickets, the proofs that it has stored a frame from an inbox.
+
+        Unlike a time, a duration needs no equal clocks.
+        """
         return self._bus.clock.now() - self._first_run
 
     def count_by_inbox(self) -> Counter[str]:
@@ -82,7 +85,9 @@ class DepositLedger:
         return counts
 
     def admit(self, route: str) -> None:
-        """Raises Busy if the deposits alone fill the backlog of one of the route's targets, and StoreError."""
+        """Raises Busy if the messages waiting in inboxes alone fill the backlog of one of the route's targets. Raises
+        StoreError too.
+        """
         backlog = self._store.backlog.copy_limits()
         for (inbox, name), rows in self.waiting.items():
             for target in self._targets_of(name) or [""]:
@@ -97,7 +102,9 @@ class DepositLedger:
 
     @contextmanager
     def issue_ticket(self, route: str, uids: Sequence[str]) -> Iterator[Ticket]:
-        """The ticket for a frame that the block publishes and then records."""
+        """Yields a new ticket for a frame that the block publishes and then records. The home saves it as proof of
+        storage.
+        """
         ticket = Ticket(id=uuid4().hex, node=self._node.membership.local_id, route=route, uids=uids)
         self._unrecorded.add(ticket.id)
         try:
@@ -179,7 +186,10 @@ class DepositLedger:
             log.error("queue %s has lost %s of route %s. See esb status", queue, counted(len(lost), "message"), route)
 
     async def _settle_without_tickets(self, waiting: Mapping[str, Deposit]) -> None:
-        """Settles the deposits that a home has stored before its upgrade. Raises Busy if a node does not answer."""
+        """Stops tracking the inbox messages that a home stored before its upgrade, when it saved no tickets as proof.
+
+        Raises Busy if a node does not answer.
+        """
         for uids in batched(list(waiting), MAX_OPEN_QUESTIONS):
             found = await asyncio.gather(*(self._make_up_ticket(uid, waiting[uid]) for uid in uids))
             await self._settle(list(filter(None, found)))
@@ -202,8 +212,10 @@ class DepositLedger:
             self._count(await self._store.write(partial(deposits.settle, tickets=tickets)), -1)
 
     async def _collect_tickets(self) -> set[str]:
-        """Settles the deposits that any node has stored. Returns the nodes that have no further tickets, or none if one
-        that is up may have some."""
+        """Asks all nodes for their tickets (proofs of storage), and stops tracking the inbox messages that these name.
+
+        Returns the nodes that have no further tickets, or none if one that is up may have some.
+        """
         tickets: list[Ticket] = []
         while True:
             expected = self._channel.list_running_nodes()
@@ -217,7 +229,9 @@ class DepositLedger:
         return finished if expected <= finished else set()
 
     async def _on_question(self, body: bytes) -> None:
-        """Deletes the tickets that the asking node has settled, and answers with the next ones."""
+        """Answers a node that asks which of its inbox frames are stored here: deletes the tickets that it has settled,
+        and sends the next ones.
+        """
         asked = decode_answer(body)
         with suppress(StoreError):
             if asked.tickets:

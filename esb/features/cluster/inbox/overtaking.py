@@ -38,7 +38,11 @@ OrderKey = tuple[str, str]
 
 
 async def save_keys(bus: Bus, queue: str, route: str, source: str, messages: Sequence[Incoming]) -> None:
-    """Saves the keys of messages that may overtake those of an inbox. Raises StoreError."""
+    """Saves the order keys of messages that the home accepts directly, and that may overtake those waiting in its
+    inbox.
+
+    Raises StoreError.
+    """
     keys: set[OrderKey] = set()
     for message in messages:
         if not isinstance(message.body, bytes):  # a stream can be read only once
@@ -88,7 +92,10 @@ def _name(place: str, key: str) -> str:
 
 
 def _keys_of(config: Config, planned: NewMessage) -> Iterator[OrderKey]:
-    """The keys that a message may write. With further steps, or as an event, it may write any key."""
+    """Yields the order keys under which a planned message may write, each with its target or route.
+
+    With further steps, or as an event, it may write any key.
+    """
     if planned.stage or planned.made == "event":
         yield from _keys_behind(config, planned.route, has_turn=planned.turn is not None)
     if planned.turn is not None:
@@ -98,8 +105,10 @@ def _keys_of(config: Config, planned: NewMessage) -> Iterator[OrderKey]:
 
 
 def _keys_behind(config: Config, start: str, *, has_turn: bool = False) -> Iterator[OrderKey]:
-    """Any key of the ordered targets and routes that the messages of a route or a topic may reach. With `has_turn` the
-    key in the first route's own order is known."""
+    """Yields a wildcard order key for each ordered target and route that the messages of a route or a topic may reach.
+
+    With `has_turn` the key in the first route's own order is known.
+    """
     graph = RouteGraph(config.routes)
     firsts = graph.subscribers(start.removeprefix(TOPIC_PREFIX)) if start.startswith(TOPIC_PREFIX) else [start]
     is_partitioned = config.topics.get(start.removeprefix(TOPIC_PREFIX), TopicSpec()).partition_by is not None

@@ -117,8 +117,11 @@ class Inbox:
         return self._emptied_on != self._connection and self._is_read_here()
 
     async def blocks_callers(self, *, can_wait: bool) -> bool:
-        """Whether the home's own callers must wait while it `may_have_deposits`. Without the broker, or with one that
-        accepts no fence, they wait only for frames that are here."""
+        """Whether senders that call the home directly must wait, because older messages may still be in its inbox.
+
+        Without the broker, or with one that accepts no fence (the marker that shows the inbox was read to its end),
+        they wait only for frames that are here.
+        """
         if self.is_behind and self._received:
             return True
         if self._broker.connected and await self._broker.is_away():
@@ -197,7 +200,9 @@ class Inbox:
         self._unread_since = (self._unread_since or self._counted_at) if self._consumers == 0 else None
 
     def _fall_behind(self) -> None:
-        """Marks the inbox as possibly not empty, so that the home's own callers wait for a new fence."""
+        """Marks the inbox as possibly not empty, so that the home's direct callers wait until a new marker (a fence)
+        has passed through it.
+        """
         self._fence = ""
         self._emptied_on = None
 
@@ -303,8 +308,10 @@ class Inbox:
             await asyncio.gather(*map(self._channel.answer, [frame.reply_to for frame in frames], answers))
 
     async def _carry_out(self, frame: InboxFrame) -> None:
-        """Accepts a request, or an offer that may be old, if its caller still waits. A second answer of the caller's
-        node says that the caller has left."""
+        """Accepts the messages of a frame after the sending node has confirmed that their caller still waits.
+
+        This is for a request, or an offer that may be old. A second answer of that node says that the caller has left.
+        """
 
         def report_stored(index: int) -> None:
             self._bus.tasks.start(self._channel.answer(frame.reply_to, InboxAnswer(stored=index)), "answer to a node")

@@ -239,7 +239,9 @@ class GroupNode:
         )
 
     def window_of(self, lane: Lane) -> PrefetchWindow:
-        """The window on the outbox from which the deliveries of the lane's target are published."""
+        """Returns the prefetch buffer of due outbox rows from which the deliveries of the lane's target are
+        published.
+        """
         return self.windows[lane.name]
 
     def apply_config(self, config: Config) -> None:

@@ -79,7 +79,9 @@ class Homes:
         return next(iter(self.find_homes(self.groups[route])), None) if route in self.groups else None
 
     def find_homes(self, group: RouteGroup) -> dict[str, list[str]]:
-        """The resources of a group by the id of their home. Forgotten nodes are left out."""
+        """Returns the resources of a group of routes, such as `target erp`, by the id of their home node. Forgotten
+        nodes are left out.
+        """
         by_home = group_by(group.resources, lambda resource: self._claims.get(resource, HomeClaim()).home)
         return {
             home: resources
@@ -140,8 +142,10 @@ class Homes:
                 await self.wait_until(lambda: bool(self.groups))
 
     async def update(self) -> None:
-        """Compares the homes with the locks. A new connection awaits this first, so that a former home neither accepts
-        nor publishes anything. Raises ConnectionError."""
+        """Brings this node's record of the homes up to date with the locks at the broker. Raises ConnectionError.
+
+        A new connection awaits this first, so that a former home neither accepts nor publishes anything.
+        """
         await self._membership.is_loaded.wait()
         async with self._updating:
             try:
@@ -203,7 +207,11 @@ class Homes:
         self._notify()
 
     async def _read_claim(self, resource: str) -> HomeClaim:
-        """Reads the chain of a resource. The saved locks are declared again, because the broker may have lost them."""
+        """Reads which nodes have been the home of a resource, such as `target erp`, from its numbered locks at the
+        broker.
+
+        The saved locks are declared again, because the broker may have lost them.
+        """
         claim = self._claims.get(resource, HomeClaim())
         lock_name = partial(self._topology.home_lock_name, resource)
         holders = [await self._lock(resource, step, holder) for step, holder in enumerate(claim.holders)]
@@ -212,7 +220,9 @@ class Homes:
         return replace(claim, holders=tuple(holders))
 
     async def _settle(self, group: RouteGroup, resource: str) -> None:
-        """Gives a resource the home that it should have. If another node is faster, its choice stands."""
+        """Gives a resource, such as `target erp`, the home node that it should have. If another node is faster, its
+        choice stands.
+        """
         claim = self._claims.get(resource, HomeClaim())
         if (wanted := self._choose(group, claim)) not in (None, claim.home):
             holder = await self._lock(resource, len(claim.holders), wanted or "")
@@ -244,13 +254,15 @@ class Homes:
         return next((it.id for it in (self._members.local, *others) if it.name.removesuffix("/1") == name), None)
 
     async def _lock(self, resource: str, step: int, node: str) -> str:
-        """Returns the holder of a lock in a chain, which is `node` if the lock was free."""
+        """Returns the node that holds the broker's lock for a resource's home after `step` moves. That is `node` if the
+        lock was free.
+        """
         prefix = self._topology.receipt_queue("")
         name = self._topology.home_lock_name(resource, step)
         return (await self._broker.permanent_locks.acquire(name, prefix + node)).removeprefix(prefix)
 
     async def _save(self, claims: dict[str, HomeClaim]) -> None:
-        """Commits changed claims, and then lets them take effect."""
+        """Commits the changed records of which node is each resource's home, and then lets them take effect."""
         key_nodes = sorted(self._members.members) if self.groups else []
         claims = {resource: replace(it, is_elsewhere=self._is_elsewhere(it)) for resource, it in claims.items()}
         if claims.items() <= self._claims.items() and key_nodes == self._key_nodes:
@@ -305,7 +317,10 @@ class Homes:
 
 
 def _is_resent_since(row: StoredDelivery, at: float) -> bool:
-    """Whether an operator has released or replayed it. A delay sets `since` too, before the first attempt."""
+    """Whether an operator has released or replayed a delivery after the time `at`.
+
+    A delay sets `since` too, before the first attempt.
+    """
     return row.since > at and (row.is_released or row.attempts > 0 or row.round > 0)
 
 

@@ -33,8 +33,10 @@ lost connection of this node as open for this long."""
 
 
 class LeasedShare(Share):
-    """The share of a source that is held by a lease: all of its objects. `end` closes the source. `is_borrowed` is set
-    if it runs here only on condition that it has no checkpoint."""
+    """The `Share` of a source that runs on one node under a lease: this node reads all of the source's objects.
+
+    `end` closes the source. `is_borrowed` is set if it runs here only on condition that it has no checkpoint.
+    """
 
     is_contested = True
 

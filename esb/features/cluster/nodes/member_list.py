@@ -144,7 +144,10 @@ class MemberList:
         return replace(notice, at=max([notice.at, *(item.at + 0.001 for item in notices if item is not None)]))
 
     def apply_notice(self, notice: GroupNotice) -> bool:
-        """Keeps the newer of two notices. Returns whether this node has to act on it."""
+        """Records the notice of a pause, a resume or a node's removal, unless a newer one on that object is known.
+
+        Returns whether this node has to act on it.
+        """
         known = self._notices.get(_key(notice))
         other = self._notices.get((notice.scope, notice.name, not notice.automatic))
         later = other is not None and other.at > notice.at

@@ -78,7 +78,9 @@ class ReadIds:
         del self.digests[: -(MIN_RETAINED_IDS if self._expire else MAX_IDS) * DIGEST_BYTES]
 
     def take_recent(self) -> bytes:
-        """The digests for the next position of a running source."""
+        """Returns the digests of the newest source message ids, which are published with the next position of a running
+        source.
+        """
         self._counts.append(0)
         return bytes(self.digests[-min(max(sum(self._counts), MIN_RECENT_IDS), MAX_RECENT_IDS) * DIGEST_BYTES :])
 

@@ -71,7 +71,11 @@ class ReceiptBundle(Struct, frozen=True):
 
 
 class Receipts:
-    """Stores and sends receipts. Its two tasks, `write_pending` and `send_stored`, run until cancelled."""
+    """Stores the outcomes of deliveries that this node has made for other nodes, and sends them to those nodes as
+    receipts.
+
+    Its two tasks, `write_pending` and `send_stored`, run until cancelled.
+    """
 
     def __init__(self, store: Store, broker: Broker, topology: Topology, frames: FrameCipher | None = None) -> None:
         self.frames = frames or FrameCipher()
@@ -95,7 +99,9 @@ class Receipts:
         self._stored.set()
 
     def find(self, node: str, item: WireDelivery) -> DeliveryReceipt | None:
-        """The outcome of this sending, if it has one here, without the response of its target."""
+        """Returns the receipt, without the target's response, if this node has already handled this copy of a delivery
+        from the broker.
+        """
         return self._known.get(sending_key(node, item))
 
     def add(self, node: str, receipt: DeliveryReceipt, on_sent: Callable[[], None]) -> asyncio.Future[SettlementResult]:
@@ -146,7 +152,9 @@ class Receipts:
         self._stored.set()
 
     def _remember(self, bundle: ReceiptBundle) -> None:
-        """Remembers outcomes by their sending. A delivery that was not attempted may come again."""
+        """Caches receipts, so that a delivery which the broker repeats is recognised. One that was not attempted may
+        come again.
+        """
         for item in bundle.receipts:
             if item.counts or item.state != "due":
                 self._known[sending_key(bundle.node, item)] = replace(

@@ -76,7 +76,9 @@ class SentDeliveries:
         return {(row.row, self._sending_numbers.get(row.row, 0)): row for row in rows.values() if row.holder == queue}
 
     def asks_first(self, target: str) -> bool:
-        """Whether the node that delivers asks before it repeats."""
+        """Whether the target has `ask_first`, so that the delivering node asks whether a delivery has arrived before it
+        repeats it.
+        """
         return target in self.targets and self.targets[target].ask_first is not None
 
     def doubt_if_restored(self, row: StoredDelivery) -> None:
@@ -106,8 +108,10 @@ class SentDeliveries:
             return True
 
     async def read_states(self, rows: Sequence[SentRow], queue: str) -> Mapping[int, SendingState]:
-        """The states of these sendings, which came from a queue. The states from an earlier run are read from the
-        store; a failed read is retried."""
+        """Returns, by row, whether each delivery that came from a queue is still open, over, or back in the outbox.
+
+        The states from an earlier run are read from the store; a failed read is retried.
+        """
         while True:
             known: dict[int, SendingState] = {
                 sending[0]: "open" if _last_sending(self._sent[sending[0]]) == (sending, queue) else "back"
@@ -231,8 +235,10 @@ class SentDeliveries:
 
 
 def _last_sending(row: StoredDelivery) -> tuple[SentRow, str]:
-    """The last sending of a row and its queue. If the row was sent to another queue since, the earlier frame is
-    outdated."""
+    """Returns the identity of a delivery's last hand-over to the broker, and its queue.
+
+    If the row was sent to another queue since, the earlier frame is outdated.
+    """
     return _sending(row), row.holder
 
 

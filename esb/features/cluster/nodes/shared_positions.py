@@ -69,7 +69,7 @@ class PositionVersion(Struct, frozen=True):
     id_suffix: str = ""
 
     def follows(self, other: PositionVersion) -> bool:
-        """Whether each move that led to the other position has led to this one too."""
+        """Whether this version includes every change that led to the other one, compared as in a vector clock."""
         return all(self.readers.get(store, 0) >= number for store, number in other.readers.items())
 
 

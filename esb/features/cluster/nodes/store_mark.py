@@ -41,8 +41,12 @@ class StoreSuperseded(StoreError):
 
 
 class StoreMark:
-    """Checks the mark at each connection, and raises it while the store works. Only the process that holds the lock on
-    the node's name writes; any other one keeps checking. `on_restored` gets the time of the copy after a restore."""
+    """Keeps this store's mark, a rising version number, at the broker, to detect an old snapshot or a node that runs
+    twice.
+
+    It checks the mark at each connection, and raises it while the store works. Only the process that holds the lock on
+    the node's name writes; any other one keeps checking. `on_restored` gets the time of the copy after a restore.
+    """
 
     def __init__(self, store: Store, broker: MarkBroker, on_restored: Callable[[float], Awaitable[None]]) -> None:
         self.problem = ""

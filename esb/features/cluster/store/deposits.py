@@ -66,7 +66,9 @@ class LostMessages(Struct, frozen=True, kw_only=True):
 
 
 def name_notice(route: str) -> str:
-    """The name of a route's loss in commands. It is the same at all nodes."""
+    """Returns the name by which commands refer to the notice of a route's lost inbox messages. It is the same at all
+    nodes.
+    """
     return _NOTICE_PREFIX + sha256(route.encode()).hexdigest()[:8]
 
 
@@ -90,7 +92,10 @@ def read_waiting(db: sqlite3.Connection) -> dict[str, Deposit]:
 
 
 def read_status(db: sqlite3.Connection, uid: str) -> SenderStatus | None:
-    """The status of a deposit for its sender. An id without its variant stands for the last one."""
+    """Tells the sender of a message that was left in an inbox whether it is waiting or lost.
+
+    An id without its variant, the suffix that tells apart messages with one idempotency key, stands for the last one.
+    """
     last = cursor_table.read(db, _LAST_VARIANTS, uid)
     uid = uid if last is None else last.decode()
     states = {_WAITING: "waiting"} | {_owner_of_lost(loss.route): "lost" for loss in read_losses(db)}
@@ -153,7 +158,9 @@ def read_stored_status(db: sqlite3.Connection, uid: str) -> SenderStatus | None:
 
 
 def prune_aliases(transaction: Transaction) -> None:
-    """Deletes the aliases of messages that have left the store, and the variants of ended deposits."""
+    """Deletes obsolete mappings of message ids: the aliases of messages that have left the store, and the last variants
+    of those no longer tracked in an inbox.
+    """
     for name in cursor_table.read_all(transaction.db, _LAST_VARIANTS):
         if read_status(transaction.db, name) is None:
             cursor_table.delete(transaction.db, _LAST_VARIANTS, name)
@@ -163,7 +170,9 @@ def prune_aliases(transaction: Transaction) -> None:
 
 
 def read_first_run(db: sqlite3.Connection) -> float | None:
-    """The time since which this store gets a ticket with each deposit."""
+    """Returns the time since which this store saves a ticket, as proof of storage, for the messages that it takes from
+    an inbox.
+    """
     saved = cursor_table.read(db, _FIRST_RUN)
     return None if saved is None else float(saved)
 
@@ -180,7 +189,7 @@ def save_tickets(transaction: Transaction, tickets: Iterable[Ticket], aliases: M
 
 
 def read_tickets(db: sqlite3.Connection, node: str) -> list[Ticket]:
-    """The first tickets that a node has not collected."""
+    """Returns the first tickets (proofs that its inbox frames are stored here) that a node has not collected."""
     saved = cursor_table.read_all(db, _TICKETS_PREFIX + node, limit=MAX_TICKETS)
     return [decode(value, type=Ticket) for value in saved.values()]
 

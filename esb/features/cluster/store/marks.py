@@ -59,7 +59,9 @@ class StoreVersion(Struct, frozen=True, array_like=True):
 
 
 def judge_at_start(saved: StoreVersion | None, found: StoreVersion | None, generation: int) -> Verdict:
-    """Compares the store's mark with the first one that a process has `found` at the broker."""
+    """Decides whether a store is sound, old or restored, from its saved version mark and the first one `found` at the
+    broker.
+    """
     last = found or saved
     if last is not None and generation > last.generation:
         return "restored"
@@ -86,8 +88,10 @@ def save_mark(transaction: Transaction, mark: StoreVersion) -> None:
 
 
 def save_as_copy(transaction: Transaction, mark: StoreVersion) -> None:
-    """Saves a mark, and makes the next start that of a restore. A copy from before the first mark is dated by its
-    last message."""
+    """Saves a store's version mark, and flags the store as a copy, so that its next start counts as a restore.
+
+    A copy from before the first mark is dated by its last message.
+    """
     at = mark.time or select_value(transaction.db, "SELECT accepted_at FROM message ORDER BY id DESC LIMIT 1")
     restored_copy.mark_copy(transaction.db, at or 0.0)
     save_mark(transaction, mark)

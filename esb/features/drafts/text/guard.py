@@ -84,7 +84,7 @@ def _list_postgres_files(url: str) -> list[str]:
 
 
 def _of_component(outline: Outline, spec: ComponentSpec) -> Iterator[GuardedName]:
-    """Yields the claims of one component: its declared reach, and its certificate files."""
+    """Yields the files, programs and code that one component declares as its `reach`, and its certificate files."""
     component = spec.component
     user = f"{component.kind} {component.name}"
     place = (*spec.place, component.name)
@@ -126,7 +126,10 @@ def _of_sections(outline: Outline) -> Iterator[tuple[Place, Reach]]:
 def _to_claims(
     outline: Outline, reach: Reach, user: str, use: str, place: Place, start: Place = ()
 ) -> Iterator[GuardedName]:
-    """Turns a reach into claims. Relative paths are resolved from the folder of the file that contains `start`."""
+    """Yields a `GuardedName` for each file, program and piece of Python code in a `Reach`.
+
+    Relative paths are resolved from the folder of the file that contains `start`.
+    """
     folder = outline.source_map.folder(start or (("esb",) if place[0] in ("listener", "notify") else place))
 
     def resolve(name: str) -> str:
@@ -157,7 +160,9 @@ def guard_draft(file: Path, registry: Registry, on_disk: Mapping[str, str], draf
 
 
 def _check(allowance: Allowance, disk: Outline, draft: Outline) -> Iterator[Problem]:
-    """Yields a problem for each fixed key that a draft changes, and for each claim that is not allowed."""
+    """Yields a problem for each key that a draft must not change, and for each file, program, code or secret that it
+    may not name.
+    """
     old = section_of(disk.values, "bus")
     new = section_of(draft.values, "bus")
     fixed: list[Place] = [("bus", key) for key in FIXED_BUS_KEYS if old.get(key) != new.get(key)]

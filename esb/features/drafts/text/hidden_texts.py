@@ -128,7 +128,9 @@ def fill_marks(text: str, literals: Mapping[tuple[tuple[str, ...], str], str]) -
 
 
 def without_numbers(text: str) -> str:
-    """Removes the numbers from all marks of a text, so that two versions can be compared."""
+    """Turns each numbered placeholder of a secret, such as `"***412"`, into `"***"`, so that two versions of a text can
+    be compared.
+    """
     return _MARK.sub(f'"{HIDDEN}"', text)
 
 

@@ -75,8 +75,10 @@ def read_outline(file: Path, registry: Registry, texts: Mapping[str, str], *, en
 
 
 def _without_rows(context: ParseContext, name: str, route: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Replaces a routing table by its last case. Rows name only targets and maps, and that case must be seen whether or
-    not the table can be read."""
+    """Returns a route's section with only the `otherwise` case in place of its routing table.
+
+    Rows name only targets and maps, and that case must be seen whether or not the table can be read.
+    """
     cases = route.get("cases")
     place = ("route", name, "cases")
     source_map = context.diagnostics.source_map

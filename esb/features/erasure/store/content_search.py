@@ -248,7 +248,10 @@ def _split_line(line: str) -> list[str]:
 
 
 def _leaves(tree: Any, name: str = "") -> Iterator[bytes]:
-    """Each text behind the name of its field. A number without a name is a size or a time."""
+    """Yields the keys and values of a decoded tree for searching, each text as `field: value`.
+
+    A number without a field name is skipped, because it is a size or a time.
+    """
     if isinstance(tree, dict):
         for key, item in tree.items():
             yield str(key).encode()
@@ -289,7 +292,7 @@ def _any_of(texts: Collection[str]) -> str:
 
 
 def _number_forms(value: str) -> list[str]:
-    """4711 is also `4,711`, `4.711`, `4 711` and `4.711e3`."""
+    """Returns the spellings of a numeric value: 4711 is also `4,711`, `4.711`, `4 711` and `4.711e3`."""
     key = key_of(value)
     if not is_number_key(key):
         return []
@@ -301,7 +304,10 @@ def _number_forms(value: str) -> list[str]:
 
 
 def _base64_forms(value: bytes) -> list[bytes]:
-    """The characters that depend on the value alone, for each of the three places at which it can begin."""
+    """Returns the three ways in which a value can appear within Base64, one for each byte alignment.
+
+    The characters that also depend on its neighbours are cut off.
+    """
     if len(value) < MIN_BASE64_BYTES:
         return []
     return [b64encode(bytes(at) + value)[(0, 2, 3)[at] : (at + len(value)) * 4 // 3] for at in range(3)]

@@ -398,7 +398,9 @@ def _read_keys(db: sqlite3.Connection, rows: Sequence[int]) -> set[tuple[str, st
 def _is_own_key(
     db: sqlite3.Connection, subject: Subject, keys: Collection[tuple[str, str]], own: Collection[int], key: str
 ) -> bool:
-    """Whether the key of a group is the subject's value, or a business key that only its own messages have."""
+    """Whether the key of an aggregation group identifies the person to erase: it is the sought value, or a business key
+    that only that person's messages have.
+    """
     if key in subject.spellings or (subject.is_distinct and subject.is_in(key)):
         return True
     named = [f"{name}={value}" for name, value in keys if value == key]

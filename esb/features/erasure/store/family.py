@@ -90,8 +90,12 @@ class RelatedMessage(NamedTuple):
 
 
 class Family(Struct, frozen=True):
-    """The messages of a subject by their rows. `links` lead another store to the messages that it has made of these.
-    `wholes` are the rows of split messages of which the subject's parts are known."""
+    """The stored messages with one person's data, by their rows: the person's `own`, and those `shared` with other
+    people.
+
+    `links` lead another store to the messages that it has made of these. `wholes` are the rows of split messages of
+    which the person's parts are known.
+    """
 
     own: dict[int, RelatedMessage] = {}
     shared: dict[int, RelatedMessage] = {}
@@ -148,7 +152,9 @@ class FamilySearch:
                         self._family.wholes.add(member.row)
 
     def add_known(self, own: Iterable[int], shared: Iterable[int], wholes: Iterable[int]) -> None:
-        """Adds the rows of an earlier search, without their origins."""
+        """Adds the messages that an earlier search has found, by their rows, without the messages that they were made
+        from.
+        """
         self._family.wholes.update(wholes)
         for rows, is_own in ((own, True), (shared, False)):
             for member in (member for row in rows for member in self._read("WHERE m.id = ?", row)):
@@ -213,7 +219,7 @@ class FamilySearch:
             self._upward.append(member)
 
     def _add_copy(self, member: RelatedMessage, *, is_own: bool) -> None:
-        """Adds a message that is made of one of the family, unless it is only another person's."""
+        """Adds a message that is derived from one already found, unless it is only another person's."""
         if self._has_value(member):
             self._add(member, is_own=True)
         elif member.values is None or (is_own and member.made != "part") or self._names_value(member):
@@ -323,7 +329,7 @@ class FamilySearch:
 
     @cached_property
     def _gathered(self) -> dict[str, list[RelatedMessage]]:
-        """The members of each group, by the uid of its message."""
+        """The messages that were aggregated, by the uid of the message that they were combined into."""
         return group_by(self._select(f"{_MEMBER} WHERE m.state = 'gathered'"), lambda member: member.gathered_into)
 
     @cached_property

@@ -145,7 +145,9 @@ class FullSearch:
             yield
 
     def _add_bodies(self, db: sqlite3.Connection) -> Iterator[None]:
-        """Finds the messages of the bodies. No index leads to them."""
+        """Finds the messages to which the matching bodies belong, by scanning the tables: no index leads from a body to
+        its message.
+        """
         unowned = set(self._bodies)
         if not unowned:
             return
@@ -255,7 +257,9 @@ def _list_tables(db: sqlite3.Connection) -> list[str]:
 
 
 def _read_chunks(db: sqlite3.Connection, table: str, columns: Sequence[str] = ("*",)) -> Iterator[list[Row]]:
-    """The opened rows in the order of their key. Each chunk is a query of its own."""
+    """Yields the decrypted rows of a table in chunks, in the order of their primary key. Each chunk is a query of its
+    own.
+    """
     described = db.execute("SELECT name, pk FROM pragma_table_info(?)", (table,)).fetchall()
     key = [name for name, place in sorted(described, key=lambda item: item[1]) if place] or ["rowid"]
     names = [*key, *([name for name, _ in described] if "*" in columns else columns)]
@@ -277,8 +281,11 @@ def _read_chunks(db: sqlite3.Connection, table: str, columns: Sequence[str] = ("
 
 
 def _cells(table: str, row: Row, key: str) -> dict[str, bytes]:
-    """The texts and bytes of a row. Its numbers are the bus's own, and the content of a body is searched apart. A
-    caller is a name, which a short value may be too."""
+    """Returns the cells of a database row that are searched: its texts and bytes.
+
+    Its numbers are the bus's own, and the content of a body is searched apart. The caller is labelled with `key`,
+    because a short value may be a caller's name too.
+    """
     row = {**row, "caller": f"{key}: {row['caller']}"} if row.get("caller") else row
     cells = {
         name: cell.encode() if type(cell) is str else cell

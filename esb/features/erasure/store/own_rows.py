@@ -15,7 +15,11 @@ _PART = "SELECT trace, keys FROM message WHERE id = ? AND body IS NOT NULL"
 
 
 def read_own_rows(db: sqlite3.Connection, row: int, key: str, spellings: set[str]) -> list[bytes]:
-    """The bodies of the rows whose key has no other value. A key that was added later does not name its rows."""
+    """Returns the bodies of one person's rows from a part of a split message: the rows whose business key has no other
+    value.
+
+    A key that was added later does not name its rows.
+    """
     trace, keys = db.execute(_PART, (row,)).fetchone() or (None, None)
     rows = read_part_rows(trace)
     if rows is None or key not in rows.keys:

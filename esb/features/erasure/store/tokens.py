@@ -39,8 +39,12 @@ class Tokens(Struct, frozen=True):
         return {make(key, value) for text in texts for make, key in self.makers for value in _typed_values(text)}
 
     def finder_of_others(self, value: str) -> Callable[[bytes], set[str]]:
-        """A function that finds the tokens which no step and key of these has made, each as `KIND.KEY_ID`. If the
-        sought `value` is a token itself, as from another system, the others of its key are other people's."""
+        """Returns a function that finds the pseudonym tokens in some bytes which the configured steps and keys cannot
+        have made.
+
+        It gives each as `KIND.KEY_ID`. If the sought `value` is a token itself, as from another system, the other
+        tokens of its key are other people's.
+        """
         own = {head for token in (value, *self.compute(["any value"])) for head in _HEAD.findall(token.encode())}
         return lambda data: {head[:-1].decode() for head in {*_HEAD.findall(data)} - own}
 
@@ -77,7 +81,10 @@ def has_encrypted_fields(config: Config) -> bool:
 
 
 def _effects(config: Config) -> Iterator[StepEffect]:
-    """The effects of all steps. A target that no route uses any more may still have stored deliveries."""
+    """Yields the declared `StepEffect` of every step of the routes and targets.
+
+    A target that no route uses any more may still have stored deliveries.
+    """
     yield from (step.effect for route in config.routes.values() for step in steps_of(route, {}))
     yield from (step.effect for target in config.targets.values() for step in with_inner_steps(target.do))
 

@@ -33,7 +33,9 @@ _SENT_ELSEWHERE = "SELECT 1 FROM delivery WHERE message = ? AND (holder IS NOT N
 
 
 def find_links(db: sqlite3.Connection, family: Family, erased: Mapping[int, RelatedMessage]) -> set[str]:
-    """The links to what other stores have of these messages: their receipts, and their copies of idempotency keys."""
+    """Returns references by which other workers and nodes find their data of these messages: delivery receipts, and
+    copies of idempotency keys.
+    """
     own = [item for item in erased.values() if item.row in family.own]
     links = {_CLAIM_LINK + item.uid for item in own if db.execute(_HAS_ONCE_KEY, (item.uid,)).fetchone()}
     links |= {_REPLY_LINK + item.uid for item in erased.values() if db.execute(_HAS_REPLY, (item.uid,)).fetchone()}

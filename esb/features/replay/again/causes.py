@@ -74,10 +74,10 @@ class _Version(Struct, frozen=True):
 
 
 class _Case(Struct, frozen=True):
-    """The findings of one message or row, while their causes are traced. It came after the change at `start`.
+    """The differing deliveries of one message or row, while the configuration changes that caused them are traced.
 
-    For the `id` of each `traced` finding and for each configuration, `traces` gets the values that differ from the
-    stored ones.
+    The message came after the change at `start`. For the `id` of each `traced` difference and for each configuration,
+    `traces` gets the values that differ from the stored ones.
     """
 
     family: Family
@@ -89,7 +89,10 @@ class _Case(Struct, frozen=True):
 
 
 class _KnownCauses(Struct, frozen=True):
-    """The causes of each finding of a family, for as long as it has this `fingerprint`."""
+    """The cached configuration changes behind each differing delivery of a message and its copies.
+
+    They are valid for as long as these messages have this `fingerprint`.
+    """
 
     fingerprint: bytes
     causes: Sequence[Sequence[CausingChange]]
@@ -143,7 +146,9 @@ class ChangeHistory:
                 await self._trace_with(at, concerned)
 
     async def explain(self, case: _Case) -> list[Explained]:
-        """Each finding of a traced case with its causes."""
+        """Returns each differing delivery of a message with the configuration changes that caused it. Call `trace`
+        first.
+        """
         start = case.start
         explained: list[Explained] = []
         for item in case.found:
@@ -256,7 +261,9 @@ def _can_trace(item: DeliveryDifference) -> bool:
 
 
 def _trace(at: int, inputs: Inputs, cases: Sequence[_Case]) -> None:
-    """Adds the results of one configuration to the `traces` of the cases."""
+    """Plans each message with the earlier configuration at position `at`, and records in `traces` how its deliveries
+    differ from the stored ones.
+    """
     with planning_with(counts=False, logs=False):
         for case in cases:
             sides = Pairing(inputs, case.family, case.head, PROCESS_AGAIN)

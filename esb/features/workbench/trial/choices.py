@@ -48,7 +48,9 @@ class _Fork(Struct, frozen=True):
 
 
 class _StepPaths(StepReads):
-    """Collects the reads of steps, and notes for each path step in an expression the body's paths that it can mean."""
+    """Collects the fields that a route's steps read, and notes for each `.name` or `[index]` in an expression the
+    body's paths that it can mean.
+    """
 
     def __init__(self, config: Config, environment: Environment) -> None:
         super().__init__(config, environment)
@@ -82,7 +84,7 @@ class Choices:
 
     @cached_property
     def _bodies(self) -> list[Shape]:
-        """The shapes that the body can have: those of reads and checks, and of the parts of a split."""
+        """The schemas that a route's body can have: those of its reads and checks, and of the parts of a split."""
         folder = ContractFolder(self._config.contracts_folder, compiled=self._config.compiled_schemas)
         shapes: list[Shape] = []
         for step in self._steps:
@@ -111,8 +113,11 @@ class Choices:
         return text if others else ""
 
     def loses_branch(self, rule: Computed, error: ExpressionError) -> bool:
-        """Whether the rule, made optional, would give nothing for a branch that may have the value under another name.
-        That is not so for a field which its own branch lacks, where the sample has that branch."""
+        """Whether making a rule optional would lose a value that another branch of the schema's choice may have under
+        another name.
+
+        That is not so for a field which its own branch lacks, where the sample has that branch.
+        """
         for fork in self._list_forks(rule):
             is_failing = error.text == rule.text
             owner = getattr(error, "owner", None)
@@ -152,7 +157,9 @@ class Choices:
             yield _Fork(step, whole, own - {name}, other if fits else "", is_read, is_alike)
 
     def _is_read(self, place: _Place, own: Keys, other: Keys) -> bool:
-        """Whether this rule reads the other path, or another rule takes its value and does not read `own`."""
+        """Whether the maps read a field's counterpart `other` already: in the rule at `place`, or in a rule that takes
+        its value and does not read `own`.
+        """
         reads = self._paths.reads
         both = {read.place for read in reads if own in read.paths}
         return any(

@@ -97,7 +97,7 @@ def describe_field_errors(
 
 
 def _find_step(config: Config, item: FieldError) -> Place | None:
-    """The `each` of the step whose list has failed."""
+    """Returns the place in the configuration of the step's `each` whose list expression has failed, or None."""
     text = item.field.program.text if item.field.program else None
     lists = (place for place, value in leaves(config.raw_values) if place[-1] == "each" and value == text)
     return next((place for place in lists if place[0] != "map"), None)

@@ -53,7 +53,9 @@ class UnmappedField(Struct, frozen=True, kw_only=True):
 
 
 class Focus(Struct, frozen=True, kw_only=True):
-    """The target that the page shows, the paths of its opened groups, and the chosen field."""
+    """The user's selection in the workbench: the shown target, the paths of its expanded groups of fields, and the
+    chosen field.
+    """
 
     target: str = ""
     opened: tuple[tuple[str, ...], ...] = ()

@@ -144,7 +144,9 @@ def load_with_tests(job: Job, registry: Registry) -> Config:
 
 
 def _fill_marks(text: str) -> str:
-    """The text with `***` for each mark that has no stand-in; in a map and in a `set` as an expression."""
+    """Replaces the remaining placeholders of hidden values in a TOML text by `***`; in a map and in a `set` as an
+    expression.
+    """
 
     def fill(kind: str, mark: re.Match[str]) -> str:
         return (mark[1] or "") + """'"***"'""" if kind == "map" or mark[1] else '"***"'

@@ -71,7 +71,7 @@ class RemedyFinder:
         return [{"kind": "optional", "edits": edits}] if edits else []
 
     def _with_named(self, rules: Iterable[Computed]) -> Iterator[Computed]:
-        """The rules and the named values that they read, which may be those of a map around them."""
+        """Yields these rules of a map, and the `let` values that they read, which may be those of an enclosing map."""
         named = [(it.path[0], it.value) for _, it in self._entries.values() if it.role == "let"]
         found = list(rules)
         for rule in found:

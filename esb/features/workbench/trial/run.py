@@ -61,10 +61,11 @@ class Delivered(Struct, frozen=True):
 
 @dataclass(eq=False)
 class StepRecorder(PlanListener):
-    """Records the input of each map, the last tree, the last map before each target, and the errors of steps.
+    """Listens while a sample is planned, and records the intermediate results that the workbench shows.
 
-    `results` has the last tree after each map, and `rejected` the bodies that a check has refused, by the check's
-    place.
+    These are the input of each map, the last parsed body, the last map before each target, and the errors of steps.
+    `results` has the last parsed body after each map, and `rejected` the bodies that a check has refused, by the
+    check's place.
     """
 
     inputs: dict[int, tuple[CompiledStep, Message]] = field(default_factory=dict)

@@ -83,7 +83,10 @@ class _TreeBuilder:
         return node
 
     def _find_name(self, path: Keys) -> str:
-        """The shortest name of a numbered field. Its owner begins with the last key that is no number."""
+        """Returns the shortest name of a field that its format numbers, such as `PID.3` in HL7, or "".
+
+        The name is looked up under the path from the last key that is no number.
+        """
         start = max((at for at, key in enumerate(path) if not key.isdigit()), default=None)
         if self._rules.names_in is None or start is None or not path[-1].isdigit():
             return ""

@@ -65,7 +65,11 @@ def _find_write(steps: Sequence[StepSpec]) -> StepSpec | None:
 
 
 def _unwrap(shape: Shape, write: StepSpec | None, result: Any) -> tuple[Shape, Any, bool]:
-    """The shape and the result as the map sees them, and whether they are rows. A `root` is written by the step."""
+    """Adapts a target's schema and a map's result to the level at which the map writes. Returns both, and whether they
+    are rows.
+
+    A `root` element is left out, because the `write` step adds it.
+    """
     root = local_name(str(write.option("codec_options", {}).get("root") or "")) if write else ""
     if root and not _list_values([result], root, is_xml=True):
         return shape.at([root]) if shape.is_xml_body or root in shape.fields() else shape, result, False
@@ -130,8 +134,11 @@ class _Walk:
     def list_missing(
         self, shape: Shape, parents: Sequence[Any], above: Keys, absent: tuple[Shape, ...] = ()
     ) -> Iterator[Keys]:
-        """The required fields that a parent lacks. An absent group counts itself if it repeats or requires nothing.
-        `absent` are the shapes of the absent groups above, which end a circle."""
+        """Yields the paths of the required fields that one of the result's objects `parents` lacks.
+
+        An absent group of fields is listed itself if it repeats or requires nothing. `absent` are the shapes of the
+        absent groups above, which stop the recursion in a schema that contains itself.
+        """
         for field in self._list_fields(shape, parents):
             own = field.shape
             path = (*above, self._key_of(field))

@@ -40,7 +40,7 @@ class AskedKeys(Struct, frozen=True, kw_only=True):
     twins: Sequence[str]
 
     def as_acceptance(self) -> Acceptance:
-        """Returns an acceptance without a plan."""
+        """Rebuilds an `Acceptance` that has only what the store needs to look for a duplicate, and no plan."""
         message = NewMessage(
             uid=self.uid, made="source", route=self.route, caller=self.caller, accepted_at=0.0, body=self.body
         )
@@ -67,7 +67,10 @@ def to_asked(acceptance: Acceptance, *, has_body: bool) -> AskedKeys:
 
 
 async def with_compared_body(store: Store, acceptance: Acceptance) -> Acceptance:
-    """Returns the acceptance with a body that needs no file of this store. One that is never compared has no bytes."""
+    """Returns the acceptance with its body in memory, so that another worker can compare it with an earlier message's.
+
+    A body that is too large to be compared has no bytes.
+    """
     body = acceptance.message.body
     content = await store.body_rows.read_new(body) if body.size <= MAX_COMPARED_BYTES else None
     message = replace(acceptance.message, body=NewBody(data=content, size=body.size))

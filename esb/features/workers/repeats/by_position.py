@@ -39,9 +39,10 @@ class MovedPartitions:
         self._held: dict[tuple[str, str], tuple[int, float]] = {}
 
     async def find(self, acceptances: Sequence[Acceptance]) -> Mapping[int, FirstElsewhere]:
-        """Returns the first messages of the repeats, by index.
+        """Finds the messages that another worker has stored already, and returns each original by the index of its
+        duplicate.
 
-        A store that cannot be read must not stop this worker: a repeat is then delivered again, with its id.
+        A store that cannot be read must not stop this worker: a duplicate is then delivered again, with its id.
         """
         source = acceptances[0].source
         first, last = _first_and_last_offsets(acceptances)

@@ -130,9 +130,11 @@ class RepeatFinder:
         return by_store
 
     def _former_stores(self, acceptance: Acceptance) -> set[int]:
-        """The stores that would have got this message in the former places of its route, and may still remember it.
+        """Returns the stores that would have got this message under earlier assignments of its route, and may still
+        remember it.
 
-        The present place counts too then: during a change, a message can reach a worker that does not own it."""
+        The present assignment counts too then: during a change, a message can reach a worker that does not own it.
+        """
         message = acceptance.message
         now = self._store.clock.now()
         places = set()
@@ -148,7 +150,10 @@ class RepeatFinder:
         return self._existing & stores
 
     def _stores_of_format_1(self, acceptance: Acceptance) -> set[int]:
-        """The owner of the key as format 1 has spelled it, where the text of a key decides the owner."""
+        """Returns the worker that owns a message's idempotency key in the spelling of configuration format 1.
+
+        The set is empty unless the text of a key decides the owner.
+        """
         message = acceptance.message
         if acceptance.other_key is None or not acceptance.is_by_value:
             return set()
