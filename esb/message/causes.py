@@ -47,7 +47,8 @@ RecordKind = Literal["message", "blank message", "delivery", "attempt", "pause",
 
 
 class Facts(NamedTuple):
-    """The cause and the link that were derived from the text of a reason.
+    """The machine-readable cause and the related id (`link`) that were derived from a reason, which is a text for
+    people.
 
     `link` is the id of a message's group, of an attempt's batch, or of an action's plan.
     """
@@ -107,7 +108,8 @@ _SENTENCES: Final[Mapping[RecordKind, Sequence[_Sentence]]] = {
 
 
 def derive_facts(kind: RecordKind, state: str, text: str) -> Facts:
-    """Derives the cause and the link from the reason of an old row or of an older node.
+    """Derives the machine-readable cause and the related id from a reason that an earlier release stored or sent as
+    text.
 
     Only a whole sentence of the bus counts. The `state` of an attempt is its code, of a pause its actor, and of a
     response its status.

@@ -25,7 +25,10 @@ HARMLESS_DIFFERENCES: Final = frozenset(
 
 
 class FormatDifference(Struct, frozen=True):
-    """One thing that the formats do differently: an `example`, and its result in each. The texts are Markdown."""
+    """One behaviour that differs between formats 1 and 2 of `routes.toml`: an `example`, and its result in each.
+
+    The texts are Markdown.
+    """
 
     subject: str
     example: str

@@ -67,7 +67,10 @@ Listener = Callable[[Guess], None]
 
 
 class NameWatch(Protocol):
-    """Knows the names that a route reads (esb.engine.routing.watches.absence_watch.AbsenceWatch)."""
+    """Knows the field names that a route reads, and records those that its messages lack.
+
+    It is implemented by esb.engine.routing.watches.absence_watch.AbsenceWatch.
+    """
 
     def names_only(self, name: str, other: str, *, is_removed: bool) -> bool: ...
 
@@ -135,7 +138,9 @@ def collecting_examples() -> Iterator[list[GuessExample]]:
 
 
 def note_example(example: GuessExample) -> None:
-    """Passes on the example of a guess, if a held item is being shown."""
+    """Adds the example of a guess to the list of `collecting_examples`, which is open while a held item is being
+    shown.
+    """
     examples = _EXAMPLES.get()
     if examples is not None:
         examples.append(example)
@@ -167,7 +172,11 @@ def note_guess(
 
 
 def report_guess(guess: Guess) -> None:
-    """Gives a guess to the message that it may hold, to the listener, or to the running bus."""
+    """Passes on a guess, an assumption that esb has made about unclear data.
+
+    It goes to the running work if it may hold the message, to a listener such as `esb explain`, or to the bus as a
+    notice.
+    """
     listener = LISTENER.get()
     if listener is ignore_guess:
         return

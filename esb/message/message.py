@@ -146,7 +146,7 @@ REQUEST_HEADER = "esb-request"
 
 
 def hops_of(headers: Mapping[str, str]) -> int:
-    """The number of routes and buses in the headers of a stored message."""
+    """Returns the number of routes and buses that a stored message has passed, from its hop count header."""
     return int(headers.get(HOPS_HEADER, "0")) if headers else 0
 
 

@@ -37,7 +37,8 @@ _NAME_IN_TEXT: Final = re.compile(
 
 
 class Names(Struct, frozen=True, dict=True):
-    """Translates between the stored and the written names of renamed routes and targets.
+    """Translates between the two names of a renamed route or target: its first (stored) and its configured (written)
+    name.
 
     It has the written name for each stored name that differs from it. Any other name passes unchanged.
     """

@@ -199,7 +199,7 @@ def _is_totals(last: Sequence[str], above: Sequence[Sequence[str]], count: int) 
 
 
 def _is_code(label: str, above: Sequence[Sequence[str]]) -> bool:
-    """Whether the first cell names a record, as `A4` does, or `A99` below `A98`."""
+    """Whether the first cell of a row is a record's code and no label of totals, as `A4` is, or `A99` below `A98`."""
     if _NUMBERED.search(label):
         return not any(map(_WORD.fullmatch, label.split()))
     return label.endswith("9") and f"{label[:-1]}8" in above[-1][:1]
@@ -217,7 +217,10 @@ def _sums_up(column: Sequence[str], count: int, *, may_count: bool) -> bool:
 
 
 def _is_no_sum(cell: str, above: Sequence[str]) -> bool:
-    """Whether a cell is certainly too small for the sum. Without negative numbers, the first rows mostly show that."""
+    """Whether a cell is certainly too small to be the sum of the cells above it.
+
+    Without negative numbers, the first rows mostly show that.
+    """
     if _MINUS.search(" ".join(above)):
         return False
     total = _number(cell)

@@ -168,8 +168,9 @@ class PagedEnrich:
         return answers[Question(self._target, message, number=number).called]
 
     def _follow(self, course: _Course, message: Message, answers: Mapping[str, Answer]) -> list[Any]:
-        """Advances `course` through the responses that it has not seen, and returns their items. Raises MessageError
-        when the list cannot be completed, and _NoList.
+        """Advances the paging progress `course` through the responses that it has not seen, and returns their items.
+
+        Raises MessageError when the list cannot be completed, and _NoList.
         """
         found: list[Any] = []
         while course.count < len(answers) and not course.is_over:
@@ -217,8 +218,11 @@ class PagedEnrich:
     def _count_further(
         self, numbers: PageNumbers, course: _Course, answer: Answer, items: Sequence[Any]
     ) -> tuple[bool, int | None]:
-        """Whether a counted page is new, and the number of the next one. A full page that comes twice may be the last
-        one, but an API also answers so when it ignores the parameter or limits it."""
+        """For paging by page number, returns whether this page is new, and the number of the next one.
+
+        A full page that comes twice may be the last one, but an API also answers so when it ignores the parameter or
+        limits it.
+        """
         reported = answer.headers.get(NUMBER_HEADER, "")
         digests = self._digests(items)
         number = int(reported) if course.following is None and reported.isdecimal() else course.following

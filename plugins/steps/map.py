@@ -69,8 +69,9 @@ class Map:
         return self._mapping.for_rows(message, own), self._mapped(message, None)
 
     def _needs_documents(self, message: Message, made: Any) -> bool:
-        """Whether the mapped message must keep its XML documents, because it may still send copies of their elements. A
-        map of single values spares its message the check for losses.
+        """Whether the mapped message must keep its original XML, because it may still send copies of its elements.
+
+        A map of single values spares its message the check for lost namespaces and element order.
         """
         is_for_other_format = self._attributes in (False, "warn")  # the check costs nothing then
         if len(message.documents) != 1 or message.local or message.parent or is_for_other_format:

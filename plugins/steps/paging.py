@@ -96,7 +96,10 @@ def page_field(options: PagingOptions) -> TreePath | None:
 
 
 def end_statuses(options: PagingOptions) -> tuple[int, ...]:
-    """The statuses of a page behind the last one. A link or a cursor has none by default: it may have expired."""
+    """Returns the HTTP statuses by which an API says that the requested page is behind the last one.
+
+    A link or a cursor has none by default: it may have expired.
+    """
     if options.end is not None:
         return options.end
     return END_STATUSES if options.page is not None and options.cursor is None else ()

@@ -181,7 +181,7 @@ def _all_targets(options: SagaOptions) -> tuple[str, ...]:
 
 
 def _promises(options: SagaOptions) -> dict[str, Promise]:
-    """The weakest promise among the requests to each target."""
+    """Returns for each target how safely its requests may be repeated: the weakest declaration among them."""
     requests = sorted(_all_requests(options), key=lambda request: -WEAKEST_FIRST.index(request.promise))
     return {request.ask: request.promise for request in requests}
 

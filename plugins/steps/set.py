@@ -116,7 +116,10 @@ class Set:
 
 
 class _NewValue:
-    """Computes the value of a path for an item. `is_used` tells whether the path has reached a place."""
+    """Evaluates the expression of one path of `set` for a list item.
+
+    `is_used` tells whether the path has reached a place.
+    """
 
     def __init__(self, path: TreePath, program: Program, message: Message) -> None:
         self._names = path.keys[: path.choices[-1][0]] if path.choices else ()

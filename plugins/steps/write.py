@@ -185,7 +185,10 @@ class Write:
         return bodies if len(bodies) == len(trees) else None
 
     def _without_empty(self, tree: Any, memory: Any) -> Any:
-        """The root element of XML and the rows of JSON Lines stay, also when they are empty."""
+        """Removes the fields and items without a value, for `omit_empty`.
+
+        The root element of XML and the rows of JSON Lines stay, also when they are empty.
+        """
         is_named = "root" in self._options.codec_options or getattr(memory, "is_part", False)
         has_root = (self.format == "xml" and not is_named) or (self.format == "jsonl" and _has_rows(tree))
         if has_root and isinstance(tree, Mapping) and len(tree) == 1:
@@ -223,7 +226,11 @@ def _note_absent_list(arrays: Arrays | None, tree: Any) -> None:
 
 
 def _joining(options: WriteOptions) -> str:
-    """The `Message.joining` of the written bytes. `header = true` may mean one header or many, so it stays unknown."""
+    """Returns the layout of the written bytes for a target that joins bodies (`Message.joining`), such as CSV with a
+    header.
+
+    `header = true` may mean one header or many, so it stays unknown.
+    """
     given = options.codec_options
     if options.format == "csv":
         return {None: "header", False: "rows", "each": "rows"}.get(given.get("header"), "")
@@ -231,7 +238,10 @@ def _joining(options: WriteOptions) -> str:
 
 
 def _may_have_untyped_days(message: Message, format: str) -> bool:
-    """Whether a database or a workbook has decided which values are days. A workbook keeps its own date cells."""
+    """Whether a database or a workbook, and no declared type, has decided which values of the body are dates.
+
+    A workbook that is written as a workbook does not count, because it keeps its own date cells.
+    """
     is_sheet = (message.format or message.mapped_from) == "xlsx" != format
     is_typed = message.types is not None or getattr(getattr(message.origin, "memory", None), "has_types", False)
     return (is_sheet or "times" in message.source) and not is_typed

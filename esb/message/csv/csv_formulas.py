@@ -24,7 +24,9 @@ _HARMLESS: Final = re.compile(
 
 
 def guard_formulas(text: str, delimiter: str) -> str:
-    """The text of a record with an apostrophe before each formula, and with fragile digits as texts."""
+    """Protects the text of a CSV record from a spreadsheet: each formula gets an apostrophe, and digits that it would
+    change become `="00123"`.
+    """
     return _change_cells(text, delimiter, _guard)
 
 

@@ -400,7 +400,7 @@ def _drain(lines: deque[str]) -> Iterator[str]:
 
 
 def _through(waiting: deque[str], batches: Iterable[list[str]]) -> Iterator[str]:
-    """Yields the lines of each batch from `waiting`, from which other readers can also take lines."""
+    """Yields the lines of each batch by way of the queue `waiting`, from which other readers can also take lines."""
     for lines in batches:
         waiting.extend(lines)
         while waiting:

@@ -84,9 +84,10 @@ def to_steps(numbers: Sequence[int]) -> list[int]:
 
 
 class PartRows(Struct, frozen=True, array_like=True):
-    """The record of which rows a joined part contains, as it is stored in the part's decision log.
+    """Lists the rows in one part of a split with `size`, which joins many rows.
 
-    A row without a line has the line 0. Each of the business `keys` has equally many values for each row.
+    It is stored in the part's decision log. A row without a line has the line 0. Each of the business `keys` has
+    equally many values for each row.
     """
 
     index_steps: list[int]
@@ -122,7 +123,9 @@ class DeliveryRows(Struct, frozen=True, array_like=True):
     """The positions of the rows that this round leaves out, because it replays only changes."""
 
     def sent_positions(self) -> list[int]:
-        """The positions of the rows that this round sends."""
+        """The positions of the rows that the delivery sends now: all but those that have left it, or that a replay
+        skips as unchanged.
+        """
         return sorted(set(range(len(self.index_steps))).difference(self.left, self.unchanged))
 
     @classmethod
@@ -137,7 +140,7 @@ class DeliveryRows(Struct, frozen=True, array_like=True):
 
 
 def has_joined_rows(values: Mapping[str, str]) -> bool:
-    """Whether the delivery with these values has a joined body."""
+    """Whether the delivery with these stored values has several rows of a split joined in its body."""
     rows = DeliveryRows.of(values)
     return rows is not None and rows.layout is not None
 
@@ -173,7 +176,7 @@ def _read_decisions(trace: bytes | None) -> _Decisions:
 
 
 def read_part_rows(trace: bytes | None) -> PartRows | None:
-    """The rows in the decision log of a message."""
+    """Returns the list of joined rows from the stored decision log of a split's part; None if it has none."""
     return _read_decisions(trace).rows
 
 

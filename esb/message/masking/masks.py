@@ -193,7 +193,9 @@ class Mask:
         return self._with_origins(self._find_origins([*bodies, content], _MAX_NESTING))
 
     def with_placeholders(self, values: Mapping[str, str], *, all_hidden: bool = False) -> Mask:
-        """A mask that also hides the values of those expressions that name a hidden field."""
+        """Returns a mask that also hides the values of a target's placeholders whose expressions name a hidden
+        field.
+        """
         fields = {expression: self.hidden_field_in(expression) for expression in values}
         return self._with_origins(
             (field or "", text)

@@ -46,8 +46,10 @@ def first_paths(shape: Shape) -> Iterator[Keys]:
 
 
 def places_of(name: str, shape: Shape) -> list[Keys]:
-    """The paths of the fields with this name, outside of a type within itself. There are none when there are over
-    `MAX_PLACES`, or when types that contain each other have the field."""
+    """Returns the paths at which a schema has a field with this name, without following a type into itself.
+
+    There are none when there are over `MAX_PLACES`, or when types that contain each other have the field.
+    """
     known: dict[object, list[Keys]] = {}
     circular: set[object] = set()
 

@@ -43,7 +43,9 @@ def find_similar_name(name: str, owner: Any, owner_name: str = "") -> str:
 
 
 def _candidates(name: str, keys: tuple[str, ...], owner_name: str) -> tuple[list[str], bool]:
-    """The keys that may resemble a name, and whether their owner is named like a list."""
+    """Returns the keys of an object that may be misspellings of `name`, and whether the object is named like a list
+    (`Lines`).
+    """
     wanted = _letters(name)
     similar = [key for key in keys if _may_resemble(_letters(key), wanted)]
     children = list(filter(_is_child, keys))
@@ -108,7 +110,10 @@ def _letters(name: str) -> str:
 
 
 def _may_resemble(found: str, wanted: str) -> bool:
-    """A quick test that equal names and all typing errors pass."""
+    """Whether one field name may be a misspelling of another.
+
+    This quick filter passes equal names and all typing errors.
+    """
     if abs(len(found) - len(wanted)) > 1:
         return False
     shared = sum(letter in wanted for letter in found)

@@ -70,7 +70,7 @@ def reports_error(body: bytes) -> bool:
 
 
 def judge_kind(evidence: Evidence, kind: Kind) -> str:
-    """Says why a document of this kind is unexpected; "" if it is not."""
+    """Says why a web page or an error report is unexpected, given the partner's earlier documents; "" if it is not."""
     if kind == "data" or evidence.kind in (None, kind):
         return ""
     return f"it is a {kind}, and this partner has so far answered without one"
@@ -133,7 +133,7 @@ def judge_names(evidence: Evidence, place: ListPlace, read_names: Collection[str
 
 
 def with_names(evidence: Evidence, place: ListPlace) -> Evidence:
-    """Returns the evidence, extended by the field names of a good document."""
+    """Returns the record of a partner's usual documents, extended by the field names of a good one."""
     known = evidence.names or frozenset()
     new = place.other_fields().keys() - known
     return replace(evidence, names=known.union(islice(new, MAX_NAMES - len(known))))

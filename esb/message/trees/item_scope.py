@@ -78,7 +78,10 @@ _PLAIN: Final = BodyScope()
 
 
 def body_scope(scope: object) -> BodyScope:
-    """The outermost scope. Plugins may evaluate an expression with any mapping."""
+    """Returns the outermost scope of an expression's variables, which knows how the body was read.
+
+    Plugins may evaluate an expression with any mapping, which gets the defaults.
+    """
     if isinstance(scope, BodyScope):
         return scope
     return scope.outermost if isinstance(scope, InnerScope) else _PLAIN
@@ -123,7 +126,7 @@ def full_names(scope: Any, names: tuple[str, ...]) -> tuple[str, ...]:
 
 @sized_cache(1024)
 def without_indexes(names: tuple[str, ...]) -> tuple[str, ...]:
-    """The names of a path without `ONE_ITEM`."""
+    """Returns the field names of a path, without the marker `ONE_ITEM` that stands for an index into a list."""
     return tuple(name for name in names if name != ONE_ITEM)
 
 

@@ -116,7 +116,9 @@ def find_body_misspelling(text: str, names: FormatNames, *, has_items: bool = Tr
 
 
 def _rewrites(form: PathForm, names: FormatNames) -> Iterator[_Rewrite]:
-    """The changes that make a path of this form from the other spellings, in their order."""
+    """Yields the regex substitutions, in their order, that turn a path in another syntax such as JSONPath into one of
+    this form.
+    """
     yield _ROOT
     yield _SLASH
     if form == "request" and not names.is_xml:

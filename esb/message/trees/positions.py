@@ -8,12 +8,15 @@ from typing import Any
 
 
 def is_position(key: str) -> bool:
-    """Whether a key is the number of a field."""
+    """Whether a key of a tree is the number of a field or a component, as the 5 in `body.PID.5`."""
     return key.isascii() and key.isdigit()
 
 
 def numbered_parts(value: Any) -> Any:
-    """The parts of a value by number. Of repetitions the first is used; a single value is its own first part."""
+    """Returns the components of a field, as in HL7, by their numbers.
+
+    Of repetitions the first is used; a single value is its own first component.
+    """
     if type(value) is list:
         value = value[0] if value else ""
     if isinstance(value, str):

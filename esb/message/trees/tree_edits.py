@@ -56,7 +56,10 @@ class TreeEdit(Struct, frozen=True):
         return [changed.get(at, old) for at, old in enumerate(items)] if type(tree) is list else changed[0]
 
     def _fields_of(self, value: Any, key: str, depth: int) -> dict[str, Any]:
-        """The fields of a value that is no map. Raises MessageError when it cannot have this one."""
+        """Turns a single value or null into a map, so that the field `key` can be set.
+
+        Raises MessageError if the format forbids that.
+        """
         if value is None:
             return {}
         if self.numbered and isinstance(value, str) and is_position(key):

@@ -284,7 +284,11 @@ def _as_list(value: Any) -> list[Any]:
 
 
 def without_types(tree: Any, typed: Any, untyped: Any) -> Any:
-    """A tree that steps have made of `typed`, in which each unchanged value is spelled as in `untyped` again."""
+    """Undoes the type conversion of a read for each value of `tree` that the steps have not changed.
+
+    `untyped` is the body as it was read, `typed` the same after the conversion, and `tree` what steps have made of
+    that.
+    """
     if tree is typed:
         return untyped
     if type(tree) is list:

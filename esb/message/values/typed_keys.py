@@ -59,7 +59,11 @@ def choose_key(own: K, others: list[K], rows: Mapping[K, Any], typed_from: Typed
 
 
 def sent_key(value: Any, rows: Mapping[Any, Any], typed_from: TypedFrom) -> Any:
-    """The key of `rows` that the sender has written for a value with a type; else the value."""
+    """Returns the key of a table that the sender has written before the read converted it, such as `0100` for the
+    number 100.
+
+    Returns the value itself if `rows` has no such key.
+    """
     if typed_from != "texts" and str(value) in rows:
         return value  # the usual case, which needs no search
     is_truth = type(value) is bool  # Python takes true for 1
@@ -71,6 +75,8 @@ def sent_key(value: Any, rows: Mapping[Any, Any], typed_from: TypedFrom) -> Any:
 
 
 def note_missed_key(remedy: str = "write decimal(x) or string(x)", place: str = "") -> None:
-    """Reports a declared text that would have found a key without its declaration."""
+    """Reports that a value which is declared as a string has missed a key that it would match as a number: 1.1 for
+    1.10.
+    """
     meaning = "a declared string does not find the key of the same number, such as 1.1 for 1.10"
     note_guess(meaning, remedy, place, is_information=True)

@@ -146,7 +146,7 @@ def declared_text(text: str) -> DeclaredText:
 
 
 def declared_as(kind: type[DeclaredText], text: str) -> DeclaredText:
-    """Like `declared_text`, with the class of the result."""
+    """Returns a string as an instance of `kind`, a class of `DeclaredText`. It keeps its decimal mark."""
     declared = kind(text)
     if type(text) is not str and hasattr(text, "mark"):
         declared.mark = text.mark
@@ -155,7 +155,10 @@ def declared_as(kind: type[DeclaredText], text: str) -> DeclaredText:
 
 
 def undeclared(value: Any) -> Any:
-    """A declared text as the read gives it without a shape and types. Any other value is unchanged."""
+    """Turns a `DeclaredText` back into the string that a read without `shape` and `types` gives.
+
+    Any other value is unchanged.
+    """
     return with_decimal_mark(str(value), getattr(value, "mark", "")) if isinstance(value, DeclaredText) else value
 
 
@@ -219,7 +222,7 @@ def has_doubted_comma(value: Any) -> bool:
 
 
 def _copy_text(value: str) -> TypedText:
-    """A new text with the same type, which does not know whether it may repeat."""
+    """Copies a string with its type and decimal mark, but without the flag of `with_repeat`."""
     if isinstance(value, DeclaredText):
         return declared_as(type(value), value)
     if not isinstance(value, TypedText):

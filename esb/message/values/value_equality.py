@@ -164,8 +164,10 @@ def _significant_digits(text: str) -> str:
 
 
 def equal_among(values: Iterable[T], is_equal: Callable[[T], bool]) -> Iterator[T]:
-    """The values that are equal. Raises the ExpressionError of an unclear one only if there are none: `"X"` is in
-    `[true, "X"]`."""
+    """Yields the values for which `is_equal` is true.
+
+    An ambiguous comparison raises its ExpressionError only if no value is equal: `"X"` is in `[true, "X"]`.
+    """
     unclear = None
     is_found = False
     for value in values:

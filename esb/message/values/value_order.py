@@ -150,7 +150,10 @@ def _check_numbers(texts: Sequence[str], numbers: Sequence[Any], operator: str) 
 
 
 def _check_letters(texts: set[str], number_texts: set[str], operator: str) -> None:
-    """Raises ExpressionError unless the texts are words or codes, or times that all begin with the year."""
+    """Raises ExpressionError unless these texts can safely be ordered by their characters.
+
+    They can if they are words or codes, or times that all begin with the year.
+    """
     if _begin_alike(texts):
         return
     times = set(filter(readings.resembles_time, texts))
@@ -178,8 +181,10 @@ def _check_letters(texts: set[str], number_texts: set[str], operator: str) -> No
 
 
 def _is_order_of_any_days(texts: set[str]) -> bool:
-    """Whether the letters give the order of the calendar, by each format that reads some of the texts. Texts with
-    different separators may each have their own format, as `10/12/26` and `09.12.26` do."""
+    """Whether dates sort by their characters as in the calendar, in each date format that reads some of them.
+
+    Texts with different separators may each have their own format, as `10/12/26` and `09.12.26` do.
+    """
     if len({text.strip("0123456789")[0] for text in texts}) > 1:
         return False
     for form in _SHORT_DAYS:
@@ -193,14 +198,19 @@ def _is_order_of_any_days(texts: set[str]) -> bool:
 
 
 def _is_order_of_years(texts: set[str]) -> bool:
-    """Whether the texts are periods or times of one form, and no year contradicts the order of their letters."""
+    """Whether the texts are periods or times of one form, and sorting them by their characters keeps their years in
+    order.
+    """
     years = {text: found[1] or "" for text in texts if (found := _PERIOD_OR_TIME.fullmatch(text))}
     is_one_form = len({text.translate(_TO_ZEROS) for text in texts}) == 1
     return is_one_form and len(years) == len(texts) and _is_order_of_letters(years)
 
 
 def _is_amount(text: str) -> bool:
-    """`9,00S` and `SEK 9.00` are amounts, while `1012 AB` and `5.1a` can be codes."""
+    """Whether a text is an amount with marks or a unit.
+
+    `9,00S` and `SEK 9.00` are, while `1012 AB` and `5.1a` can be codes.
+    """
     has_marks = "," in text or ("." in text and " " in text)
     return readings.resembles_amount(text) or (has_marks and (readings.has_unit(text) or read_number(text) is not None))
 

@@ -31,8 +31,11 @@ _MAX_USUAL_DECIMALS: Final = 6
 
 
 class SharedKey(str):
-    """The key that a declared text has without its declaration, and that the store may have for it: `1.1` for `1.10`.
-    Other messages have this key too, so a stored one counts only with the same payload."""
+    """The normal form (`key_of`) that a declared string would have as a number, and that the store may have: `1.1` for
+    `1.10`.
+
+    Other messages have this key too, so a stored one counts only with the same payload.
+    """
 
     __slots__ = ()
 
@@ -114,12 +117,15 @@ def has_thousands(value: Any) -> bool:
 
 
 def letters_of(value: Any) -> str:
-    """A text without the blanks around it, or the key of any other value."""
+    """Returns a string without the blanks around it, and any other value in its normal form (`key_of`)."""
     return value.strip() if isinstance(value, str) else key_of(value)
 
 
 def guessed_key(value: Any, decimal_mark: str = "", place: str = "") -> str:
-    """Like `key_of`, for a key that decides something. Records the guess that the text `1.10` is the number 1.1."""
+    """Returns a value's normal form like `key_of`, where it decides something.
+
+    Records the guess that the text `1.10` is 1.1.
+    """
     key = key_of(value, decimal_mark)
     if isinstance(value, str) and key != value and key != value.strip() and not isinstance(value, TimeText):
         note_guess("a string has the key of a number or a time, such as 1.1 for 1.10", _DECLARE_KEY, place)
@@ -127,19 +133,24 @@ def guessed_key(value: Any, decimal_mark: str = "", place: str = "") -> str:
 
 
 def keys_of(values: Sequence[Any], decimal_mark: str = "") -> list[str]:
-    """The keys of values that are compared with each other. Beside a declared text, texts count by their letters."""
+    """Returns the normal forms (`key_of`) of values that are compared with each other.
+
+    If one of them is declared as a string, all strings count by their characters.
+    """
     if not {DeclaredText, SchemaText}.isdisjoint(map(type, values)):
         return [letters_of(element_text(value)) for value in values]
     return list(map(guessed_key if is_noting_guesses() else key_of, values, repeat(decimal_mark)))
 
 
 def is_number_key(key: str) -> bool:
-    """Whether a key is that of a number, and not of a code such as `007`."""
+    """Whether a normal form of `key_of` is that of a number, and not of a code such as `007`."""
     return _NUMBER_KEY.fullmatch(key) is not None
 
 
 def usual_spellings(text: str) -> list[str]:
-    """A typed key, and the forms in which it is likely to be stored: `100.0` is also `100` and `100.00`."""
+    """Returns a search text with the spellings in which its value is likely to be stored: `100.0` is also `100` and
+    `100.00`.
+    """
     key = key_of(text)
     others = [key.capitalize()] if key in ("true", "false") else []
     if is_number_key(key):
@@ -149,7 +160,8 @@ def usual_spellings(text: str) -> list[str]:
 
 
 def with_keys(tree: Any, decimal_mark: str = "", is_typed: bool = False) -> Any:
-    """Normalises a tree for a digest: each value is replaced by its key, and fields without a value are left out.
+    """Prepares a tree for a digest: each value is replaced by its normal form (`key_of`), and fields without a value
+    are left out.
 
     The store has such digests, so the types of texts do not count. With `is_typed` a declared text keeps its
     characters, behind a quote.
@@ -203,9 +215,9 @@ def _key_of_tree(value: Any, decimal_mark: str) -> str:
 
 
 def _keys_in(value: Any, decimal_mark: str) -> Any:
-    """Returns a tree with each value replaced by its key.
+    """Returns a tree with each value replaced by its normal form for comparison (`key_of`).
 
-    A list of one item has the key of that item, since XML cannot tell them apart. Attributes of a text do not count.
+    A list of one item has the form of that item, since XML cannot tell them apart. Attributes of a text do not count.
     """
     value = element_text(_without_layout(value))
     if isinstance(value, (list, tuple)):

@@ -36,7 +36,9 @@ class StoredTree(XmlDocument, kw_only=True, eq=False):
         return confirm_losses(self.losses, result, copied, inherited)
 
     def find_losses_in_texts(self, trees: list[Any], lossy: Collection[str]) -> Iterator[XmlLoss]:
-        """The losses of `toXml` whose names are still in a tag, within a string of these trees."""
+        """Yields the namespaces and element orders that `toXml` has lost, if their names are still in a tag within a
+        string of these trees.
+        """
         for loss in self.losses:
             if not loss.is_in_text or loss.kind in lossy:
                 continue
@@ -58,7 +60,7 @@ class StoredTree(XmlDocument, kw_only=True, eq=False):
         return elements
 
     def copy_plainly(self, *, is_jsonml: bool) -> Markup:
-        """The markup of the tree, if it were written without any namespace."""
+        """Returns the `Markup` (namespaces and element order) that the tree would have as XML without any namespace."""
         from xml.etree.ElementTree import Element, SubElement
 
         root = Element("")
@@ -90,7 +92,7 @@ def _to_text(value: Any) -> str:
 
 
 def join_losses(losses: Iterable[XmlLoss]) -> Losses:
-    """The losses as they are stored: each namespace once, with all its names."""
+    """Merges the lost namespaces and element orders of XML for the store: each namespace once, with all its names."""
     joined: defaultdict[XmlLoss, set[str]] = defaultdict(set)
     for loss in losses:
         key = loss if loss.kind == "order" else loss._replace(names=())

@@ -200,7 +200,10 @@ def _items_of(values: list[Any]) -> list[Any]:
 
 
 def _new_objects(old: list[Any], new: list[Any]) -> Iterator[Collection[str]]:
-    """The names at paths that the old tree lacks, object by object. Both lists have the values of one path."""
+    """Yields the field names that the new tree has at paths which the old tree lacks, object by object.
+
+    Both lists have the values of one path.
+    """
     before = {id(item): item for item in _items_of(old) if isinstance(item, dict)}
     if not before:
         yield from _objects_in(new)

@@ -43,10 +43,10 @@ _DECIDING_ATTRIBUTE: Final = re.compile(rb"(?:\sxmlns(?::[^\s=]*+)?|[\s:]type)=\
 
 
 class _Place(Struct, eq=False):
-    """The cached result for an element below certain start tags, or for the document itself.
+    """The cached renaming and sort rank of an XML element below certain start tags, or of the document itself.
 
-    `path` has the forms of these tags and its own. `start` and `end` are its new tags; `start` has blank values. `uris`
-    need new prefixes.
+    `path` has these tags and its own, with blank attribute values. `start` and `end` are its new tags; `start` has
+    blank values too. `uris` need new prefixes.
     """
 
     parent: _Place | None = None
@@ -63,7 +63,7 @@ class _Place(Struct, eq=False):
 
 
 class _Step(Struct, eq=False):
-    """The cached result for a tag that follows a certain other tag, or for a run of tags.
+    """The cached output for an XML tag that follows a certain other tag, or for a run of tags.
 
     `place` is its element, and `inside` the element that is open behind it: the same one, or its parent. `is_in_turn`
     says that it certainly needs no move before the preceding element. A run has the places of its last tag.
@@ -152,7 +152,9 @@ class KnownTags:
         return steps
 
     def _fill(self, last: _Step, tag: bytes, walk: _Walk) -> _Step:
-        """The step for the form of a tag, with the values of the tag in it."""
+        """Returns the cached output for a tag, which has blank attribute values, with the values of this tag filled
+        in.
+        """
         form, values = _split_values(tag)
         step = self._step_of(last, form, walk)
         if values:
@@ -213,7 +215,9 @@ class KnownTags:
         return parent.children.setdefault(form, place)
 
     def _find_place(self, parent: _Place, form: bytes, naming: Naming) -> _Place:
-        """Renames and sorts a document with only this element and those around it."""
+        """Computes the cache entry of an element, by renaming and sorting a document of only this element and its
+        ancestors.
+        """
         path = (*parent.path, form)
         document = _document_of(path)
         uris: list[str] = []
@@ -244,7 +248,7 @@ class KnownTags:
         )
 
     def _with_prefixes(self, marked: bytes, uris: Iterable[str], original: bytes) -> bytes:
-        """Replaces the marks of these namespaces by prefixes, which the root declares."""
+        """Replaces the placeholders of these namespaces in a document by prefixes, and declares those at the root."""
         prefixes = NewPrefixes(self._contents.prefixes, original)
         for uri in uris:
             marked = marked.replace(self._marks[uri].encode(), prefixes.add(uri).encode())
@@ -332,7 +336,9 @@ def _split_values(tag: bytes) -> tuple[bytes, tuple[bytes, ...]]:
 
 
 def _is_deciding(before: bytes) -> bool:
-    """Whether the value behind this part of a tag decides on names or types."""
+    """Whether this part of a tag ends with an attribute such as `xmlns` or `xsi:type`, whose value decides on names or
+    types.
+    """
     return (before.endswith(b"type=") or b"xmlns" in before) and _DECIDING_ATTRIBUTE.search(before) is not None
 
 

@@ -28,8 +28,11 @@ Losses = tuple[XmlLoss, ...]
 
 
 class Interleaving(NamedTuple):
-    """Names whose elements alternate somewhere. `counts` has the sorted children of each such place, and `grouped` the
-    texts of the places where as many stand name by name."""
+    """A set of element names that alternate among siblings somewhere in a document, as in Head, Line, Head, Line.
+
+    `counts` has the sorted children of each such place, and `grouped` the texts of the places where as many are grouped
+    by name.
+    """
 
     names: frozenset[str]
     counts: set[Names]
@@ -81,7 +84,10 @@ class Markup:
         return self._parents
 
     def find_interleaved(self, copied: Collection[str]) -> list[Interleaving]:
-        """The interleavings among these names. They are cached, since each part of a split asks for them."""
+        """Returns the sets of `copied` element names that alternate among siblings.
+
+        They are cached, since each part of a split asks.
+        """
         if self._alternating is None:
             self._alternating = set().union(*map(_alternating_names, self.parents))
         names = frozenset(self._alternating.intersection(copied))
@@ -119,7 +125,10 @@ def find_lost_element_namespaces(
 def confirm_losses(
     possible: Losses, result: Markup, copied: Collection[str], inherited: Collection[str]
 ) -> Iterator[XmlLoss]:
-    """The losses of the `copied` names, for a source of which only the `possible` losses are known."""
+    """Yields those `possible` losses of namespaces or element order that the `copied` names really have in `result`.
+
+    It is for a source whose XML is gone, and of which only these are known.
+    """
     plain = {name for (name, _), uris in result.attributes.items() if "" in uris}
     for loss in possible:
         if loss.kind == "attribute namespaces":
@@ -139,13 +148,13 @@ def _uris_of(name: str, losses: Losses) -> set[str]:
 
 
 def _is_grouped(children: Names, names: Collection[str]) -> bool:
-    """Whether children of these names stand name by name, although they could alternate."""
+    """Whether the children of these names are grouped by name (A, A, B), although they could alternate (A, B, A)."""
     kept = [name for name in children if name in names]
     return 1 < len(set(kept)) < len(kept) and not _is_interleaved(kept)
 
 
 def find_lost_orders(source: Markup, result: Markup, copied: Collection[str]) -> Iterator[XmlLoss]:
-    """Finds children that were interleaved, and now stand name by name."""
+    """Finds copied elements whose names alternated in `source` (A, B, A), and which are grouped by name in `result`."""
     for names, counts, grouped in source.find_interleaved(copied):
         if _grouped_texts(result, names, counts) - grouped:
             yield XmlLoss("order", tuple(sorted(names)))

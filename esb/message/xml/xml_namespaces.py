@@ -30,7 +30,9 @@ Scope = Mapping[str | None, Sequence[str]]
 
 
 class Naming(Struct, frozen=True):
-    """The arguments of `ElementOrder.apply` that say how a document gets its names."""
+    """The arguments of `ElementOrder.apply` that say how the names in an XML document get the namespaces of its
+    schema.
+    """
 
     declared_as: str
     namespaces: Literal["keep", "inner", "all"]

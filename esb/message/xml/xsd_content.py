@@ -30,7 +30,10 @@ class Content:
         self._by_local_name = {local_name(name): name for name in reversed(elements)}
 
     def name_of(self, tag: str) -> str:
-        """The name of a child in the particle; "" when it has none. A wrong namespace is left to a check."""
+        """Returns the name under which the content model lists a child with this tag; "" when it has none.
+
+        A wrong namespace is left to the validation.
+        """
         if tag in self.declarations:
             return tag
         return ANY if ANY in self.particle.names else self._by_local_name.get(local_name(tag), "")

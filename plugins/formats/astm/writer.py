@@ -128,7 +128,7 @@ def _checked(record: Any, place: str) -> Mapping[str, Any]:
 
 
 def _lists_of(record: Mapping[str, Any]) -> Iterator[tuple[int, ...]]:
-    """The positions in each list of records below a record that was read."""
+    """Yields the original positions of the child records of an ASTM record, as one tuple for each list at any depth."""
     for key, records in record.items():
         if key.isupper() and isinstance(records, list) and records:
             yield tuple(item[POSITION] for item in records)

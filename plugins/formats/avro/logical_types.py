@@ -154,8 +154,11 @@ LOGICAL_READERS.update(_READERS)
 
 
 def with_own_readers(schema: Any, promoted: tuple[str, ...]) -> Any:
-    """A copy of an unparsed schema whose types name the readers of this module. The types `promoted` become objects,
-    so that they can be marked."""
+    """Returns a copy of an unparsed Avro schema whose logical types are renamed, so that this module reads them.
+
+    The type names in `promoted` are written as objects (`{"type": ...}`), so that their values can be wrapped in
+    `Marked`.
+    """
     if isinstance(schema, list):
         return [with_own_readers(branch, promoted) for branch in schema]
     schema = {"type": schema} if schema in ("float", *promoted) else schema

@@ -225,7 +225,10 @@ def _is_binary(branch: Any) -> bool:
 
 
 def _named_like(name: str, branches: list[Any]) -> list[Any]:
-    """The branch with this full name, else those with this name or alias in any namespace, as Avro resolves them."""
+    """Finds the branches of an Avro union that a type name refers to.
+
+    That is the branch with this full name, else those with this name or alias in any namespace, as Avro resolves them.
+    """
     exact = [branch for branch in branches if _branch_name(branch) == name]
     short = name.rpartition(".")[2]
     return exact or [

@@ -185,7 +185,10 @@ class CopybookCodec:
         return has_end and not rest
 
     def _frame(self, data: bytes, at: int, offset: int) -> tuple[int, int | None]:
-        """The start of the record's content, and its end; None when the end is only known after reading it."""
+        """Returns the start and the end of the content of the COBOL record at `at`.
+
+        The end is None if only reading the record shows it.
+        """
         if self._options.ends != "rdw":
             end = at + self._record.size
             return at, None if self._record.has_variable_length or end > len(data) else end

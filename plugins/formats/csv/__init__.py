@@ -261,7 +261,9 @@ class CsvCodec:
         return find_form(raw, self._read_options) != self._read_options
 
     def describe_form(self, raw: bytes, /) -> str:
-        """Returns the options that would declare the found form of a body."""
+        """Returns, as TOML, the options that would declare the delimiter, encoding and title lines detected in a
+        body.
+        """
         return describe_form(raw, self._read_options)
 
     def is_returned(self, head: bytes, /) -> bool:

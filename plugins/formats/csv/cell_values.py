@@ -68,8 +68,10 @@ class CellValues:
         return with_decimal_mark(list(values), self._options.mark) if "," in text or "." in text else values
 
     def convert_row(self, values: dict[str, Any], line: int, number: int) -> DecodeError | None:
-        """Adds a row to the sums, and replaces its texts by the declared types. Returns its `Part.refusal`. Raises
-        DecodeError."""
+        """Adds a row to the column totals, and replaces its texts by the declared types. Raises DecodeError.
+
+        Returns its `Part.refusal`: the error to raise if the row is sent unchanged, with a value in an undeclared form.
+        """
         for column in self._unmarked_columns:
             cell = values[column] or ""
             if "." in cell or "," in cell:

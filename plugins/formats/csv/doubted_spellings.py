@@ -30,13 +30,16 @@ class DoubtedSpellings:
         self._doubts_dates = options.has_found_delimiter and any(map(_MONTH_FIRST.match, options.dates))
 
     def may_be_in(self, text: str) -> bool:
-        """Returns whether the rows of this text need `check_row`."""
+        """Returns whether this CSV text may have an ambiguous number or date, so that its rows need `check_row`."""
         if self._doubts_commas and _COMMA_AND_THREE_DIGITS.search(text):
             return True
         return self._doubts_dates and _TWO_MONTHS.search(text) is not None
 
     def check_row(self, values: dict[str, Any], cells: Sequence[str]) -> None:
-        """Notes the doubts of a row. A text that only an expression can misread is marked in `values` instead."""
+        """Reports the ambiguous numbers and dates of a CSV row, such as `1,250` and `03/04/2027`.
+
+        A text that only an expression can misread is marked in `values` instead.
+        """
         for column, cell in zip(values, cells, strict=True):
             is_text = self._options.types.get(column) == "text"
             if self._doubts_dates and not is_text:
@@ -49,7 +52,10 @@ class DoubtedSpellings:
                 values[column] = with_doubted_comma(values[column])
 
     def check_head_or_foot(self, cells: Sequence[str]) -> None:
-        """Notes the doubts of a line of the head or the foot. All rows can use it, so they concern the whole file."""
+        """Reports ambiguous numbers such as `1,250` in a line above the header or below the rows.
+
+        All rows can use such a line, so the report concerns the whole file.
+        """
         if self._doubts_commas and self._options.decimal:
             for cell in cells:
                 note_doubted_comma(cell, "head or foot")

@@ -58,7 +58,9 @@ def find_form(start: bytes, options: ReadOptions) -> ReadOptions:
 
 
 def describe_form(raw: bytes, options: ReadOptions) -> str:
-    """Returns the options that a read lacks for the form of a file or a stored part, as TOML."""
+    """Returns, as TOML, the delimiter, encoding and `skip_first` that a CSV file or a stored part has, and the read
+    does not declare.
+    """
     found = find_form(raw, options)
     if found == options:
         found = find_part_form(raw, options)
@@ -108,7 +110,8 @@ def find_part_delimiter(text: str, options: ReadOptions) -> str:
 
 
 def check_numbers(record: CsvRecord, options: ReadOptions) -> None:
-    """Raises DecodeError for a head or a foot with a number that a found delimiter makes ambiguous.
+    """Raises DecodeError for a number in a head or foot line that is ambiguous, because the delimiter was only
+    detected.
 
     These cells go to `source`, where a text cannot carry its decimal mark.
     """

@@ -39,7 +39,10 @@ class NamelessEnd:
         self._split_counts: Counter[int] = Counter()
 
     def add(self, record: CsvRecord, number: int) -> bool:
-        """Records a valid row with its number. Returns whether it may be shifted."""
+        """Records a valid row with its number.
+
+        Returns whether it has a value in a watched column, so that its cells may be shifted.
+        """
         self._row_count += 1
         if not "".join(record.cells[self.regular_width :]).strip():
             return False

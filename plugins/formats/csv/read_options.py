@@ -58,16 +58,16 @@ class ReadOptions(Struct, frozen=True, kw_only=True):
 
     @property
     def has_found_delimiter(self) -> bool:
-        """Whether the file has shown another delimiter than the comma, which no option declares."""
+        """Whether a delimiter other than the comma was detected in the CSV file, and no option declares it."""
         return self.finds_delimiter and self.dialect.delimiter != ","
 
     @property
     def has_found_title(self) -> bool:
-        """Whether the file has shown lines above its header, which no option declares."""
+        """Whether title lines were detected above the CSV header, and are skipped although no option declares them."""
         return self.finds_title and self.skip_first > 0
 
     def with_names(self, named: Iterable[str]) -> ReadOptions:
-        """Returns the options with more named columns."""
+        """Returns the options with further expected column names, by which the header line is recognised."""
         names = self.named.union(filter(None, named))
         return replace(self, named=names, rule=HeaderRule(names))
 

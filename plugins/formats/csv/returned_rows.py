@@ -48,9 +48,9 @@ def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None
 
 
 def keeps_delimiter(start: bytes, returned: ReadOptions) -> bool:
-    """Returns whether returned rows must keep the delimiter with which they were saved.
+    """Returns whether rejected rows that a user has put back must keep the delimiter with which they were saved.
 
-    They must if they have a number like `1.250`. Their first file may have had that delimiter too, and between commas
+    They must if they have a number like `1.250`. The original file may have had that delimiter too, and between commas
     the number would no longer count as ambiguous.
     """
     return _has_unclear_number(start.decode(returned.encoding, "replace"), returned)
@@ -69,7 +69,9 @@ def _has_unclear_number(text: str, returned: ReadOptions) -> bool:
 
 
 def _is_returned_row(record: CsvRecord, width: int) -> bool:
-    """Returns whether a record of a file without a header ends with an added line and reason."""
+    """Returns whether a record of a file without a header is a rejected row, which ends with its line number and
+    reason.
+    """
     added_at = _find_reason(record.cells)
     return added_at > 0 and (added_at >= width or "cells, but there are" in record.text)
 
@@ -93,15 +95,18 @@ def find_added_columns(header: CsvRecord, declared: Sequence[str], first: Sequen
 
 
 def has_added_cells(record: CsvRecord, at: int) -> bool:
-    """Returns whether a record still has its line or its reason, so that it is not a foot."""
+    """Returns whether a record still has the cell `line` or `reason` that its rejection added, so that it is no
+    trailer.
+    """
     return bool(record.fault or record.named_width() > at or _find_reason(record.cells))
 
 
 def restore(record: CsvRecord, at: int, saved: CsvDialect, options: ReadOptions, columns: Sequence[str]) -> CsvRecord:
-    """Returns a record as the first file would have it: without the added cells and apostrophes, and in its delimiter.
+    """Returns a rejected row as its original file would have it: in that delimiter, without added cells and
+    apostrophes.
 
     `at` is the index of the added column `line`. In a row with too many cells the added ones come later. `saved` is the
-    dialect of the returned file.
+    dialect of the file that the user has put back.
     """
     if record.fault:
         text = saved.unguard_formulas(CsvDialect.without_reason(record.text))
@@ -168,7 +173,10 @@ def _check_encodable(record: CsvRecord, encoding: str) -> CsvRecord:
 
 
 def _find_reason(cells: Sequence[str]) -> int:
-    """Returns the index of a line number that is followed by its reason at the end of a row, else 0."""
+    """Finds the two cells that a rejection appends to a row, its line number and reason.
+
+    Returns the first index, or 0.
+    """
     end = max((number for number, cell in enumerate(cells, 1) if cell.strip()), default=0)
     if end < 3:
         return 0

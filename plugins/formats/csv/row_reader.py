@@ -111,7 +111,9 @@ class RowReader:
 
     @property
     def lacks_totals(self) -> bool:
-        """Whether these are returned rows, without the head and the foot of their first file."""
+        """Whether the file has rejected rows that a user has put back, without the head and foot lines of the original
+        file.
+        """
         return bool(self._added_at) and not self.head and not self.foot
 
     def rows(self) -> Iterator[Row | BadRow]:
@@ -167,9 +169,9 @@ class RowReader:
         return checked_cells(record)
 
     def _start_watch(self) -> LineWatch:
-        """Returns the watch for titles and lines of totals among the rows.
+        """Returns the `LineWatch` that reports titles and lines of totals among the rows.
 
-        It is idle for a part and for returned rows, which were checked with their file.
+        It is idle for a stored part and for rejected rows that were put back, which were checked with their file.
         """
         options = self._options
         if self._is_part or self._added_at:
@@ -178,7 +180,7 @@ class RowReader:
         return LineWatch(() if options.header else options.columns, options.foot, title)
 
     def _watched_row(self, record: CsvRecord, watch: LineWatch) -> Row | BadRow:
-        """Shows a record to the watch, and converts it to a row."""
+        """Converts a record to a row, after `watch` has checked whether it looks like totals, a header or a title."""
         watch.add(record.cells)
         return self._count_if_bad(self._make_row(record))
 
@@ -241,7 +243,9 @@ class RowReader:
         return ValidRows(map(dict, map(zip, repeat(self.columns), rows)), texts, lines)
 
     def _are_simple_rows(self, cells: list[list[str]], text: str) -> bool:
-        """Returns whether each record is certainly a row, with a cell for each column, no null and no doubt."""
+        """Returns whether each record is certainly a row, with a cell for each column, no null, and no ambiguous number
+        or date.
+        """
         options = self._options
         if self._nameless_end or set(map(len, cells)) != {len(self.columns)} or self._spellings.may_be_in(text):
             return False
@@ -343,11 +347,16 @@ class RowReader:
 
     @property
     def _stream_dialect(self) -> CsvDialect:
-        """The dialect of the stream. Only a returned file can have another delimiter than the declared one."""
+        """The CSV dialect of the input.
+
+        Only a file of rejected rows that were put back can differ from the declared delimiter.
+        """
         return self._dialect._replace(delimiter=self._stream_options.dialect.delimiter)
 
     def _restore_returned(self, record: CsvRecord) -> CsvRecord:
-        """Returns a record of a returned file as its first file had it, and notes whether it is certainly a row."""
+        """Returns a rejected row that a user has put back as its original file had it, and notes whether it is
+        certainly a row.
+        """
         if returned_rows.has_added_cells(record, self._added_at):
             self._last_returned_line = record.line
         if self._stream_options.dialect.delimiter != self._dialect.delimiter:

@@ -33,8 +33,9 @@ Rows = Iterable[Row | BadRow]
 
 
 class ValidRows(Struct, frozen=True):
-    """A block of rows without a fault or a refusal, which can be iterated once. A whole document needs only their
-    `values`.
+    """A block of valid CSV rows, none with a value in an undeclared form (`Part.refusal`). It can be iterated once.
+
+    A whole document needs only their `values`.
     """
 
     values: Iterator[dict[str, Any]]

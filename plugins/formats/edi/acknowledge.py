@@ -83,15 +83,17 @@ class _Findings:
         return unit.refusals(self.options)
 
     def is_answer(self, unit: Unit) -> bool:
-        """Whether the unit has only acknowledgements. They get no answer, or two partners would answer each other
-        endlessly."""
+        """Whether an interchange, a group or a message consists only of acknowledgements.
+
+        They get no answer, or two partners would answer each other endlessly.
+        """
         if unit.level.name == "message":
             return unit.fields["type"] in _ACKNOWLEDGEMENTS
         return bool(self.inner[unit]) and all(map(self.is_answer, self.inner[unit]))
 
 
 def _answer_head(head: Mapping[str, str]) -> dict[str, str]:
-    """The head with sender and recipient exchanged."""
+    """Returns the fields of an EDI envelope header for its acknowledgement, with sender and recipient exchanged."""
     pairs = [("sender", "recipient"), ("sender_qualifier", "recipient_qualifier"), ("2.3", "3.3"), ("2.4", "3.4")]
     swapped = {to: head[of] for pair in pairs for of, to in (pair, pair[::-1]) if of in head}
     return {name: head[name] for name in _COPIED if name in head} | swapped

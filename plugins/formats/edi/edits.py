@@ -58,9 +58,9 @@ def _parents(levels: Sequence[Segment]) -> set[str]:
 
 
 class _Edit(NamedTuple):
-    """A parsed path of `set` or `remove` that names segments.
+    """A parsed path of `set` or `remove` that names EDI segments.
 
-    `has_brackets` tells for each selector, and then for the element, whether it chooses.
+    `has_brackets` tells for each selector, and then for the element, whether it has brackets such as `[BY]` or `[*]`.
     """
 
     text: str
@@ -70,8 +70,10 @@ class _Edit(NamedTuple):
 
 
 def put(tree: Any, path: TreePath, new_value: _NewValue) -> Any:
-    """The message with new values at the path. A tag without brackets is the first such segment. Raises MessageError
-    when a tag or a qualifier fits no segment."""
+    """Returns the EDI message with new values at a path of `set`. A tag without brackets is the first such segment.
+
+    Raises MessageError when a tag or a qualifier fits no segment.
+    """
     if _names_messages(path):
         return _in_messages(tree, path, lambda message, rest: put(message, rest, new_value))
     edit = _edit_of(tree, path)
@@ -86,7 +88,10 @@ def put(tree: Any, path: TreePath, new_value: _NewValue) -> Any:
 
 
 def drop(tree: Any, path: TreePath) -> Any:
-    """The message without all segments or values that fit. A segment that begins a loop takes the loop with it."""
+    """Returns the EDI message without the segments or values that a path of `remove` matches.
+
+    A segment that begins a loop takes the loop with it.
+    """
     if _names_messages(path):
         return _in_messages(tree, path, drop)
     edit = _edit_of(tree, path)
@@ -202,7 +207,9 @@ def _without_value(segment: Segment, path: Path) -> Segment:
 
 
 def _with_segments(tree: dict[str, Any], edit: _Edit, replacements: _Replacements) -> dict[str, Any]:
-    """The message with other segments at these positions, and with the counts that follow from them."""
+    """Returns the EDI message with the segments at these positions replaced, and its HL or CPS numbers and totals
+    corrected.
+    """
     if not replacements:
         return tree
     old = index_of(tree)
@@ -232,7 +239,10 @@ class _Setter:
         return self._replaced
 
     def _places(self, within: Sequence[int], depth: int, item: Any) -> Iterator[tuple[int, Any]]:
-        """Yields the position of each segment with the loop that the last brackets have chosen."""
+        """Yields the position of each segment that the path reaches, with the `item` for its expression.
+
+        That item is the loop which the last brackets of the path have chosen.
+        """
         index = self._index
         selectors = self._edit.path.selectors
         selector = selectors[depth]

@@ -118,7 +118,9 @@ def guide_of(message_type: str, group_version: str) -> str:
 
 
 def merge_heads(own: Any, common: Any) -> Any:
-    """The head of one message with the fields that the body gives to all its messages."""
+    """Merges the fields of one message's envelope header with those that the body gives to all its messages, which
+    win.
+    """
     return {**own, **common} if isinstance(own, Mapping) and isinstance(common, Mapping) else common
 
 
@@ -129,7 +131,9 @@ def _as_map(given: Any, place: str) -> Mapping[str, Any]:
 
 
 def _with_local_time(given: Mapping[str, Any], place: str, zone: tzinfo) -> Mapping[str, Any]:
-    """The fields with a timestamp in `date` as a time of the zone: a head has no offset."""
+    """Converts a timestamp in the field `date` of an EDI envelope header to `zone`, because the header has no UTC
+    offset.
+    """
     moment = given.get("date")
     try:
         if isinstance(moment, str) and moment[4:5] == "-":  # a timestamp that was stored as JSON

@@ -52,7 +52,10 @@ _DRUG: Final = frozenset({"CTP", "REF"})
 
 
 def find_positions(index: SegmentIndex, selectors: tuple[Selector, ...]) -> Sequence[int]:
-    """The positions of the segments that fit the last selector, within the loops of the others."""
+    """Returns the positions of the segments that a path such as `LIN.QTY[21]` selects.
+
+    They fit the last selector, within the loops of the selectors before it.
+    """
     return _select(index, selectors[0]) if len(selectors) == 1 else index.cached(_select_within, selectors)
 
 
@@ -84,7 +87,7 @@ def _qualifiers(index: SegmentIndex, position: int, at: tuple[int, int], member:
 
 
 def _values(segment: Segment, at: tuple[int, int]) -> Collection[str]:
-    """The text at this position in each repetition."""
+    """Returns the texts of a segment at an (element, component) position, from each repetition of the element."""
     element, component = at
     if element >= len(segment) or type(segment[element]) is not dict:
         return (component_at(segment, element, component),)
@@ -108,7 +111,7 @@ def _select_within(index: SegmentIndex, selectors: tuple[Selector, ...]) -> list
 
 
 def own_end(index: SegmentIndex, start: int) -> int:
-    """The position after the loop that a segment begins, without inner levels."""
+    """Returns the position after the loop that the segment at `start` begins, without the HL or CPS levels below it."""
     tag = index.segments[start][0]
     if tag in LEVEL_TAGS:
         level = levels_of(index).get(start)
@@ -166,12 +169,15 @@ def open_end(index: SegmentIndex, start: int) -> int:
 
 
 def _is_below(index: SegmentIndex, level_start: int, position: int) -> bool:
-    """Whether a level is an inner one of the level that has the position."""
+    """Whether the HL or CPS level at `level_start` lies within the level that contains the segment at `position`."""
     return any(outer.start < position < outer.end for outer in levels_of(index)[level_start].lineage)
 
 
 def loop_positions(index: SegmentIndex, start: int, others: Collection[int] = ()) -> Sequence[int]:
-    """The positions of a loop. A level includes its inner levels, except for those that begin at `others`."""
+    """Returns the positions of the segments in the loop that begins at `start`.
+
+    An HL or CPS level includes its inner levels, except for those that begin at `others`.
+    """
     level = levels_of(index).get(start) if index.segments[start][0] in LEVEL_TAGS else None
     return range(start, own_end(index, start)) if level is None else sorted(_level_positions(level, others))
 

@@ -112,7 +112,10 @@ def _is_loop(item: Any) -> bool:
 
 
 def _items_of(loop: Any) -> Sequence[Any]:
-    """The members of a loop. The first HL of an object is its own, also within a plain list of segments."""
+    """Returns the segments and inner loops of an EDI loop that is a list or an object.
+
+    The first HL of an object is the object's own, also if it is within a plain list of segments.
+    """
     members = members_of(loop) or ()
     if not isinstance(loop, Mapping):
         return members

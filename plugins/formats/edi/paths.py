@@ -31,7 +31,10 @@ _HEAD_FIELDS: Final = {
 
 
 def _positions(index: SegmentIndex, path: Path) -> Sequence[int]:
-    """The positions of the segments that fit. Raises ExpressionError for a head, which would always seem absent."""
+    """Returns the positions of the segments that an EDI path selects.
+
+    Raises ExpressionError for an envelope header, which is not among the segments and so would always seem absent.
+    """
     tag = path.selectors[0].tag
     if tag in _HEAD_FIELDS and not index.positions(tag):
         hint = f'Write for example {_HEAD_FIELDS[tag]} after {{ split = "body.messages" }}'

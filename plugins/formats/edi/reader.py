@@ -48,7 +48,7 @@ class Unit:
         return [] if self.parent is None else [*self.parent.envelopes, self.parent]
 
     def refusals(self, options: ReadOptions) -> list[Fault]:
-        """The faults that are not tolerated."""
+        """Returns the faults of this interchange, group or message that the option `tolerate` does not allow."""
         return [fault for fault in self.faults if fault.kind not in options.tolerate]
 
     def add_fault(self, kind: FaultKind, text: str, at: Scanned, tag: str = "") -> None:
@@ -90,7 +90,10 @@ class _Nesting:
         self._record(self._open[-1], item)
 
     def enter(self, item: Scanned) -> Iterator[Unit]:
-        """Handles a head, a foot, or a segment outside of a message."""
+        """Handles an envelope's header or trailer, or a segment outside of a message.
+
+        Yields the units that end with it.
+        """
         for depth, level in enumerate(self._levels):
             if item.tag == level.head and (self._open or not depth):
                 yield from self._abandon(depth, item)
@@ -122,7 +125,9 @@ class _Nesting:
         yield from self._abandon(0, last)
 
     def _abandon(self, depth: int, at: Scanned) -> Iterator[Unit]:
-        """Ends the units of this depth and their inner units, without their feet."""
+        """Ends the open interchange, group or message at this depth and those within it, each with the fault of a
+        missing trailer.
+        """
         while self._open and self._open[-1].level in self._levels[depth:]:
             kind: FaultKind = "cut" if self.is_in_message else "end"
             unit = self._open.pop()

@@ -65,8 +65,10 @@ def _is_content(unit: Unit) -> bool:
 
 
 def _read(standard: Standard, body: bytes) -> list[Unit]:
-    """The units of a body whose character set and line breaks are unknown. Only acknowledgements keep their
-    segments."""
+    """Parses an EDI body whose character set and line breaks are unknown into its interchanges, groups and messages.
+
+    Only acknowledgements keep their segments.
+    """
     try:
         units = _read_with(standard, body, "keep")
         if not any(fault.kind in ("syntax", "cut") for unit in units for fault in unit.faults):

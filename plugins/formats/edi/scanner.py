@@ -156,7 +156,9 @@ class Scanner:
         raise DecodeError(text, line=self._line)
 
     def _open_interchange(self, gap: str) -> Scanned:
-        """Takes UNA and the head, and sets the style for the segments that follow."""
+        """Reads UNA and the interchange header (UNB or ISA), and sets the separators and encoding for the following
+        segments.
+        """
         standard = self._standard
         start = self._text[self._at : self._at + _OPENING_BYTES]
         self._has_mark = self._has_mark or BYTE_ORDER_MARK in gap

@@ -128,7 +128,7 @@ def is_node(item: Any) -> bool:
 
 
 def members_of(loop: Any) -> Sequence[Any] | None:
-    """The segments and inner loops of a list, an object or a node; None for another value."""
+    """Returns the segments and inner loops of a loop that is a list, an object or a result of `ediTree`; else None."""
     if isinstance(loop, Mapping):
         return [loop["segments"], loop["children"]] if is_node(loop) else list(loop.values())
     return loop if isinstance(loop, (list, tuple)) else None

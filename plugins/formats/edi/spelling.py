@@ -77,7 +77,10 @@ def _is_same_style(original: Spelled, old: Style, new: Style) -> bool:
 
 
 def _originals(standard: Standard, read: Sequence[Spelled], old: Sequence[Line]) -> dict[int, Spelled]:
-    """The segment that was read for each old line; none when the writer has changed their order."""
+    """Maps the index of each segment that the unchanged tree gives (`old`) to the segment as it was `read`.
+
+    The result is empty when the writer has changed their order.
+    """
     found = {}
     waiting = deque(read)
     for at, line in enumerate(old):
@@ -89,8 +92,11 @@ def _originals(standard: Standard, read: Sequence[Spelled], old: Sequence[Line])
 
 
 def _origins(old: Sequence[Line], new: Sequence[Line]) -> list[int | None]:
-    """For each new line the old one that it comes from: that of the same segment object, or else one with the same
-    bytes or the same tag that follows the same unchanged segment."""
+    """Returns for each written segment of the changed tree the index of the `old` one that it comes from, or None.
+
+    That is the one with the same segment object, or else one with the same bytes or the same tag that follows the same
+    unchanged segment.
+    """
     by_object = {id(line.segment): at for at, line in enumerate(old) if line.segment is not None}
     origins = [by_object.get(id(line.segment)) for line in new]
     anchors = list(accumulate(origins, _latest))
@@ -154,7 +160,10 @@ def _foot(read: str, now: str, signs: Separators) -> str:
 
 
 def _merged(read: str, was: str, now: str, separators: str, release: str) -> str:
-    """The text that was `read`, with those parts of `now` that differ from `was`. Empty parts at its end stay."""
+    """Merges an edit into the original text of a segment (`read`), so that unchanged elements keep their spelling.
+
+    `was` and `now` are the writer's texts before and after the edit. Empty parts at the end of the original stay.
+    """
     if was == now or not separators:
         return read if was == now else now
     originals, *others = (_split(text, separators[0], release) for text in (read, was, now))

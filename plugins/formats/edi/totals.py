@@ -50,8 +50,10 @@ def with_totals(segments: list[Any], message_type: str, place: str) -> list[Any]
 
 
 def adjust_totals(old: SegmentIndex, segments: list[Segment], message_type: str) -> list[Segment]:
-    """The changed segments with new values for the totals that were right in the old ones. A total that was changed
-    itself stays."""
+    """Returns edited segments with those control totals (CTT, CNT) recomputed that were right before the edit.
+
+    A total that was edited itself stays.
+    """
     unchanged = {id(old.segments[at]) for tag in ("CTT", "CNT") for at in old.positions(tag)}
     new = SegmentIndex(segments)
     return [_adjusted(item, old, new, message_type) if id(item) in unchanged else item for item in segments]

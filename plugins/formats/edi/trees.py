@@ -85,8 +85,10 @@ def _level_starts(index: SegmentIndex) -> list[int]:
 
 
 def _enclosing(index: SegmentIndex, tag: str, position: int) -> int | None:
-    """The start of the claim or the line around a position. TRN begins a claim only in a 276 or 277, and LX a line only
-    in an 837."""
+    """Returns the start of the loop with this tag, an X12 claim or service line, that contains a position; else None.
+
+    TRN begins a claim only in a 276 or 277, and LX a line only in an 837.
+    """
     if (tag == "TRN" and not _is_claim_status(index)) or (tag == "LX" and not index.positions("CLM")):
         return None
     starts = index.positions(tag)
@@ -100,12 +102,12 @@ def _is_claim_status(index: SegmentIndex) -> bool:
 
 
 def _loop_head(index: SegmentIndex, start: int) -> list[Segment]:
-    """A claim or a line without its inner lines."""
+    """Returns the segments of an X12 claim or service line, up to its first inner service line (LX or SVC)."""
     return _until(index.segments[start : open_end(index, start)], frozenset({"LX", "SVC"}))
 
 
 def _level_head(index: SegmentIndex, start: int) -> list[Segment]:
-    """A level's own segments without its claims, benefits and lines."""
+    """Returns the own segments of an HL or CPS level, without its claims, benefits and lines."""
     segments = index.segments[start : levels_of(index)[start].end]
     if segments[0][0] == "CPS":
         return _until(segments, frozenset({"LIN"}))

@@ -126,7 +126,10 @@ class TreeWriter:
         return _Message(interchange, group, head, segments, place)
 
     def _envelopes(self, interchange: Any, group: Any, kind: str, place: str) -> tuple[Head, Head | None]:
-        """The heads around a message of this type. Mostly they are those of the message before it."""
+        """Returns the interchange header and the group header for a message of this type.
+
+        Mostly they are those of the message before it.
+        """
         given = (interchange, group, kind)
         standard = self._standard
         if self._last_envelopes is not None and self._last_envelopes[0] == given:
@@ -149,7 +152,10 @@ def _has_repeats(messages: Sequence[_Message]) -> bool:
 
 
 def _messages_of(tree: Any) -> Iterator[tuple[Any, str]]:
-    """The messages with their places. An `interchange` or `group` beside the list holds for all of them."""
+    """Yields each EDI message of a tree with its path, for errors.
+
+    An `interchange` or `group` beside the list holds for all of them.
+    """
     if not isinstance(tree, Mapping) or "messages" not in tree:
         yield tree, "body"
         return
@@ -164,7 +170,9 @@ def _messages_of(tree: Any) -> Iterator[tuple[Any, str]]:
 
 
 def _segments_of(given: Any, standard: Standard, message_type: str, place: str) -> list[Segment]:
-    """The flat segments, with the numbers and the totals that the tree leaves out."""
+    """Flattens the segments of a message for writing, and adds the HL or CPS numbers and the totals that the tree
+    leaves out.
+    """
     envelope_tags = standard.envelope_tags
     tags = _tags_of_flat(given)
     if tags is not None and tags.isdisjoint(envelope_tags):
@@ -182,7 +190,9 @@ def _segments_of(given: Any, standard: Standard, message_type: str, place: str) 
 
 
 def _tags_of_flat(given: Any) -> set[str] | None:
-    """The tags of a list of valid segments whose levels have their numbers, as a read gives it; else None."""
+    """Returns the tags of a flat list of valid segments in which each HL or CPS has its number, as after a read; else
+    None.
+    """
     if type(given) is not list:
         return None
     tags = {item[0] if type(item) is list and item and isinstance(item[0], str) else "" for item in given}
@@ -266,7 +276,10 @@ def _joined(separator: str, texts: list[str]) -> str:
 
 
 def _choose_style(standard: Standard, head: Head, options: CodecOptions, read: Style | None) -> Style:
-    """Chooses the style. The precedence is: options, the tree, the body that was read, the defaults."""
+    """Chooses the separators, the encoding and the line end with which an interchange is written.
+
+    The precedence is: options, the tree, the body that was read, the defaults.
+    """
     style = read or Style(standard.usual, "utf-8" if standard is X12 else "ascii")
     signs: Separators = style.separators
     if options.separators is not None:

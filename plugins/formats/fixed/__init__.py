@@ -138,7 +138,10 @@ class FixedCodec:
     def _records_of_rows(
         self, chunks: Iterable[bytes], letters: LineEncoding, about: dict[str, Any]
     ) -> Iterator[RawRecord]:
-        """Yields the records before the foot, and then adds the foot to `about`. Returned rows have none."""
+        """Yields the records before the file's trailer, and then adds the trailer to `about` as `foot`.
+
+        Rejected rows that a user has put back have no trailer.
+        """
         options = self._options
         stream = read_records(letters.watch(chunks), self._form, self._width)
         first = list(islice(stream, 1))

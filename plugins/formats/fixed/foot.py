@@ -55,7 +55,7 @@ class Foot:
         check_total("rows", expected, found, "row_count", hint)
 
     def check_is_no_row(self, *, pad: bool) -> None:
-        """Raises DecodeError if the foot may have a row, or the beginning of one."""
+        """Raises DecodeError if a record that was cut off as the trailer may be a data row, or the beginning of one."""
         for record in self.records:
             is_row = self._fits_layout(record, pad) if "" in self._layout else self._has_kind_of_row(record)
             if is_row:
@@ -64,9 +64,10 @@ class Foot:
                 raise DecodeError(f"{message} If it is the foot, check it with row_count", code="M218", line=line)
 
     def _has_kind_of_row(self, record: RawRecord) -> bool:
-        """Returns whether a record of the foot is of a kind that may be a row.
+        """Returns whether a record that was cut off as the trailer has a record type of the layout that may be a data
+        row.
 
-        A file can end after its first row, so only the last of the unused kinds can be those of its foot.
+        A file can end after its first row, so only the last of the unused types can be those of its trailer.
         """
         unused = [kind for kind in self._layout if kind not in self._rows_by_kind]
         return self._kind_of(self._text_of(record)) not in unused[-self._size :]

@@ -96,7 +96,10 @@ def _parse_field(text: str, field: Field, line: int) -> Any:
 
 
 def write_line(row: Mapping[str, Any], records: Mapping[str, Record], form: TextForm, place: str) -> str:
-    """The line of a row, in units of the form. Raises EncodeError for a missing, unknown or too long field."""
+    """Formats a row as a line of fixed width, with one character for each byte if the widths count bytes.
+
+    Raises EncodeError for a missing, unknown or too long field.
+    """
     name = row.get("record", "") if "" not in records else ""
     if name not in records:
         raise EncodeError(

@@ -146,7 +146,9 @@ class CheckedHl7:
 
 
 def _other_name(message: Any, segment: Mapping[str, Any], wanted: str) -> str:
-    """The name that a segment has in the message, unless that is the wanted one. "" also when it is not there."""
+    """Returns the name under which a segment object stands in an HL7 message, such as OBX. "" if that is `wanted`, or
+    if it is not there.
+    """
     if not isinstance(message, Mapping) or any(map(str.isupper, map(str, segment))):
         return ""  # a group is asked for its members
     named = listed(message.get(wanted))
@@ -375,7 +377,9 @@ class Hl7Codec:
                 yield self._part(self.decode_part(raw).tree, raw, whole.line, whole.tree, is_message=True)
 
     def divides(self, path: str, /) -> bool:
-        """Whether a split at this path makes a message of each group."""
+        """Whether a split at this path makes a whole HL7 message of each segment group, as it does with the option
+        `groups`.
+        """
         return self._options.groups and bool(split_name(path))
 
     def _message_parts(self, chunks: Iterable[bytes]) -> Iterator[Part | BadPart]:

@@ -155,7 +155,9 @@ class Hl7Acknowledgement(NamedTuple):
         return f"{code}: {quoted(detail, 450)}" if detail else code
 
     def for_sender(self, header: Header, code: str) -> bytes:
-        """This answer with another code, as the answer to the message of that header."""
+        """Returns this acknowledgement with `code` in MSA-1, and in MSA-2 the control id of the message that has
+        `header`.
+        """
         control_id = header.field(10)
         if header.separators.marks != self.header.separators.marks or self.header.separators.field in control_id:
             control_id = self.header.written(header.readable(control_id))

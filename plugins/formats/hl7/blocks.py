@@ -106,7 +106,10 @@ class Lines(NamedTuple):
 
 
 def read_blocks(chunks: Iterable[bytes], max_size: int, *, only_cr: bool = False) -> Iterator[Hl7Block]:
-    """Yields the blocks of a body. Raises DecodeError for one of over `max_size` bytes."""
+    """Splits a stream of HL7 into blocks: messages, and the segments FHS, BHS, BTS and FTS.
+
+    Raises DecodeError for a block of over `max_size` bytes.
+    """
     buffer: bytes | bytearray = b""
     searched = 0
     line = 1
@@ -126,7 +129,7 @@ def read_blocks(chunks: Iterable[bytes], max_size: int, *, only_cr: bool = False
 
 
 def blocks_of(body: bytes, *, only_cr: bool = False) -> Iterable[Hl7Block]:
-    """The blocks of a whole body."""
+    """Splits an HL7 body in memory into its messages and the segments of its batch envelope."""
     if _BOUNDARY.search(body) is None:
         return (Hl7Block(body, 1, only_cr),)
     return read_blocks([body], len(body), only_cr=only_cr)

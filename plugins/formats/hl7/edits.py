@@ -101,7 +101,10 @@ def _messages(tree: Any) -> list[dict[str, Any]]:
 
 
 def _expanded(found: NumberedPath, tree: Any) -> list[TreePath]:
-    """The path, or one path for each name in the tree that fits its pattern."""
+    """Expands a pattern such as `Z*` in a path to one path for each matching segment name in the tree.
+
+    Any other path stays.
+    """
     if found.pattern is None:
         return [found.path]
     steps = found.path.steps
@@ -116,8 +119,10 @@ def _expanded(found: NumberedPath, tree: Any) -> list[TreePath]:
 
 @lru_cache(1024)
 def numbered_path(path: TreePath) -> NumberedPath:
-    """Replaces the names of fields and components, also in choices. A name that is not known stays. Raises
-    MessageError."""
+    """Replaces the names of HL7 fields and components in a path by their numbers, also within brackets.
+
+    A name that is not known stays. Raises MessageError.
+    """
     steps: list[str | PathChoice] = []
     faults: list[str] = []
     owner: tuple[str, ...] | None = None
@@ -138,7 +143,7 @@ def numbered_path(path: TreePath) -> NumberedPath:
 
 
 def _without_hyphens(steps: tuple[str | PathChoice, ...]) -> list[str | PathChoice]:
-    """The steps with `PID-5` as two."""
+    """Returns the steps of a path with each one like `PID-5` split into segment and field."""
     found: list[str | PathChoice] = []
     for step in steps:
         found += step.split("-") if isinstance(step, str) and _WITH_HYPHEN.fullmatch(step) else [step]
@@ -146,7 +151,10 @@ def _without_hyphens(steps: tuple[str | PathChoice, ...]) -> list[str | PathChoi
 
 
 def _numbered_field(names: tuple[str, ...], owner: tuple[str, ...] | None, path: TreePath) -> tuple[str, ...]:
-    """The numbers of the field in a choice. An unknown name is an error: `!=` would choose every item."""
+    """Replaces the HL7 field names in a filter such as `[name=value]` by their numbers.
+
+    An unknown name raises MessageError, because `!=` would choose every item.
+    """
     numbers: list[str] = []
     faults: list[str] = []
     for name in map(str, _without_hyphens(names)):
@@ -162,7 +170,10 @@ def _numbered_field(names: tuple[str, ...], owner: tuple[str, ...] | None, path:
 
 
 def _number_of(word: str, owner: tuple[str, ...], faults: list[str]) -> str:
-    """The number of a part of a segment, field or component."""
+    """Returns the number of the HL7 field or component that is named `word` within `owner`, such as ("PID", "5").
+
+    An unknown name stays, and is described in `faults`.
+    """
     if (word.isascii() and word.isdigit() and word[0] != "0") or word in (POSITION, AFTER):
         return word
     if (number := number_of(owner, word)) is not None:

@@ -67,7 +67,7 @@ def drop(tree: Any, path: TreePath) -> Any:
 
 
 def _with_orders(tree: Any, name: str, segments: list[Any]) -> list[Any]:
-    """The segments, and the orders that would be left without their OBR or RXO."""
+    """Returns the segments to remove, and with them each order (ORC) that would be left without its OBR or RXO."""
     removed = set(map(id, segments))
     orders = (order for order in segments_named(tree, "ORC") if order.get(HEAD) and name in ("OBR", "RXO"))
     return [*segments, *(order for order in orders if not removed.isdisjoint(map(id, listed(order.get(name)))))]
@@ -92,7 +92,10 @@ def _deep_paths(tree: Any, path: TreePath, *, is_every: bool) -> list[TreePath]:
 
 
 def _replaced(tree: dict[str, Any], new: Mapping[int, Any]) -> dict[str, Any]:
-    """The tree with other segments for those of these identities; None removes one. Unchanged maps are not copied."""
+    """Returns the HL7 tree with segments replaced.
+
+    `new` maps the `id()` of a segment to its replacement; None removes it. Unchanged maps are not copied.
+    """
     if not new:
         return tree
     changed = {}
@@ -112,7 +115,9 @@ def _replaced_item(item: Any, new: Mapping[int, Any]) -> Any:
 
 
 def _with_lists(old: Any, new: Any) -> Any:
-    """A segment after a removal, in which each list of members that lost its last item is empty instead of missing."""
+    """Restores the lists of nested segments that a removal has emptied, so that they are empty instead of missing in
+    `new`.
+    """
     if new is old or type(new) is not dict or not has_members(old):
         return new
     lists = {name: value for name, value in old.items() if type(value) is list and is_member(name)}
@@ -221,7 +226,10 @@ def _divided_indexes(segments: Sequence[Segment], name: str) -> Iterator[list[in
 
 
 def _unit_of(at: int, segment: str, place: Place, name: str) -> Instance | int | None:
-    """The outermost group of `name` that has the segment, else the index of a single segment of this name."""
+    """Returns the piece of a split at the segment `name` to which a segment belongs, or None.
+
+    That is the outermost group led by `name` that has the segment, else the index of a single segment of this name.
+    """
     led = [instance for instance in place[0].with_parents() if _is_led_by(instance.group, name)]
     return led[-1] if led else at if segment == name else None
 

@@ -37,8 +37,11 @@ _PRIOR_CODES: Final = ("PR", "RE")
 
 
 class Instance:
-    """One repetition of a group in a message. `head` are the fields of its head, None when that is missing. `seen` are
-    the names of its members so far."""
+    """One repetition of a segment group in an HL7 message, such as one order.
+
+    `head` are the fields of the segment that names the group, None when that is missing. `seen` are the names of its
+    members so far.
+    """
 
     __slots__ = ("group", "head", "parent", "seen")
 
@@ -151,7 +154,7 @@ def move_from(state: Slot, key: str) -> SegmentMove:
 
 
 def _open_slots(slot: Slot | None) -> Iterator[Slot]:
-    """The slot, and those of the groups around it."""
+    """Yields a segment's place (slot) in the message structure, and then the place of each group around it."""
     while slot is not None:
         yield slot
         slot = slot.group.slot
@@ -163,7 +166,10 @@ def _move(levels: list[Slot], up: int, slot: Slot, **flags: bool) -> SegmentMove
 
 
 def _regular_move(levels: list[Slot], key: str) -> SegmentMove | None:
-    """The move to a later slot or to another repetition, in the innermost group that allows one."""
+    """Finds the place of the next segment if it comes in the standard's order, and returns the move there, or None.
+
+    That is a later slot or another repetition, in the innermost group that allows one.
+    """
     name = key[:3]
     for up, level in enumerate(levels):
         group = level.group
@@ -180,7 +186,7 @@ def _regular_move(levels: list[Slot], key: str) -> SegmentMove | None:
 
 
 def _is_doubtful_prior(state: Slot, slot: Slot, key: str) -> bool:
-    """Whether a segment fits among the earlier results of an order, but more likely begins the next order."""
+    """Whether a segment fits into the HL7 group of an order's prior results, but more likely begins the next order."""
     if not slot.group.is_prior or key in ("PID", "PV1", _PRIOR_ORC):
         return False
     return not state.group.is_prior or (key == "ORC" and any(one.name == "OBR" for one in _prior_slots(state)))

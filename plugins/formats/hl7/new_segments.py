@@ -49,7 +49,10 @@ class Column:
         self._by_leaf: list[list[Row]] = []
 
     def add(self, block: list[Row], after: Any, *, is_group: bool) -> None:
-        """Adds the block of the next segment of the value."""
+        """Adds the next segment of this name, as a `block` of it and its nested segments.
+
+        `after` names the segment to follow.
+        """
         self._by_leaf.append(block if after is None else [])
         if after is not None:
             self.followers.append((after, block))
@@ -131,8 +134,10 @@ def insertion_index(marks: Sequence[tuple[int, Slot | None]], slot: Slot, end: i
 
 
 def add_to_list(rows: list[Row], column: Column, columns: Sequence[Column], structure: Group) -> list[Row]:
-    """Adds the new items of a list whose other items have positions. Each follows the item before it with its group,
-    or precedes the first. Raises EncodeError."""
+    """Inserts new segments into the ordered `rows`, for a name whose other segments have positions. Raises EncodeError.
+
+    Each new one follows the item before it in its list, with that item's group, or precedes the first.
+    """
     places = match_segments(structure, [(row.name, row.fields) for row in rows])
     spans = _spans(places)
     index = {row: at for at, row in enumerate(rows)}
@@ -174,8 +179,11 @@ def add_to_message(
     pending: Sequence[Column],
     originals: Sequence[str],
 ) -> list[Row] | None:
-    """Adds the segments of a name that has no positions. `proposed` is the place of the name in the tree, which chooses
-    among several slots. Returns None when one of the `pending` names must come first. Raises EncodeError."""
+    """Inserts the segments of a name that has no positions into the ordered `rows`, where the HL7 structure has them.
+
+    `proposed` is the place of the name in the tree, which chooses among several slots. Returns None when one of the
+    `pending` names must come first. Raises EncodeError.
+    """
     places = match_segments(structure, [(row.name, row.fields) for row in rows])
     spans = list(_spans(places).values())
     state = next(slot for _, slot in reversed(places[:proposed]) if slot is not None)
@@ -277,8 +285,10 @@ def _foreign_shares(
 
 
 def _divided(column: Column, owners: list[_Span], columns: Sequence[Column], rows: list[Row]) -> list[Any] | None:
-    """Divides the column's value into one item for each owner, or returns None. It follows the nested lists that the
-    owners are in, or else needs a list with as many items as owners.
+    """Divides the new segments of one name into one share for each repetition of their group (`owners`), or returns
+    None.
+
+    It follows the nested lists that the owners are in, or else needs a list with as many items as owners.
     """
     value = listed(column.value)
     first = owners[0]

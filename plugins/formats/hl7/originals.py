@@ -76,7 +76,11 @@ class Original:
         return [*envelope, *(self._lines_of(message, at) for at, message in enumerate(written))]
 
     def _lines_of(self, message: Any, at: int) -> Lines:
-        """The lines of the message that has a segment in common with this one. The bytes around it keep their place."""
+        """Returns the original lines for a changed HL7 message: those of the message that shares a segment object with
+        it.
+
+        The bytes before and behind a message keep their place in the body.
+        """
         here = self._messages[min(at, len(self._messages) - 1)]
         segments = message.values() if isinstance(message, Mapping) else ()
         own = next((self._owners[id(segment)] for segment in segments if id(segment) in self._owners), here)

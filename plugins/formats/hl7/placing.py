@@ -82,7 +82,10 @@ def simply_ordered(tree: Mapping[str, Any], place: str) -> list[Segment] | None:
 
 @lru_cache(256)
 def _is_in_order(structure: Group, shape: tuple[tuple[str, int], ...]) -> bool:
-    """Whether new segments of these names and counts stay in this order. A count of -1 is a segment outside a list."""
+    """Whether new segments of these names and counts are already in the order of the HL7 message structure.
+
+    A count of -1 is a segment outside a list.
+    """
     tree: dict[str, Any] = {name: {} if count < 0 else [{} for _ in range(count)] for name, count in shape}
     order = _Order(tree, "", ())
     order.structure = structure
@@ -226,7 +229,7 @@ def _checked(fields: Any, place: str) -> dict[str, Any]:
 
 
 def _rank(column: Column, group: Group, owner: str) -> None:
-    """Gives the segments of a member their slot in the group."""
+    """Sets `slot` on the segments under one name in a group: their place in the group's definition."""
     slot = group.member(column.name, owner)
     for row in column.rows:
         is_guest = slot is not None and slot.inner is None and row.name != column.name
@@ -262,7 +265,10 @@ def _proposed_index(rows: list[Row], column: Column, columns: list[Column]) -> i
 
 
 def _with_followers(rows: list[Row], columns: list[Column]) -> list[Row]:
-    """Adds the segments with `after`. Several with the same `after` keep their order."""
+    """Inserts each segment that has the key `after` behind the segment that it names.
+
+    Several with the same `after` keep their order.
+    """
     ends: dict[Row, Row] = {}
     for column in (column for column in columns if column.followers):
         named: dict[str, list[Row]] = {}

@@ -29,7 +29,7 @@ from esb import (
 
 
 class ReceiverOptions(PortOptions, frozen=True, kw_only=True):
-    """The options of a receiver."""
+    """The options of a source that receives HL7 messages and acknowledges them."""
 
     mode: Literal["as asked", "original"] = "as asked"
     """Whether MSH-15 and MSH-16 choose the acknowledgements, or each message gets exactly one."""
@@ -38,7 +38,7 @@ class ReceiverOptions(PortOptions, frozen=True, kw_only=True):
 
 
 class _Failure(msgspec.Struct):
-    """The body of a reply that the bus has made."""
+    """The JSON body of a reply in which the bus reports a failed or still open message."""
 
     id: str = ""
     state: str = ""

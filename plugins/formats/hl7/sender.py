@@ -23,7 +23,7 @@ _MSA: Final = re.compile(r"MSA([^\w\s])([AC][AER])\b\1?((?:(?!\1)[^\r\n]){0,200}
 
 
 class SenderOptions(PoolOptions, frozen=True, kw_only=True):
-    """The options of a sender."""
+    """The options of a target that sends HL7 messages and waits for their acknowledgements."""
 
     control_id: Literal["message", "delivery"] = "message"
     """Whether MSH-10 stays as it is, or is made of the delivery id."""
@@ -156,10 +156,12 @@ def _one_message(body: bytes) -> bytes:
 
 
 class ResultWait:
-    """Decides how long a result may take after a CA. `sends_results` says whether the last wait has brought one.
+    """Decides how long to wait for the application's acknowledgement (the result) after a commit accept (CA).
 
-    A receiver that is silent after a success would limit a feed to one message for each wait. So without `result_wait`
-    the time that a message has spent in esb counts as waited, unless the receiver has just sent a result."""
+    `sends_results` says whether the last wait has brought one. A receiver that is silent after a success would limit a
+    feed to one message for each wait. So without `result_wait` the time that a message has spent in esb counts as
+    waited, unless the receiver has just sent a result.
+    """
 
     def __init__(self, options: SenderOptions, timeout: float) -> None:
         self.sends_results: bool | None = None

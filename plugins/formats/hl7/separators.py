@@ -30,8 +30,11 @@ _STANDARD_ESCAPE: Final = re.compile(r"\\([HNFSRETP]|\.[a-z]{2} ?[+-]?[0-9]*|[XC
 
 
 class Run(NamedTuple):
-    """Characters of a text that came in another form than `Separators.write` gives them. The `kind` is "e" for an
-    escape that stays in the text, "l" for a lone escape character, and "X" or "x" for bytes in hexadecimal digits."""
+    """A range of characters in an HL7 text that came with other escapes than `Separators.write` would give them.
+
+    The `kind` is "e" for an escape that stays in the text, "l" for a lone escape character, and "X" or "x" for bytes in
+    hexadecimal digits.
+    """
 
     start: int
     length: int

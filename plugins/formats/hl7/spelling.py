@@ -68,12 +68,17 @@ def _runs(pattern: str) -> list[Run]:
 
 
 def is_windows(header: Mapping[str, Any]) -> bool:
-    """Whether a header has the entry `WINDOWS`."""
+    """Whether the key `spelling` of an MSH records that its message had letters of Windows under the name of ISO
+    8859.
+    """
     return WINDOWS in str(header.get(SPELLING, ""))
 
 
 def _with_texts(fields: Mapping[str, Any], change: Callable[[str, str, str], str]) -> dict[str, Any]:
-    """The segment with `change(place, text, pattern)` for each text. `pattern` is "" without a fitting entry."""
+    """Returns a segment with each text replaced by `change(place, text, pattern)`.
+
+    `pattern` describes the text's original escapes. It is "" if the key `spelling` has no entry that fits the text.
+    """
     entries = dict(_ENTRY.findall(str(fields.get(SPELLING, ""))))
 
     def walk(value: Any, place: str, depth: int) -> Any:
@@ -112,7 +117,7 @@ class Spellings(NamedTuple):
 
     @classmethod
     def of(cls, tree: Any) -> Spellings:
-        """The spellings of all segments in any tree."""
+        """Collects the original escapes that the `spelling` keys of all HL7 segments in any tree record."""
         patterns: dict[int, tuple[str, str]] = {}
 
         def note(_: str, text: str, pattern: str) -> str:

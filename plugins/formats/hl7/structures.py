@@ -103,7 +103,10 @@ class Group:
         self.names: frozenset[str] = frozenset(slot.name for slot in self.all_slots())
 
     def _add_slots(self, entries: Sequence[Entry], *, required: bool) -> list[list[Slot]]:
-        """Adds the slots of these members. Returns those of each group that cannot repeat, inner groups first."""
+        """Adds a slot for each segment or repeating group that hl7apy defines in `entries`.
+
+        Returns the slots of each group that cannot repeat, inner groups first.
+        """
         spans = []
         for name, definition, (least, most), kind in entries:
             is_required = required and least > 0
@@ -152,12 +155,17 @@ class Group:
             yield from () if slot.inner is None else slot.inner.all_slots()
 
     def find(self, name: str) -> Slot | None:
-        """The outermost slot of a segment, but not one among earlier results."""
+        """Returns the outermost slot for the segment `name`, or None.
+
+        Slots among the prior results of an order do not count.
+        """
         found = (slot for slot in self.all_slots() if slot.name == name and slot.inner is None)
         return next((slot for slot in found if self.is_prior or not slot.group.is_prior), None)
 
     def member(self, name: str, owner: str) -> Slot | None:
-        """The slot of a direct member, as a key of the segment `owner`."""
+        """Returns the slot of the direct member `name` of this group, where the tree has it as a key of the segment
+        `owner`.
+        """
         slots = [slot for slot in self.slots if slot.name == name]
         hosted = [slot for slot in slots if slot.host is not None and slot.host.name == owner]
         slots = hosted or [slot for slot in slots if slot.host is None] or slots

@@ -73,7 +73,10 @@ def _offset(text: str) -> timezone:
 
 
 def _fixed(offset: timedelta) -> timezone:
-    """An offset in whole minutes. With a name, zero is not the object `UTC`, which stands for no offset of its own."""
+    """Returns a time zone with this UTC offset, in whole minutes.
+
+    It has a name, so that zero is not the object `UTC`, which stands for a time without an offset of its own.
+    """
     return timezone(timedelta(minutes=offset // timedelta(minutes=1)), "")
 
 

@@ -142,7 +142,7 @@ def _first_line_end(end: str) -> str:
 
 
 def original_lines(blocks: Iterable[Hl7Block], charsets: Charsets) -> list[Lines]:
-    """The lines of a body that was read before."""
+    """Decodes the blocks of an original HL7 body into their segment texts, from which unchanged fields are copied."""
     found: list[Lines] = []
     envelope = None
     for block in blocks:

@@ -25,7 +25,7 @@ _MAX_LEVEL_VALUES: Final = 1_000_000
 
 
 class UsualTrees:
-    """Converts trees for one writer."""
+    """The fast path of a JSON writer, which prepares trees that have only the common Python types for the encoder."""
 
     def __init__(self, *, omit_nulls: bool) -> None:
         self._member_types = _ENCODED_TYPES - {NoneType} if omit_nulls else _ENCODED_TYPES

@@ -43,13 +43,18 @@ _EMPTY: Final[_Cell] = ("", "")
 
 
 def write_table(sheet: str, columns: Sequence[str], rows: Rows, version: str = "") -> bytes:
-    """A new workbook in which every cell is a text. The version is among its keywords, which spreadsheets keep. Raises
-    EncodeError."""
+    """Writes a table of the configuration as a new workbook in which every cell is a text. Raises EncodeError.
+
+    The table's `version` goes into the keywords of the document, which spreadsheets keep.
+    """
     return SheetWriter(sheet, None, version and f"esb-table-{version}").write(columns, rows)
 
 
 def read_version(content: bytes) -> str:
-    """The version that `write_table` has noted; "" when there is none. Raises DecodeError."""
+    """Returns the table's version that `write_table` has put into a workbook; "" when there is none.
+
+    Raises DecodeError.
+    """
     with refusing_damage():
         archive = Archive(BytesIO(content))
         found = _VERSION.search(next(archive.chunks(_PROPERTIES), b"")) if _PROPERTIES in archive else None

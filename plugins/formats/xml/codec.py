@@ -41,7 +41,10 @@ def _outer_trees(keys: list[str], levels: list[Iterator[OuterFields]], arrays: A
 
 
 def _intended_losses(options: Options) -> list[str]:
-    """Returns the losses that these options allow or ask for, as `XmlDocument.lossy` of a written document."""
+    """Returns the details of XML, element order or namespaces, that these options allow or ask a write to lose.
+
+    The result is the `XmlDocument.lossy` of a written document.
+    """
     losses = ["order"] if "order" in options.lossy else []
     if "namespaces" in options.lossy:
         losses += NAMESPACE_LOSSES
@@ -233,7 +236,11 @@ class XmlCodec:
         return self._arrays.within(self._reader.elements[part]) if part and self._options.arrays else self._arrays
 
     def _make_memory(self, raw: bytes, root: Element | None = None, *, part: str = "") -> ParsedDocument:
-        """Describes the document that this thread has just read. `part` is the tag of a part."""
+        """Returns the `Decoded.memory` of the document that this thread has just read, with which a write edits the
+        original.
+
+        `part` is the tag of a split's part.
+        """
         root = root if len(raw) <= SHARED_PARSER_MAX_BYTES else None
         interleaved = INTERLEAVING.name if self._reports_order else ""
         return ParsedDocument(

@@ -46,7 +46,10 @@ class ColumnWriter(Struct, frozen=True):
             yield from map("".join, zip(*columns, strict=True))
 
     def _field_pieces(self, key: str, values: Sequence[Any], separator: str, depth: int) -> _Pieces:
-        """Returns the pieces of one field in many objects. Values that do not form a column are written one by one."""
+        """Returns the XML fragments for one field of many objects.
+
+        Values that cannot be written together are written one by one.
+        """
         pieces = None
         if len(values) >= MIN_ITEMS and depth > self.least_depth:
             are_objects = type(values[0]) is dict and set(map(type, values)) == {dict}
@@ -58,12 +61,18 @@ class ColumnWriter(Struct, frozen=True):
         return pieces or [[self.write_field(key, value, separator, depth) for value in values]]
 
     def _text_pieces(self, key: str, values: Sequence[Any], separator: str) -> _Pieces | None:
-        """Returns the pieces of elements that have only a text, or None if the values do not form a column."""
+        """Returns the start tag, the texts and the end tag for many elements that have only a text.
+
+        Returns None if the values cannot be written together.
+        """
         texts = column_texts(values)
         return None if texts is None else [f"{separator}<{self._checked_name(key)}>", texts, f"</{key}>"]
 
     def _object_pieces(self, key: str, objects: Sequence[Any], separator: str, depth: int) -> _Pieces | None:
-        """Returns the pieces of objects, which are written in groups with equal keys. Returns None for unusual ones."""
+        """Returns the XML fragments for many objects, which are written in groups with equal keys.
+
+        Returns None for unusual ones.
+        """
         all_keys = list(map(tuple, objects))
         if all_keys.count(all_keys[0]) == len(objects):
             return self._alike_object_pieces(key, objects, separator, depth)

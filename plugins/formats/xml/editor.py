@@ -211,7 +211,7 @@ class ParsedDocument(Struct, frozen=True):
         return self.arrays.apply(self._read_again())
 
     def as_source(self, tree: Any) -> XmlDocument | None:
-        """Describes the document for the check that finds losses in copies of its tree.
+        """Describes the document for the check that finds namespaces or an element order lost in copies of its tree.
 
         Returns None if a copy can lose nothing.
         """

@@ -148,7 +148,10 @@ def _to_utf8(stream: Iterator[bytes], encoding: str | None) -> Iterator[bytes]:
 
 
 class OuterFields(NamedTuple):
-    """The fields of an element above the parts. `memory` describes the fields that have attributes or children."""
+    """The fields of an ancestor of the elements into which an XML document is split.
+
+    `memory` describes the fields that have attributes or children.
+    """
 
     tree: dict[str, Any]
     memory: Any = None
@@ -230,7 +233,7 @@ class ElementStream:
             raise
 
     def _outer_fields(self) -> OuterFields:
-        """Returns the fields that were collected for the current owner."""
+        """Returns the fields that were collected from the current ancestor of the streamed elements."""
         if not self._raw_fields:
             return OuterFields(self._fields)
         raw = self._recode(b"<_>%b</_>" % b"".join(self._raw_fields))

@@ -39,7 +39,7 @@ class TooVaried(Exception):
 
 
 class Shape(Struct, frozen=True):
-    """Describes one element or attribute as it has occurred in simple documents."""
+    """The structure of one XML element or attribute, as learned from the documents that `SimpleReader` has read."""
 
     forms: frozenset[Form] = frozenset()
     """The forms in which it has occurred."""
@@ -114,7 +114,7 @@ class Spelling(msgspec.Struct, frozen=True):
 
 
 class _Conversion(msgspec.Struct, frozen=True):
-    """Combines the groups that `pick` selects, and puts the result in the place of the group `at`.
+    """Builds a value of the tree from the regex groups that `pick` selects, and puts it in the place of the group `at`.
 
     `make_value` does that for one element, and `make_column` for the columns of many.
     """
@@ -126,8 +126,11 @@ class _Conversion(msgspec.Struct, frozen=True):
 
 
 class ShapePattern:
-    """Reads the documents with one root. `size` is the length of its expressions, a measure of the time to compile.
-    `uses` numbers the documents that it has read. Raises TooVaried when the expressions would be too long."""
+    """Reads XML documents of one root name and a known structure with regular expressions, without a parser.
+
+    `size` is the length of its expressions, a measure of the time to compile. `uses` numbers the documents that it has
+    read. Raises TooVaried when the expressions would be too long.
+    """
 
     def __init__(self, name: str, shape: Shape, spelling: Spelling) -> None:
         unique_names = frozenset(key for key, count in Counter([name, *shape.all_keys()]).items() if count == 1)
@@ -201,7 +204,9 @@ class _ElementRun:
         return [*columns[self._result_column]]
 
     def entry(self, text: str | None) -> Any:
-        """Reads the run of one parent as a field of its tree: None, a single value, or a list."""
+        """Reads one parent's consecutive children of this name as a field of its tree: None, a single value, or a
+        list.
+        """
         if text is None:
             return None
         values = self.values(text)

@@ -74,7 +74,10 @@ class NotSimple(Exception):
 
 
 class SimpleReader:
-    """Reads simple documents into the same trees as `Reader`. It serves only codecs without `prefixes` and `types`."""
+    """The fast path that reads plain XML documents without lxml, into the same trees as `Reader`.
+
+    It serves only codecs without `prefixes` and `types`.
+    """
 
     def __init__(self, parser: Parser, depth: int, max_attributes: int) -> None:
         self._parser = parser
@@ -155,7 +158,9 @@ class SimpleReader:
         )
 
     def learn(self, tree: dict[str, Any], text: str) -> None:
-        """Extends the pattern of a root by a document that this reader has read."""
+        """Extends the regular expressions for a root name, so that they also match a document that this reader has
+        read.
+        """
         ((root, value),) = tree.items()
         self._pause = min(2 * self._pause, _MAX_PAUSE)
         self._chars_to_learning = self._pause * len(text)

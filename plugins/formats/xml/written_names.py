@@ -86,7 +86,7 @@ class NewNames:
         self.declared: Mapping[str, str] = {}
 
     def within(self, declared: Mapping[str, str], place: str) -> NewNames:
-        """Returns the names in an element that declares these namespaces."""
+        """Returns the `NewNames` for the content of an element that declares these namespaces."""
         for prefix in filter(None, declared):
             self.split_key(prefix, place)  # the encoding may lack its letters
         names = NewNames({**self.namespaces, **declared}, self._encoding, self._valid)

@@ -70,7 +70,10 @@ class NoSecret(GpgFault):
 
 
 class KeyUse(Struct, frozen=True):
-    """A secret with keys, and their role. We encrypt and sign with all of them; a sender may use any one."""
+    """A secret that holds OpenPGP keys, and their role.
+
+    We encrypt and sign with all of them; a sender may use any one.
+    """
 
     secret: str
     role: Role
@@ -155,7 +158,10 @@ class Keyring:
 
     @contextmanager
     def _using(self) -> Iterator[None]:
-        """Closes the homes of replaced keys when no thread can have them any more."""
+        """Counts a thread as a user of gpg during the block.
+
+        The last user closes the gpg home folders of replaced keys.
+        """
         with self._lock:
             self._users += 1
         try:
