@@ -35,7 +35,7 @@ to = ["out"]
     ("key", "state"),
     [
         ("a sentence with blanks and 5f1c9e0a7b3d2c4e6a8b0d1f", "there"),
-        ("5f1c9e0a7b3d2c4e6a8b0d1f", "a key needs at least 32 random characters;"),
+        ("5f1c9e0a7b3d2c4e6a8b0d1f", "a key needs at least 32 random characters."),
         ("a sentence, with blanks and 5f1c9e0a7b3d2c4e6a8b0d1f", "a comma begins another key"),
     ],
 )

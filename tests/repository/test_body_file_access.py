@@ -11,6 +11,7 @@ _FOLDER = re.compile(r"""/ ["']bodies["']|Path, \w+, "bodies"|BODIES_FOLDER|bodi
 MAY_NAME_THE_FOLDER = {
     "esb/admin/store_access.py",
     "esb/features/erasure/store/full_search.py",
+    "esb/features/workers/backup.py",
     "esb/features/workers/message_forwarding.py",
     "esb/engine/store/opening.py",
     "esb/admin/store/backup.py",

@@ -13,14 +13,14 @@ from esb.admin.endpoints import list_endpoints
 
 CLIENT_CALLS = ("call_api", "call_http", "_call", "read_message")
 """The last two pass a path on to `call_api`."""
-DOORS = {"esb/cli/client.py", "esb/cli/connection.py", "esb/cli/offline_store.py", "esb/features/page/visit.py"}
+DOORS = {"esb/cli/client.py", "esb/cli/connection.py", "esb/cli/offline_store.py", "esb/features/page/page_request.py"}
 RESPONSE_WORDS = r"response|result|found|status|traffic|item|row|message|letter|plan|report|group|target|route|draft"
 CALLERS = [
     source
     for source in list_sources("esb")
     if re.fullmatch(r"esb/(cli|features/\w+)/\w+\.py", source.name) and source.name not in DOORS
     if re.search(r"^esb/cli/|/page/|(commands|pages|output)\.py", source.name)
-    or re.search(r"call_(api|http)\(|visit\.", source.text)
+    or re.search(r"call_(api|http)\(|page_request\.", source.text)
 ]
 
 
@@ -34,8 +34,8 @@ def calls(tree: ast.AST) -> Iterator[tuple[ast.expr, ast.expr, str]]:
     passed_on = {node for item in functions(tree) if item.name in CLIENT_CALLS for node in ast.walk(item)}
     for call in (node for node in ast.walk(tree) if isinstance(node, ast.Call)):
         name, user = ast.unparse(call.func), parents[call]
-        if name in ("visit.get", "visit.post"):
-            yield ast.Constant(name.removeprefix("visit.").upper()), call.args[-1], ast.unparse(call.args[0])
+        if name in ("page_request.get", "page_request.post"):
+            yield ast.Constant(name.removeprefix("page_request.").upper()), call.args[-1], ast.unparse(call.args[0])
         if name not in CLIENT_CALLS or (isinstance(user, ast.Return) and call in passed_on):
             continue
         if isinstance(user, ast.Await) or ast.unparse(user).startswith("asyncio.run("):
@@ -93,7 +93,7 @@ def test_the_type_named_at_a_call_is_that_of_its_endpoint() -> None:
         'found = call_api(file, "GET", "/health")',
         'found: Health = call_api(file, "GET", "/ready")',
         'found: Health = call_api(file, "POST", "/health")',
-        'visit.get(Health, "/ready")',
+        'page_request.get(Health, "/ready")',
     ],
 )
 def test_a_missing_or_wrong_type_is_found(line: str) -> None:

@@ -137,7 +137,7 @@ async def test_drain_ends_a_source_that_goes_on_and_it_can_store_no_more():
     async with bus_with(device) as harness:
         assert await harness.bus.drain()
         assert "the source went on" in problems(harness)["plugin.route.orders"]
-        with pytest.raises(Closing, match="given up"):
+        with pytest.raises(Closing, match="given it up"):
             await device.accepts[0](Incoming(body=b"late", urgent=True))
 
 
