@@ -52,7 +52,9 @@ class NodeJson(TypedDict):
 
 
 class HomeJson(TypedDict):
-    """Routes with one home. `node` is "" while they have none, and `waiting` is None without the broker."""
+    """A group of routes in a response, with the one node that stores their messages (their home). `node` is "" while
+    they have none, and `waiting` is None without the broker.
+    """
 
     routes: list[str]
     node: str
@@ -112,7 +114,9 @@ class LossJson(TypedDict):
 
 
 class InboxJson(TypedDict):
-    """The accepted messages of a route that no store has: they wait for its home, or the broker has lost them."""
+    """Counts the accepted messages of a route that are in no store: they wait at the broker for the route's home node,
+    or the broker has lost them.
+    """
 
     route: Identity[str]
     waiting: int

@@ -47,7 +47,9 @@ def find_remembering(config: Config) -> Mapping[str, RouteGroup]:
 
 
 def _moves_home(group: RouteGroup, kept: Mapping[str, RouteGroup]) -> bool:
-    """Whether a route of the group could get another node or worker than in `kept`, or be parted from its group."""
+    """Whether using this group of routes in place of those in `kept` could move a route to another node or worker, or
+    part it from its group.
+    """
     earlier = {kept[name] for name in group.routes if name in kept}
     for old in earlier:
         if old.resources[0] != group.resources[0] or old.node != group.node:

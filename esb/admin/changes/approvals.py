@@ -43,7 +43,7 @@ class Trials:
 
 
 class ChangeState(Struct):
-    """The state that the changes of its configuration leave in a running bus."""
+    """What a running bus remembers about configuration changes: unapplied files, missing approvals and the canary."""
 
     files_notice: FilesNotice = field(default_factory=FilesNotice)
     """Explains why the configuration on disk does not run."""

@@ -257,7 +257,7 @@ def count_waiting(folders: Sequence[Path]) -> dict[str, int]:
 def _count_orphaned(
     folders: Sequence[Path], sums: Mapping[str, int], before: Config, after: Config, moves: Mapping[str, str]
 ) -> list[OrphanedDeliveries]:
-    """The backlog of removed targets."""
+    """Counts the deliveries that still wait for each target which a configuration change removes."""
     gone = [name for name in before.targets if name not in after.targets and sums.get(name)]
     delivered = {
         name: sum(query_store(folder, count_duplicates, name, moves[name]) for folder in folders)

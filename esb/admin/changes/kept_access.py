@@ -234,7 +234,9 @@ class _AccessMerge:
             self._keep(section, (kind, name), self._now.get(kind, {}).get(name))
 
     def _keep(self, section: Values, place: Place, value: Any) -> None:
-        """Gives one key its present value, or removes it for None, unless the key is to be restored."""
+        """Keeps an access setting at its present value in a rollback, or removes it for None, unless the operator has
+        asked to restore it.
+        """
         key = str(place[-1])
         name = ".".join(map(str, place))
         if section.get(key) == value:

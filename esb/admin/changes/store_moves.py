@@ -47,13 +47,17 @@ def plan_left_stores(before: Config, after: Config, now: float) -> list[LeftStor
 
 
 def log_left_stores(before: Owners, after: Owners, config: Config, now: float) -> None:
-    """Warns of the memory that a change has left in other stores. Blocks."""
+    """Logs a warning for the stored state of routes and targets that a configuration change has left behind in another
+    worker's store. Blocks.
+    """
     if left_stores := find_left_stores(before, after, config):
         log_left_behind(find_left_behind(config, config, [], now, left_stores=left_stores))
 
 
 def find_left_stores(before: Owners, after: Owners, config: Config) -> list[LeftStore]:
-    """The routes and targets of a configuration whose memory is not in the store that they have now."""
+    """Finds the routes and targets that have moved to another worker's store, and have left their state in the old
+    one.
+    """
     folders = find_stores(bus_data_folder(config.data_folder))
     found = []
     for group in list_groups(config):

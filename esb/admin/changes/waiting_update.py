@@ -242,8 +242,8 @@ async def _find_stale_routes(control: ControlBus, item: Candidate, trial: Delive
 
 
 def _judge(item: Candidate, verdict: str, is_edited: bool, is_restored: bool) -> str:
-    """Returns the finding for a delivery: its verdict, or the obstacle to updating it. A delivery from a backup may
-    have been sent after that backup was made.
+    """Returns the result of comparing a waiting delivery with the running configuration: the `verdict`, or the reason
+    why it cannot be updated. A delivery from a backup may have been sent after that backup was made.
     """
     if verdict in ("same", "untried"):
         return verdict

@@ -159,9 +159,9 @@ class StoredItem(Struct, frozen=True):
 
 
 def read_stored(db: sqlite3.Connection, items: Sequence[Selected], config: Config | None = None) -> list[StoredItem]:
-    """Reads the stored data that the trials of the selected items need.
+    """Reads the stored messages and deliveries that are needed to preview a replay of the selected items.
 
-    Leaves out pruned items. With `config` trials also compare the requests that its targets build.
+    Leaves out pruned items. With `config` the previews also compare the requests that its targets build.
     """
     reader = FamilyReader(db, config)
     read_family = cache(reader.read_family)
@@ -454,7 +454,7 @@ def _check_move(sent: Sent, row: DeliveryDifference, added: Sequence[Wanted], co
 
 
 def _check_runs(trial: DeliveryTrial, planned_by: Config, running: Config) -> DeliveryTrial:
-    """Marks a trial as untried when it needs a configuration that does not run yet."""
+    """Marks a replay preview as "untried" if the replay needs a configuration or a target that is not applied yet."""
     missing = next((item.target for item in trial.outputs if item.target and item.target not in running.targets), None)
     if trial.verdict == "passes" and planned_by.stable_hash != running.stable_hash:
         missing = "this configuration"  # a message is released to the running one
@@ -491,7 +491,7 @@ class Planning(Struct, frozen=True):
 
 
 def _list_routes(item: StoredItem) -> list[str]:
-    """The route of an item, and those in which its planning may begin."""
+    """The routes that a replay preview of an item needs: its own, and those of the messages that it was made from."""
     return [item.message.route, *(item.family.routes if item.family else ())]
 
 

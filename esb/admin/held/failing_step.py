@@ -82,7 +82,9 @@ def _plan_to_failure(planner: Planner, message: Message, row: OpenMessage, json:
 
 
 def _pass_requests(planner: Planner, new: NewMessage, row: OpenMessage, json: Any, listener: PlanListener) -> bool:
-    """Plans on through the steps with requests, with their stored answers. False: an answer is not stored."""
+    """Reruns the steps that call other systems, with their stored responses, up to the step that failed. Returns False
+    if a response is not stored.
+    """
     failing = decisions_of(row).step
     while Stage.parse(new.stage).kind == "remote":
         waiting = restore(planner, replace(row, stage=new.stage, trace=new.trace), json)

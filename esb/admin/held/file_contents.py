@@ -102,7 +102,9 @@ class FileContents:
 
 
 class _ReadRows(PlanListener):
-    """A listener of a plan that collects digests of the rows and values which the read step gives."""
+    """Collects digests of a file's rows and values from its read step while it is planned, so that two files can be
+    compared.
+    """
 
     def __init__(self) -> None:
         self.digests: set[int] = set()

@@ -50,8 +50,8 @@ def read_outdated(
     trials: Sequence[DeliveryTrial] = (),
     guard: NewerValues | None = None,
 ) -> list[Outdated]:
-    """Reads which of the `items` would overwrite a newer value. The keys of a message are known only from its entry in
-    `trials`.
+    """Finds the `items` whose replay would overwrite a newer value at a target. The record keys of a message are known
+    only from its replay preview in `trials`.
     """
     rows = [item.row for item in items if not item.is_message]
     of_messages = ((find_row(db, trial.id), trial) for trial in trials if not trial.target)

@@ -53,7 +53,9 @@ AND m.cause IS NOT 'no-case' AND m.made <> 'call' AND NOT EXISTS (SELECT 1 FROM 
 
 
 class _Item(NamedTuple):
-    """A held delivery, or without a `target` a held message. After an edit or another failure it is another item."""
+    """Identifies a held delivery, or without a `target` a held message. After an edit or another failure it counts as
+    another item.
+    """
 
     route: str
     row: int

@@ -114,8 +114,8 @@ class OverwrittenPlaces:
         return {row: found.get(row) or writes for row, writes in unplanned.items()}
 
     def _without_bodies(self, route: str, messages: Sequence[HeldMessage]) -> dict[int, set[Write]]:
-        """Finds the writes that are known without reading the body of a message: a whole table, or a file of a fixed
-        name.
+        """Finds what held messages would overwrite at their targets, where that is known without reading their bodies:
+        a whole table, or a file of a fixed name.
         """
         planner = self._planners[route]
         found = dict[int, set[Write]]()

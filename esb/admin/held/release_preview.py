@@ -135,7 +135,9 @@ def preview_release(
 
 
 def find_objection(preview: ReleasePreview, choice: WriteChoice | None) -> str:
-    """The reason why the message is not released with this choice; "" when it is."""
+    """Returns why a held message cannot be released with the operator's choice about the write requests that it has
+    sent already; "" if it can.
+    """
     if choice is not None and choice.name == "from-start":
         targets = dict.fromkeys(item["target"] for item in preview["writes"] if not choice.covers(item["id"]))
         return f"a start from the beginning repeats the writes to {', '.join(targets)}" if targets else ""
@@ -162,7 +164,9 @@ def _list_writes(stored: StoredRequests, config: Config) -> Iterator[WriteJson]:
 
 
 class _Walk(Struct, frozen=True):
-    """Follows a release through its steps with requests, and adds new requests and changed writes to the preview."""
+    """Simulates the release of a held message through its steps that call other systems, and adds new requests and
+    changed writes to the preview.
+    """
 
     replanner: Replanner
     show: ShowDifference

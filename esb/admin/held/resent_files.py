@@ -157,7 +157,9 @@ async def warn_of_repeats(control: ControlBus, letters: Sequence[DeadLetter]) ->
 
 
 def _name_wholes(db: sqlite3.Connection, held: Sequence[int]) -> dict[int, str]:
-    """The ids of held messages by their rows. The only part of a file has the row of that file."""
+    """Returns the IDs of held messages by their row IDs. A message that is the only part of a split file gets the row
+    ID of that file.
+    """
     return dict(db.execute(_WHOLES, (json.dumps(held),)).fetchall())
 
 

@@ -57,7 +57,7 @@ def find_suspects(steps: Sequence[StepSpec], answers: Answers, decisions: Decisi
 
 
 def _has_asked(steps: Sequence[StepSpec], index: int, answers: Mapping[str, Answer]) -> bool:
-    """Whether the step at this index is still the one that got these answers."""
+    """Whether the step at this index still calls a target that gave these stored responses."""
     return index < len(steps) and any(name in steps[index].callees for name in answers)
 
 

@@ -50,7 +50,9 @@ class UnguardedWays:
         return [f"a released message may overwrite a newer value at {to}: {why}" for to, why in reasons.items()]
 
     def add_messages(self, db: sqlite3.Connection, rows: Sequence[int]) -> None:
-        """Notes the unguarded targets that the messages in these rows can reach."""
+        """Notes the targets at which releasing these messages may overwrite a newer value unchecked. `rows` are their
+        row IDs.
+        """
         routes = [route for (route,) in db.execute(_ROUTES, (json.dumps(rows),))]
         reached = self._graph.reached(routes)
         asked = [name for route in reached for _, name in requests_of(route)]

@@ -40,7 +40,9 @@ def _is_unpaired(trial: DeliveryTrial) -> bool:
 
 
 def warn_of_unpaired(trials: Sequence[DeliveryTrial]) -> list[str]:
-    """Names the first rows that a release uses as they are stored, and counts the others."""
+    """Returns warnings for held rows of a split that the running configuration no longer makes, and that a release uses
+    as they are stored. It names the first ones, and counts the others.
+    """
     fault = "is a row that the running configuration no longer makes"
     warnings = [f"{trial.id} {fault}. A release uses it as it is stored. Check it at the target" for trial in trials]
     more = len(warnings) - MAX_NAMED

@@ -79,7 +79,9 @@ def create_router_cache() -> RouterCache:
 
 @hook_spec
 def esb_unstored() -> Callable[[sqlite3.Connection, str], str] | None:
-    """Returns a query for the whereabouts of an accepted message that is in no store. It gives "" for an unknown id."""
+    """A hook that lets a feature say where an accepted message is that no store has. The query that it returns gives ""
+    for an unknown ID.
+    """
 
 
 class PastConfigs(Struct, frozen=True):

@@ -56,7 +56,9 @@ def _list_readings(query: str) -> list[tuple[str, str]]:
 
 
 def without_key_name(control: ControlBus, query: str) -> str:
-    """The value in a text such as `order=4711`. A body may have another name for it."""
+    """Removes the name of a business key from a search text: `order=4711` gives `4711`. A body may have another name
+    for that value.
+    """
     names = {fold_text(name) for route in control.config.routes.values() for name in (*route.keys, *part_keys(route))}
     return min((value for name, value in _list_readings(query) if not name or name in names), key=len)
 

@@ -26,7 +26,9 @@ from esb.plugin.component import ListKey
 
 
 class DeliveryDifference(Struct, frozen=True, kw_only=True):
-    """One finding of a comparison, with the stored delivery (`sent`) and the planned one (`wanted`)."""
+    """The result of comparing a stored delivery (`sent`) with the one that processing its message again would make
+    (`wanted`). Either may be missing.
+    """
 
     kind: Kind
     member: FamilyMember
@@ -71,7 +73,7 @@ class DeliveryDifference(Struct, frozen=True, kw_only=True):
         return replace(self, kind=kind or self.kind, cause=cause, names=names)
 
     def left_out(self, cause: Cause | None, *names: str) -> DeliveryDifference:
-        """Returns the finding as left out for this cause, or unchanged without a cause."""
+        """Returns a copy that a repair skips for this cause, or the difference unchanged without a cause."""
         return self.because(cause, *names, kind="left_out") if cause else self
 
     def describe(self) -> list[str]:
@@ -109,7 +111,9 @@ class Compared(Struct, frozen=True):
 
 
 class Rules(Struct, frozen=True, kw_only=True):
-    """The settings of a comparison. With `before` it finds only the effects of the change since that configuration."""
+    """The settings for comparing stored deliveries with those that a configuration would make now. With `before` the
+    comparison finds only the effects of the change since that configuration.
+    """
 
     inputs: Inputs
     command: Command = PROCESS_AGAIN
@@ -130,7 +134,9 @@ def compare(family: Family, rules: Rules, heads: Sequence[FamilyMember] | None =
 
 
 class _Comparison:
-    """Compares one message, or one row of a part. Raises BodyDamaged and OSError."""
+    """Finds the deliveries of one stored message, or of one row of a split part, that would be different, missing or at
+    a wrong target if it were processed again. Raises BodyDamaged and OSError.
+    """
 
     def __init__(self, rules: Rules, family: Family, head: FamilyMember) -> None:
         self._rules = rules
@@ -229,7 +235,9 @@ class _Comparison:
         return list(map(_summary_of, Pairing(self._rules.inputs, self._family, self._head, self._rules.command).wanted))
 
     def _list_planned_facts(self, wanted: Wanted) -> Iterator[Cause]:
-        """The facts that speak against sending a planned delivery."""
+        """Yields the reasons why a repair must not send a newly planned delivery: it has expired, or it is only a part
+        for a target that takes whole lists.
+        """
         target = self._config.targets.get(wanted.target)
         takes_lists = target is not None and isinstance(target.overwrites, ListKey)
         if takes_lists and wanted.member.message.made == "part" and self._rules.command.is_whole:
@@ -299,8 +307,8 @@ class _Comparison:
             yield DeliveryDifference(kind="wrong", member=member, routes=routes, target=way).because(Cause.MOVED, right)
 
     def _keep_effects(self, found: Sequence[DeliveryDifference], before: Pairing) -> list[DeliveryDifference]:
-        """Keeps only the findings that the change since `before` explains. A message may also differ because of other
-        changes.
+        """Keeps only the differences that the configuration change since `before` has caused. A message may also differ
+        because of other changes.
         """
         if not (before.is_planned or self._sides.is_planned):
             return list(found)

@@ -127,7 +127,9 @@ class Sent(Struct, frozen=True):
             return None
 
     def read_rows(self, layout: Layout) -> Sequence[bytes | None]:
-        """The body of each row, or None for each if the joined one is deleted or damaged."""
+        """Splits the body of a delivery with several rows into the body of each row. Gives None for each if the body is
+        deleted or damaged.
+        """
         try:
             return layout.divide(self.read_body() or b"")
         except BodyDamaged:
@@ -139,8 +141,8 @@ class Sent(Struct, frozen=True):
 
 
 def find_last(rounds: Sequence[Sent]) -> Sent:
-    """Returns the last round of a delivery, but no repeat that was given up. The target then still has the round before
-    it.
+    """Returns the latest sending of a delivery that may have been sent several times. A repeat that was given up does
+    not count, because the target then still has the sending before it.
     """
     return next((sent for sent in reversed(rounds) if not (sent.delivery.round and sent.is_given_up)), rounds[-1])
 
@@ -299,7 +301,9 @@ def part_of(member: FamilyMember) -> int | None:
 
 
 def is_made_by_steps(message: OpenMessage) -> bool:
-    """Whether the steps of another message have decided on the body of this one."""
+    """Whether a message is derived from another one, as a split part or an event is, so that the steps of that message
+    have decided on its body.
+    """
     if message.made == "source":
         return "event" in message.source and "topic" in message.source
     return message.made in ("part", *MEMBER_ORIGINS) and not is_successor(message)
@@ -310,8 +314,11 @@ def _has_origin(member: FamilyMember) -> bool:
 
 
 class FamilyReader:
-    """Reads the families of one batch, and their common origins only once. With `config` it also reads the requests
-    that its targets have built. The origins of subscribers are looked for in the `others` too."""
+    """Reads a batch of stored messages, each with its origins and all deliveries and messages that it has caused.
+
+    It reads common origins only once. With `config` it also reads the requests that its targets have built. The origins
+    of subscribers are looked for in the `others` too.
+    """
 
     def __init__(self, db: sqlite3.Connection, config: Config | None = None, others: Sequence[OtherStore] = ()) -> None:
         self._targets = {} if config is None else config.targets
@@ -371,7 +378,9 @@ class FamilyReader:
         return [member] if parent is None else [*self._with_parents(parent), member]
 
     def _find_event_of(self, member: FamilyMember) -> list[FamilyMember]:
-        """The event of a subscriber's message, behind its parents. The publisher may have had another worker."""
+        """Returns the published event from which a subscriber's message was made, after the messages that led to that
+        event. The publisher may have had another worker.
+        """
         if member.message.made != "source" or not _has_origin(member):
             return []
         uid = str(member.message.source["event"])
@@ -465,8 +474,8 @@ class FamilyReader:
 
 
 def divide_head(family: Family) -> list[FamilyMember]:
-    """Divides a part with several rows into one member for each row, as if each were stored alone. Any other head is
-    returned as it is. Raises BodyDamaged and OSError.
+    """Divides a split part with several rows into one message for each row, as if each were stored alone. Any other
+    main message of a family is returned as it is. Raises BodyDamaged and OSError.
     """
     head = family.head
     joined = read_part_rows(head.message.trace)

@@ -47,7 +47,9 @@ MAX_EARLIER_BYTES: Final = 16_000_000
 
 
 class LeftOut(Exception):
-    """A message cannot be compared. The attributes are those of a `DeliveryDifference`."""
+    """A stored message cannot be processed again for a comparison, so a repair skips it. The attributes are those of a
+    `DeliveryDifference`.
+    """
 
     def __init__(self, cause: Cause, *names: str, failure: str = "") -> None:
         self.cause = cause
@@ -76,12 +78,14 @@ class Input(Struct, frozen=True, array_like=True):
         return cls(new.body.data or b"", new.body.media, dict(new.headers), dict(new.source), trace=new.trace)
 
     def give_to(self, stored: OpenMessage) -> OpenMessage:
-        """Returns the stored message with this input in place of its own."""
+        """Returns a copy of a stored message with this rebuilt body, headers and source in place of its own."""
         new = _with_body(stored, self.body)
         return replace(new, headers=self.headers, source=self.source, media=self.media, trace=self.trace)
 
     def put_into(self, stored: OpenMessage) -> OpenMessage:
-        """Like `give_to`, but returns the stored message itself if it has this input already."""
+        """Puts this rebuilt input into a copy of a stored message, as `give_to` does. Returns the stored message itself
+        if it has this input already.
+        """
         new = self.give_to(stored)
         return stored if has_body(stored) and _read_input(stored) == _read_input(new) else new
 
@@ -104,7 +108,9 @@ class Made(Struct, frozen=True):
 
 
 class ReplannedMessage(SeenMessages):
-    """The new plan of a message, with the inputs of all its rows and the hidden values that they may have got."""
+    """The result of processing a message again from which others were made. It has the new inputs of all its split
+    rows, and the hidden values that they may have got.
+    """
 
     def __init__(self, inputs: Inputs, message: OpenMessage) -> None:
         super().__init__()
@@ -131,7 +137,7 @@ class ReplannedMessage(SeenMessages):
         return True
 
     def make_row(self, whole: FamilyMember, row: OpenMessage, inputs: Inputs, command: Command) -> Made:
-        """The corrected row that replaces a stored one. Raises LeftOut."""
+        """Returns the row of the new split that replaces a stored row of the old one. Raises LeftOut."""
         if self.plan.state == "dropped":
             return Made(None)
         at = (row.part or 1) - 1
@@ -266,7 +272,9 @@ class Inputs:
         return origin
 
     def make(self, message: OpenMessage, origins: Sequence[FamilyMember], command: Command) -> Made:
-        """Makes a message again from its origins. Raises LeftOut."""
+        """Rebuilds a derived message, such as a split part, by running the steps of the messages that it came from
+        again. Raises LeftOut.
+        """
         if not origins:
             return Made(message)
         stored = origins[-1]
@@ -365,7 +373,9 @@ def _is_as_read(row: OpenMessage, whole: OpenMessage) -> bool:
 
 
 def _with_event(message: OpenMessage, old: OpenMessage, new: OpenMessage) -> OpenMessage:
-    """The message of a subscriber with the changes of its event."""
+    """Returns a subscriber's message with the body and the changed headers of its rebuilt event. `old` is the stored
+    event, and `new` the rebuilt one.
+    """
     kept = {name: value for name, value in message.headers.items() if name in new.headers or name not in old.headers}
     changed = dict(new.headers.items() - old.headers.items())
     return replace(_with_body(message, new.body or b""), headers=kept | changed, media=new.media)
@@ -381,7 +391,7 @@ def includes_changed(routes: Collection[str], changed: Collection[str] | None) -
 
 
 def _list_content(result: ReplanResult) -> Iterator[object]:
-    """All that a plan gives to targets and to subscribers."""
+    """Yields the deliveries and published events of a processed message in a form in which two runs can be compared."""
     for plan in result.with_inner():
         if plan.record and plan.record.made == "event":
             yield plan.body

@@ -33,7 +33,7 @@ _DELIVERIES: Final = "SELECT target, message FROM delivery WHERE id IN (SELECT v
 
 
 class OrderingKey(NamedTuple):
-    """A business key, or the order key if it has no name."""
+    """A key whose messages should reach a target in order: a business key, or the `order_by` key if it has no name."""
 
     value: str
     name: str = ""
@@ -70,7 +70,9 @@ class KeyOrder:
     def find_shared(
         self, db: sqlite3.Connection, keys: Sequence[OrderingKey], target: str, age: Age
     ) -> OrderingKey | None:
-        """Returns the first of these keys that a message at this target has, which came in after this age."""
+        """Returns the first of these keys that a later message to this target has too, or None. `age` says when the
+        earlier message came in.
+        """
         if time.monotonic() > self._expires:
             self._newest.clear()
             self._lines.clear()

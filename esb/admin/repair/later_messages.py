@@ -32,8 +32,8 @@ SelectRows = Callable[[sqlite3.Connection], Sequence[int]]
 
 
 class LaterMessages:
-    """Marks the findings of one search that would overwrite a newer value, or overtake a later message. `guard` is None
-    when the operator has chosen to overwrite.
+    """Marks the deliveries of one repair or replay that would overwrite a newer value, or arrive after a later message
+    with the same key. `guard` is None when the operator has chosen to overwrite.
     """
 
     def __init__(self, config: Config, request: Mapping[str, Any], command: Command) -> None:
@@ -60,7 +60,7 @@ class LaterMessages:
         return self._other_orders
 
     def mark_outdated(self, db: sqlite3.Connection, compared: Compared) -> Compared:
-        """Marks the findings that would overwrite a newer value."""
+        """Marks the deliveries of a compared message that would overwrite a newer value at their target."""
         family = compared.family
         return Compared(family, [self._judge_value(db, family, item) for item in compared.differences])
 
@@ -87,7 +87,7 @@ class LaterMessages:
         return item.because(Cause.MAYBE_OUTDATED, found.doubt, kind="outdated" if stops else None)
 
     def mark_overtaken(self, db: sqlite3.Connection, compared: Compared) -> Compared:
-        """Marks the findings that would follow a later message of their key."""
+        """Marks the deliveries of a compared message that would arrive after a later message with the same key."""
         marked = [self._judge_order(db, compared.family, item) for item in compared.differences]
         skipped = [new for old, new in zip(compared.differences, marked, strict=True) if old.kind != new.kind]
         return Compared(compared.family, _skip_dependents(marked, skipped, compared.family) if skipped else marked)
@@ -129,7 +129,9 @@ class LaterMessages:
     def _find_later(
         self, db: sqlite3.Connection, item: DeliveryDifference, keys: Sequence[OrderingKey], target: str
     ) -> DeliveryDifference | None:
-        """Returns the finding with its cause, if a later message at this target has one of these keys, or may have."""
+        """Returns the difference marked as overtaken if a later message at this target has one of these keys, or may
+        have. Returns None otherwise.
+        """
         age = age_reader(db)(item.member.message.row)
         shown = self._config.names.shown("target", target)
         doubted = item.because(Cause.MAYBE_OVERTAKEN, keys[0].label, shown)
@@ -180,7 +182,7 @@ def _goes_last(item: DeliveryDifference) -> bool:
 def _skip_dependents(
     found: Sequence[DeliveryDifference], skipped: Sequence[DeliveryDifference], family: Family
 ) -> list[DeliveryDifference]:
-    """Also skips the findings that depend on a skipped one.
+    """Extends the skipping of some deliveries in a repair to the deliveries that depend on them.
 
     The bus plans a message for all its targets. And only a message that gets another delivery may lose one.
     """

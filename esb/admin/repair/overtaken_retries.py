@@ -37,7 +37,9 @@ class OvertakenRetries:
         self._parked_at: dict[str, float] = {}
 
     async def find(self, rows: Sequence[StoredDelivery]) -> HeldRows:
-        """Returns the deliveries to park, with their errors."""
+        """Returns the retries among these deliveries that would overwrite a newer value, each with the error that parks
+        it.
+        """
         late = {row.row: row for row in rows if (row.since or PROCESSED_KEY in row.values) and self._is_late(row)}
         if not late:
             return []
@@ -66,7 +68,9 @@ class OvertakenRetries:
 def _find_newer(
     db: sqlite3.Connection, rows: Sequence[int], records: RecordKeys, others: OtherValues
 ) -> dict[int, str]:
-    """Returns the id of a later delivery for each row that has one."""
+    """Finds the deliveries whose records another worker has written since their repair. Returns the ID of that later
+    delivery by the row ID of each.
+    """
     age_of = age_reader(db)
     found = {}
     for delivery in iter_deliveries(db, rows):

@@ -104,8 +104,8 @@ class Wanted(Struct, frozen=True, kw_only=True):
 
 
 class Pairing:
-    """Collects the `stored` deliveries of one message, or of one row of a part, and those that are `wanted` by its new
-    plan. Raises BodyDamaged and OSError.
+    """Collects both sides of a comparison: the `stored` deliveries of one message, or of one row of a split part, and
+    those that are `wanted` when it is processed again. Raises BodyDamaged and OSError.
     """
 
     def __init__(self, inputs: Inputs, family: Family, head: FamilyMember, command: Command) -> None:
@@ -238,7 +238,8 @@ class Pairing:
         return made_again.message
 
     def _is_held_by(self, doubt: Cause, head: FamilyMember) -> bool:
-        """Whether a doubt about its input keeps a row from being repaired.
+        """Whether a row of a split must not be repaired, because it is uncertain which corrected row replaces it or
+        because the split now has more rows.
 
         Under `strict` the held rows of a message stand for its further rows, which nothing else would show.
         """
@@ -376,7 +377,9 @@ def _has_doubtful_miss(member: FamilyMember) -> bool:
 
 
 def _check_release(member: FamilyMember, plan: ReplanResult) -> None:
-    """Raises LeftOut unless only the old configuration has stopped the message."""
+    """Checks that a repair may restart a message that was dropped or held. Raises LeftOut unless only the old
+    configuration has stopped it.
+    """
     decisions = decisions_of(member.message)
     is_by_steps = member.state in ("dropped", "unmatched") or decisions.step or decisions.errors or member.cause
     if member.cause not in ("", "no-case") or not is_by_steps or member.message.parts_done:
@@ -390,7 +393,7 @@ def _check_release(member: FamilyMember, plan: ReplanResult) -> None:
 
 
 def _check_only_delivers(member: FamilyMember, plan: ReplanResult) -> None:
-    """Raises LeftOut unless a dropped message lacks nothing but deliveries."""
+    """Checks that a dropped message can be repaired just by adding its missing deliveries. Raises LeftOut otherwise."""
     is_plain = plan.state == "open" and plan.deliveries and not plan.inner
     if member.is_held or not is_plain or _record_of(plan).once is not None:
         raise LeftOut(Cause.STOPPED)
@@ -415,7 +418,8 @@ def _is_event(plan: ReplanResult) -> bool:
 
 
 def _without_turns(record: NewMessage) -> NewMessage:
-    """Returns a new message without its turn, and the same for all made of it.
+    """Returns a copy of a new message that does not queue for its `order_by` key, and the same for all messages made of
+    it.
 
     A message that waits for its turn would be planned anew, also for the targets that have it.
     """

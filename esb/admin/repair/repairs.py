@@ -26,7 +26,9 @@ Repair = Add | PlanAgain | Replay | Update | Withdraw
 
 
 def list_repairs(family: Family, found: Sequence[DeliveryDifference], config: Config) -> list[Repair]:
-    """Returns the changes to the store that repair the findings of one family. Raises BodyDamaged and OSError."""
+    """Returns the changes to the store that correct the different, missing and withdrawn deliveries of one message and
+    all that it has caused. Raises BodyDamaged and OSError.
+    """
     found = [item for item in found if item.is_sent or item.kind == "withdrawn"]
     repairs: list[Repair] = []
     if read_part_rows(family.head.message.trace) is not None:
@@ -96,7 +98,7 @@ def make_output(sent: Sent, wanted: Mapping[int, Wanted]) -> ReplacementContent:
 
 
 def _change(sent: Sent, new: NewDelivery | None, *, releases: bool = True) -> Repair:
-    """Gives a stored delivery other content, or ends it."""
+    """Returns the repair that gives a stored delivery the content of `new`, or withdraws it if `new` is None."""
     old = sent.delivery
     if new is None:
         return Withdraw(old.row)

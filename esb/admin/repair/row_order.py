@@ -28,7 +28,9 @@ Columns = Mapping[str, Column]
 
 
 class Pairs(Struct, frozen=True):
-    """The new position of each old row that has a partner. The `doubtful` old rows may have each other's partners."""
+    """The result of matching old rows with corrected ones: the new position of each old row that has a match. The
+    matches of the `doubtful` old rows may be mixed up among them.
+    """
 
     partners: Mapping[int, int]
     doubtful: frozenset[int] = frozenset()
@@ -58,7 +60,9 @@ class _Field(Struct, frozen=True):
         return self.old[at] != self.new[at] and not self.kept.isdisjoint((self.old[at], self.new[at]))
 
     def link(self, old_rows: Iterable[int], new_rows: Iterable[int]) -> dict[int, int]:
-        """Pairs the rows whose value occurs once on each side."""
+        """Matches old rows with new rows by this field, where a value occurs once on each side. Returns the new
+        position by the old one.
+        """
         before = group_by(old_rows, self.old.__getitem__)
         after = group_by(new_rows, self.new.__getitem__)
         shared = (value for value in self.kept if len(before.get(value, ())) == len(after.get(value, ())) == 1)
@@ -124,7 +128,9 @@ class RowMatch:
         return votes.count(True) > votes.count(False)
 
     def pair_by_place(self) -> Pairs:
-        """Pairs each row with the one at its position. A changed row is doubtful unless its fields confirm that."""
+        """Matches each old row with the new row at the same position. A changed row is doubtful unless its fields
+        confirm the match.
+        """
         if self._old_rows != self._new_rows:
             return Pairs({}, frozenset(self._old_rows))
         changed = [at for at in self._old_rows if self._old[WHOLE][at] != self._new[WHOLE][at]]
@@ -163,7 +169,9 @@ class RowMatch:
         return Pairs(partners, frozenset(doubtful))
 
     def pair_by_fields(self) -> Pairs:
-        """Pairs the unchanged rows, then those that share a value, and then the rest if it has an equal size."""
+        """Matches old rows with new rows by content: first the unchanged rows, then those that share a value, and then
+        the rest if both sides have equally many left.
+        """
         equal = self.pair_equal()
         linked = self._link_changed(*self._list_unpaired(equal.partners))
         partners = {**equal.partners, **linked.partners}

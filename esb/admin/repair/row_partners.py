@@ -40,7 +40,7 @@ class RowPartners:
         self._is_in_place = match.are_in_place(accepts_tie=not is_strict and self._are_all_done)
 
     def find(self, at: int, command: Command) -> Partner:
-        """The partner of the stored row at this position."""
+        """Finds the corrected row that replaces the stored row at this position, with any doubt about that choice."""
         pairs = self._by_place if self._is_in_place else self._by_fields
         has_more = len(pairs.partners) < self._count
         position = pairs.partners.get(at)
@@ -54,7 +54,9 @@ class RowPartners:
         return Partner(position if self._is_in_place else self._equal.partners.get(at), Cause.UNSURE_ROW)
 
     def may_renumber(self, command: Command) -> bool:
-        """Whether the rows can get the numbers of their new places, though a target may have the old numbers."""
+        """Whether corrected rows that have moved within their split may be sent with their new row numbers, though a
+        target may have the old numbers.
+        """
         return self._share_their_fate and (command.overwrites or not self._are_all_done)
 
     def _is_harmless(self, pairs: Pairs, command: Command) -> bool:

@@ -55,7 +55,9 @@ def _compare_rows(family: Family, sent: StoredDelivery, rules: Rules) -> list[De
 
 
 def find_owner(family: Family, sent: StoredDelivery) -> FamilyMember:
-    """The message of a delivery; for a row that has left its part, that part."""
+    """Returns the stored message to which a delivery belongs. For a row that was sent apart from its split part, that
+    is the part.
+    """
     return next((one for one in family.head.with_children() if one.message.row == sent.message), family.head)
 
 

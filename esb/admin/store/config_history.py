@@ -26,8 +26,8 @@ def requested_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {
 
 
 def actual_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) -> PlannedChange:
-    """Returns the plan as the bus carries it out, with exact hashes and stored names. The argument `moved` has written
-    names.
+    """Describes a configuration change as the bus carries it out, with exact hashes and stored names. The argument
+    `moved` has the target names as the configuration writes them.
     """
     name = requested_plan(running, wanted, moved).hash
     return PlannedChange(running.hash, wanted.hash, stored_moves(running, wanted, moved), name)

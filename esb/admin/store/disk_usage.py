@@ -86,5 +86,5 @@ def read_forecast(db: sqlite3.Connection, folder: Path, now: float) -> DiskForec
 
 
 def save_samples(transaction: Transaction, samples: Sequence[DiskSample]) -> None:
-    """Replaces the history."""
+    """Saves these samples of the store's size and the free disk space in place of the earlier ones."""
     cursor_table.save(transaction.db, *_SAMPLES, msgspec.msgpack.encode(samples))

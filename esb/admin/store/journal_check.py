@@ -148,7 +148,7 @@ class _Step:
         return _Broken(wanted, "removed", _were_removed(wanted, record.number - 1))
 
     def _is_followed(self, record: Record) -> bool:
-        """Whether the chain goes on from the hash of this record."""
+        """Whether the next record of the audit log, if there is one, continues the hash chain from this record."""
         return all(item.follows(record.link) for item in self._read_after(record.row, 1) or ())
 
     def _advance(self, link: Link) -> None:

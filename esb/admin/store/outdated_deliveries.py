@@ -135,7 +135,9 @@ def _to_groups(rows: Iterable[tuple[str, str, int, str]]) -> list[UnplannedGroup
 def find_conflicts(
     db: sqlite3.Connection, guard: NewerValues, wanted: Mapping[str, Sequence[ReplacementContent]]
 ) -> dict[str, Conflict]:
-    """The deliveries, by id, that these outputs must not replace."""
+    """Finds the waiting deliveries that must not be updated with their new content in `wanted`, and returns the
+    conflict of each by its ID.
+    """
     rows = {name: row for name in wanted if (row := db.execute(_WAITING_CELLS, (find_delivery(db, name),)).fetchone())}
     keys = [item.order_key for name in rows for item in wanted[name] if item.target and item.order_key is not None]
     keys = [form for key in keys for form in cipher_of(db).index_forms(key)]

@@ -65,7 +65,9 @@ def begin_watch(db: sqlite3.Connection) -> Watched:
 
 
 def is_in_flight(db: sqlite3.Connection, watched: Watched, now: float, halted: Sequence[str]) -> bool:
-    """Whether a step is still to run, or a first attempt is due at a target that is not `halted`."""
+    """Whether released items still await their first outcome: a step is still to run, or a first attempt is due at a
+    target that is not `halted`.
+    """
     given = {**watched.as_parameters(), "now": now, "halted": json.dumps(halted)}
     return db.execute(_IS_IN_FLIGHT, given).fetchone() is not None
 

@@ -94,8 +94,9 @@ def count_in_turn(db: sqlite3.Connection) -> list[tuple[str, int]]:
 
 
 def holder_of_turn(db: sqlite3.Connection, message: int) -> tuple[str, MessageRow] | None:
-    """The id of the message that this one waits for, and the message that is not finished: the same, or one that was
-    made of it."""
+    """Finds the earlier message with the same `order_by` key that this one waits for. Returns its ID, and the message
+    that is not finished: the same, or one that was made of it.
+    """
     line = db.execute("SELECT line, key FROM turn WHERE message = ?", (message,)).fetchone()
     if line is None:
         return None

@@ -28,7 +28,9 @@ class StricterRule(Struct, frozen=True, eq=False):
 
 
 class InnerSchemas(Struct, frozen=True):
-    """Two inner schemas that are still to be compared. An imported element is seldom the root of a document."""
+    """The old and the new schema of a field or a list item, which are still to be compared. An imported element is
+    seldom the root of a document.
+    """
 
     path: Path
     old: Any

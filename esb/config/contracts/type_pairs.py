@@ -180,8 +180,9 @@ class _Pairs:
             ]
 
     def _steps(self, old: ExpandedSchema, new: ExpandedSchema, case: str) -> _Steps:
-        """Compares two alternatives, and returns the stricter rules and the links to inner pairs. The fields are a pair
-        of their own, which all uses of the two types share.
+        """Compares one alternative of an old type with one of a new type. Returns the rules that have become stricter,
+        and the links to the nested types that are still to be compared. The fields are a pair of their own, which all
+        uses of the two types share.
         """
         key = _identity_of_fields(old), _identity_of_fields(new)
         fields = self._once(key, lambda: [[self._linked(compatibility.compare_fields(old, new))]])

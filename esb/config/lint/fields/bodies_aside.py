@@ -33,7 +33,9 @@ class BodiesAside:
         self._incomplete = incomplete
 
     def check(self, flow: BodyFlow, passed: tuple[str, ...] = ()) -> None:
-        """Follows each copy and request that the flow has met. A copy ends at a target that it has `passed`."""
+        """Checks that each target which gets a copy or a request from the steps in `flow` can work on the body sent. A
+        copy is not followed into a target that it has `passed` already.
+        """
         for step, body in flow.sending_steps:
             for link, name in links_of_step(step):
                 if name in passed or name not in self._config.targets or ("target", name) in self._incomplete:

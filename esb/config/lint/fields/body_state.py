@@ -54,7 +54,7 @@ def text_format_after(step: StepSpec, body: BodyState) -> str:
 
 
 def state_after(step: StepSpec, body: BodyState) -> BodyState:
-    """The body after a step that ran."""
+    """Returns what the linter knows about the body after a step has run, such as whether it is bytes or a tree."""
     effect = step.effect
     match effect.body:
         case "read":

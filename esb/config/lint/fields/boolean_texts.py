@@ -40,7 +40,8 @@ _CONVERTING: Final = frozenset({"arranges xml", "typed columns"})
 
 
 class _State(Struct, frozen=True):
-    """What is known about the strings in a message, on its way through the `routes`.
+    """What the linter knows about the fields of a message that are strings and may stand for booleans, on its way
+    through the `routes`.
 
     `format` is the one in which its body would be sent now, and `has_booleans` whether that format has them.
     `written_at` is the place of its write. `senders` are the steps that have sent it as a copy or a request.
@@ -109,7 +110,7 @@ class _BooleanFlow:
         return list(dict.fromkeys(self._found))
 
     def _received_by(self, spec: ComponentSpec) -> TextValue:
-        """The XML that a source or a target receives."""
+        """Returns the declared structure of the XML that a source or a target receives, as from its WSDL."""
         if spec.place not in self._received:
             peer = self._peers[spec.place]
             shape = peer.received_schema().shape
@@ -137,7 +138,7 @@ class _BooleanFlow:
         self._send(to.name, to.place, state)
 
     def _send(self, name: str, place: Place, state: _State) -> None:
-        """Follows a body to a target, a route or a topic."""
+        """Continues the search for booleans that are sent as strings in the target, route or topic that gets a body."""
         kind, _, own_name = name.partition(":")
         if name in self._config.targets:
             self._send_to_target(name, place, state)
@@ -244,7 +245,7 @@ class _BooleanFlow:
         )
 
     def _follow_side_ways(self, step: StepSpec, state: _State) -> None:
-        """Follows the copies, the requests and the reply that a step sends."""
+        """Checks the copies, the requests and the reply that a step sends for booleans that are strings."""
         place = (*step.place, step.component.name)
         if step.component.trusted and step.place not in state.senders:
             for link, name in links_of_step(step):
@@ -295,7 +296,9 @@ class _BooleanFlow:
 
 
 def _after_read(read: StepSpec, state: _State) -> TextValue:
-    """The tree of a read. A `shape` gives all values their types, and `types` those that it names."""
+    """Returns which values of the body are untyped strings after a read step. A `shape` gives all values their types,
+    and `types` those that it names.
+    """
     format = str(read.main_value)
     if read.main_value in _WITH_BOOLEANS:
         return state.body if format == state.format else NO_TEXT

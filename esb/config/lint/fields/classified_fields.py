@@ -43,7 +43,7 @@ class Classified(Struct, frozen=True):
     names: frozenset[str] | None = None
 
     def keys_of(self, text: str) -> Keys:
-        """The keys of a path in the tree; () for a text that is no path."""
+        """Parses a field path such as `body.iban` into its keys; () for a text that is no path."""
         with suppress(ValueError):
             return self.keys_of_path(TreePath.parse(text, ("body", "header", "local"), choices=True))
         return ()

@@ -99,7 +99,7 @@ class GivenFields:
 
     @cached_property
     def _users(self) -> Mapping[Place, dict[str, RouteSpec]]:
-        """The routes that reach each place, by name."""
+        """For each place of a step or an expression in the configuration, the routes that use it, by name."""
         users: dict[Place, dict[str, RouteSpec]] = defaultdict(dict)
         for route, reading in self.readings:
             users[reading.place][route.name] = route
@@ -118,7 +118,7 @@ class GivenFields:
 
     @cached_property
     def _senders(self) -> Mapping[str, list[RouteSpec]]:
-        """The routes whose messages enter each route with their `source`."""
+        """For each route, the routes that hand over to it or call it. Their messages keep their `source` fields."""
         routes = self._config.routes
         senders = RouteGraph(routes, ("handover", "call")).preceding()
         return {name: [routes[other] for other in names] for name, names in senders.items()}

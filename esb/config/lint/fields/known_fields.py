@@ -53,8 +53,10 @@ def path_keys(path: str) -> tuple[str, ...]:
 
 
 def is_strict(shape: Shape, keys: Sequence[str]) -> bool:
-    """Whether a finding about the fields at this path may be an error. Earlier releases have started files with a wrong
-    name in a lenient shape, in a single value, or in a type within itself."""
+    """Whether the linter may report a wrong field name at this path as an error, and not only as a warning. Earlier
+    releases have started configurations with a wrong name in a lenient shape, in a single value, or in a type within
+    itself.
+    """
     shapes = [shape]
     for key in keys:
         shapes.append(shapes[-1].at([key]))
