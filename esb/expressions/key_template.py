@@ -67,7 +67,7 @@ class FilledKey(Struct, frozen=True, gc=False):
 
 
 def former_text(key: object) -> str | None:
-    """The text that the result of `FilledKey.as_text` had in format 1, if that differs."""
+    """Returns the spelling in configuration format 1 of a key from `FilledKey.as_text`, or None if it is the same."""
     return key.former if isinstance(key, RespelledKey) else None
 
 
@@ -184,7 +184,9 @@ class KeyTemplate:
         return self.fill(scope, required=required).as_text()
 
     def fill_items(self, scope: Mapping[str, Any]) -> str | list[str] | None:
-        """The key, or that of each item of a list. In format 2 no value gives None, and is left out of a list."""
+        """Evaluates the template to a search key, or to one key for each item if it gives a list. In format 2 a missing
+        value gives None, and is left out of a list.
+        """
         if self._template.constant is not None:
             return self._template.constant
         values = self._values(scope, False)

@@ -98,7 +98,9 @@ def check_seconds(scope: Any, value: Any) -> None:
 
 
 def compile_as_seconds(compiler: ValueCompiler, node: Any, name: str) -> str:
-    """Adds `check_seconds` for the argument of a call of `timestamp()`. Returns the name."""
+    """Generates the check for digits that `timestamp()` would mistake for seconds since 1970, such as 20261224. Returns
+    `name`, the Python name of the argument. See `check_seconds`.
+    """
     if node.arguments[0].type not in ("timestamp", "day"):
         # most texts are RFC 3339
         with compiler.indented(f"if type({name}) is not str or len({name}) < 19:"):
@@ -107,8 +109,9 @@ def compile_as_seconds(compiler: ValueCompiler, node: Any, name: str) -> str:
 
 
 def compile_as_string(compiler: ValueCompiler, node: Any, name: str) -> str:
-    """Adds `check_lost_letters` for the argument of `string()`, which asks for the digits of a number, but cannot bring
-    back those that a shape has removed. Returns the name."""
+    """Generates the check that the argument of `string()` has not lost digits, as the month `03` does in a shape.
+    `string()` asks for the digits of a number, but cannot bring those back. Returns `name`. See `check_lost_letters`.
+    """
     if is_field(node):
         called = f"{compiler.constant(check_lost_letters)}(s, {item_origin(node, known_origins(compiler))!r})"
         compiler.add_under(f"if not isinstance({name}, str):", called, node)
@@ -116,7 +119,9 @@ def compile_as_string(compiler: ValueCompiler, node: Any, name: str) -> str:
 
 
 def compile_as_text(compiler: ValueCompiler, node: Any, name: str, maker_of_ids: str = "") -> str:
-    """Adds `check_digits` for the value `name` of a part that is used as a text, or as texts. Returns the name."""
+    """Generates the check for a number field that is used as a text, or as texts, and may be spelled like 4711.0.
+    Returns `name`, the Python name of the value. See `check_digits`.
+    """
     if is_field(node):
         names = item_origin(node, known_origins(compiler))
         called = f"{compiler.constant(check_digits)}(s, {compiler.constant(node)}, {names!r}, {name}, {maker_of_ids!r})"

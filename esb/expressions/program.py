@@ -314,9 +314,11 @@ class ExpressionProgram:
         return found
 
     def as_condition(self, first_bit: int | None = None, *, is_strict: bool = False) -> ExpressionProgram:
-        """The same expression for a caller that must know when it is false only for lack of a value: it raises
-        MissingField then. With `first_bit` it evaluates to a pair: its value, and a bit for each leaf that was true,
-        numbered from there. `deciding_leaves` reads the bits. With `is_strict` tests such as `!=` raise too."""
+        """Returns a variant of this program that raises MissingField where it would be false only for lack of a value.
+
+        With `first_bit` it evaluates to a pair: its value, and a bit for each leaf that was true, numbered from there.
+        `deciding_leaves` reads the bits. With `is_strict` tests such as `!=` raise too.
+        """
         given = (self.text, self.tree, self._functions, self._budget, self.offset)
         program = ExpressionProgram(*given, first_bit=first_bit, is_condition=True, mask=self._mask)
         program._is_strict = is_strict

@@ -123,8 +123,8 @@ def _note_meaning(value: Any, use: ListUse, rules: TreeRules, names: tuple[str, 
 
 
 def declared_repeat(scope: Any, value: Any, use: ListUse) -> bool | None:
-    """Whether a shape declares that the field of a single value may repeat; None if no shape says. A number or a
-    boolean has no mark, so its path is looked up.
+    """Whether the declared shape of the message lets a field repeat that came once; None if no shape says. A number or
+    a boolean does not carry this fact, so its path is looked up.
     """
     if isinstance(value, (str, dict)):
         return may_repeat(value)
@@ -363,7 +363,7 @@ def refuse_several(scope: Any, body: Any, name: Any, known: Collection[str]) -> 
 
 
 def several_messages(place: str, count: int, rules: TreeRules) -> ExpressionError:
-    """The error for a path that is meant for one message."""
+    """Returns the error M751, for an expression that reads a field of a single message from a batch of messages."""
     found = f"{place} is meant for one message, and the body is a list of {count}"
     return ExpressionError(f'{found}. Add {{ split = "body.{rules.messages}" }} before it', code="M751", place=place)
 

@@ -42,7 +42,9 @@ class LineParts:
         """Python searches the whole function for a line number, and each row of a file may ask."""
 
     def find(self, frame: FrameType) -> Any:
-        """The part that a frame of this module evaluates, or None."""
+        """Returns the expression node that a stack frame of the generated code evaluates, or None if it cannot
+        guess.
+        """
         instruction = (frame.f_code.co_name, frame.f_lasti)
         if instruction not in self._by_instruction:
             line = self._lines[frame.f_lineno - 1]

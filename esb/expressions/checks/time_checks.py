@@ -254,7 +254,9 @@ def _has_day_factor(node: Any) -> bool:
 
 
 def _results(node: Any) -> Iterator[Any]:
-    """The parts whose values can be the result, or an item of it."""
+    """Yields the sub-expressions whose values can become the result of an expression, or an item of it, such as both
+    branches of a ternary.
+    """
     parts: Any
     match node:
         case Ternary(yes=yes, no=no):

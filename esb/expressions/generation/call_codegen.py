@@ -142,7 +142,9 @@ def _literal_text(node: Any) -> Any:
 
 
 def _noted_place(node: Call) -> str:
-    """Returns the text of a call, by which format 1 reports that format 2 would give another result; "" in format 2."""
+    """Returns the source text that names a call in a report of a difference between configuration formats 1 and 2. It
+    is "" in format 2, which reports none.
+    """
     return "" if node.rules is None or is_new(node) else node.rules.text[node.start : node.end][:200]
 
 

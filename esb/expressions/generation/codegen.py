@@ -216,7 +216,9 @@ class ExpressionCompiler:
         self._blocks -= block
 
     def add_under(self, head: str, text: str, node: Any = None) -> None:
-        """Adds a clause with one line. For a text whose making adds lines itself, use `indented`."""
+        """Generates a Python clause such as `if x:`, with the one line `text` as its body. If computing `text`
+        generates lines itself, use `indented`.
+        """
         with self.indented(head):
             self.add_line(text, node)
 
@@ -265,8 +267,8 @@ class ExpressionCompiler:
 
     @property
     def skip(self) -> path_codegen.Skip | None:
-        """The block of `skipped_if_absent` that an absent field in the next line may leave by `break`. None without
-        one, or if a loop or a handler of errors is in between.
+        """The enclosing `skipped_if_absent` block, which the next generated line may leave by `break` if a field is
+        absent. None without such a block, or if a loop or a handler of errors is in between.
         """
         return self._skip if self._skip is not None and self._skip.blocks == self._blocks else None
 
@@ -381,7 +383,7 @@ class ExpressionCompiler:
         return self.assign(f"s[{node.name!r}]", node)
 
     def owner(self, node: Select) -> str:
-        """A name or a literal for the value that has the field."""
+        """Generates the code for the `a` of a field access `a.b`, and returns its Python name or literal."""
         return path_codegen.compile_owner(self, node)
 
     def _list(self, node: ListLiteral) -> str:

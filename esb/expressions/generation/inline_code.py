@@ -80,7 +80,9 @@ def with_text_method(node: Call, function: Function, arguments: Sequence[str], g
 
 
 def with_joined_texts(node: Call, operands: Sequence[str], general: str, *, is_sized: bool) -> str:
-    """The code of an operator, which uses Python's `+` to join plain texts. `is_sized`: a long result costs steps."""
+    """Returns the code of an operator, with a fast path that joins plain strings by Python's `+`. `is_sized`: a long
+    result costs steps.
+    """
     if node.name != "+" or meaning_of_plus(*node.arguments) != "texts":
         return general
     names = [name for name, side in zip(operands, node.arguments, strict=True) if not _is_literal_text(side)]

@@ -38,7 +38,7 @@ def compile_step(compiler: PathCompiler, node: Select | Index) -> str:
 
 
 def compile_owner(compiler: PathCompiler, node: Select) -> str:
-    """Returns a name or a literal for the value that has the field."""
+    """Generates the code for the `a` of a field access `a.b`, and returns its Python name or literal."""
     operand = compiler.atom(node.operand)
     if not is_position(node.field):
         return operand

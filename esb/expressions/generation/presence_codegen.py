@@ -70,7 +70,9 @@ def _is_header(node: Any) -> bool:
 
 
 def _unless_missing(compiler: PresenceCompiler, node: Any, missing: str) -> str:
-    """Returns a name for the value of an operand, or for `missing`."""
+    """Generates the evaluation of an operand, with the fallback `missing` for an absent field. Returns the Python name
+    of the result.
+    """
     result = compiler.assign(missing, None)
     with compiler.guarded() as fails, compiler.skipped_if_absent():
         compiler.add_line(f"{result} = {_found_value(compiler, node)}")

@@ -95,12 +95,12 @@ class RepetitionCompiler(Protocol):
 
 
 def known_origins(compiler: RepetitionCompiler) -> dict[str, Names]:
-    """The paths of the variables that are bound here."""
+    """Returns, for each local variable in scope, the path of the message field that its value comes from."""
     return {name: compiler.origins.get(local, ()) for name, local in compiler.locals.items()}
 
 
 def origin(node: Any, known: Mapping[str, Names]) -> Names:
-    """The path that a value comes from."""
+    """Returns the path of the message field that a node's value comes from, or () if it is unknown."""
     match node:
         case Name(name=name):
             return known.get(name, (name,) if name in _ROOTS or node.named else ())
@@ -253,7 +253,9 @@ def can_repeat(compiler: RepetitionCompiler, node: Any) -> bool:
 
 
 def listed(compiler: RepetitionCompiler, node: Any, *, may_be_absent: bool = True, **use: Any) -> str:
-    """Returns a name for a value that is used as a list. `use` are the fields of `ListUse`."""
+    """Generates the reading of a value as a list, also of a field that came once, and returns its Python name. `use`
+    are the fields of `ListUse`.
+    """
     if is_selection(node) and (use["kind"] in ("list", "loop", "in") or ends_with_selector(node)):
         return compiler.matches(node, may_be_absent=may_be_absent and use["kind"] != "index")
     is_handled = compiler.missing_depth == compiler.loop_depth  # by a default() or optional() around it
@@ -309,7 +311,9 @@ def list_use(node: Any, known: Mapping[str, Names], **use: Any) -> ListUse:
 
 
 def refuse_several(compiler: RepetitionCompiler, owner: Any, name: str, when: str = "True") -> None:
-    """Adds the check that `body`, if it is the `owner`, is not a body of several messages without this `name`."""
+    """Generates the check that refuses to read a single message's field `name` from a batch of messages. It does so
+    only if `owner` is `body`.
+    """
     if isinstance(owner, Name) and origin(owner, known_origins(compiler)) == ("body",):
         known = compiler.constant(compiler.body_fields)
         compiler.add_under(f"if {when}:", f"refuse_several(s, s['body'], {name}, {known})", owner)

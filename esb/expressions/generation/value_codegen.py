@@ -64,7 +64,9 @@ def rule_of(node: Any) -> ConfigFormatRule:
 
 
 def deciding_tests(node: Any) -> frozenset[int]:
-    """The ids of the parts of a condition in which an error has the effect of false."""
+    """Returns the ids of the sub-conditions that may raise for a missing field, since an error there has the effect of
+    false.
+    """
     match node:
         case Logic(parts=parts) | Macro(name="all" | "exists" | "bind", arguments=parts):
             return frozenset().union(*map(deciding_tests, parts))
@@ -85,8 +87,11 @@ def or_none(
     test: Any = None,
     is_asked: bool = False,
 ) -> str:
-    """Returns a name for a value; in format 2 it is None for an absent field. In format 1 the error stays, and is noted
-    in `notes`, unless its presence `is_asked`. `test` is the part that expects a value, if there is one."""
+    """Generates the reading of an operand whose field may be absent.
+
+    Returns a name for a value; in format 2 it is None for an absent field. In format 1 the error stays, and is noted in
+    `notes`, unless its presence `is_asked`. `test` is the part that expects a value, if there is one.
+    """
     if test is not None and compiler.is_strict and compiler.missing_depth is None and needs_value(node):
         return _required(compiler, node, read())
     may_be_absent = is_asked or is_new(node)
@@ -117,7 +122,7 @@ def _required(compiler: ValueCompiler, node: Any, value: str) -> str:
 
 
 def needs_value(node: Any) -> bool:
-    """Whether an operand is a field, or is computed from fields, that the expression does not call optional."""
+    """Whether an operand must have a value: it is a field, or is computed from fields, and is not declared optional."""
     return node.rules is not None and _passes_no_value(node) and not _has_optional(node)
 
 
@@ -134,7 +139,9 @@ def truth_operand(compiler: ValueCompiler, node: Any) -> str:
 
 
 def _passes_no_value(node: Any) -> bool:
-    """Whether a part has no value when a field in it has none. A joined text or the result of a loop would be wrong."""
+    """Whether a missing field leaves this whole sub-expression without a value, as NULL does in SQL. That would be
+    wrong for a joined text or the result of a loop.
+    """
     if isinstance(node, Call):
         is_joined = node.name == "+" and meaning_of_plus(*node.arguments) != "numbers"
         return not is_joined and all(part.rules is None or _passes_no_value(part) for part in node.arguments)
@@ -149,7 +156,9 @@ def _is_blank(node: Any) -> bool:
 
 
 class Operands:
-    """Reads the operands of one test. `raises`: a field without a value is an error in the place of false."""
+    """Generates the code that reads the operands of one test, such as a comparison, and handles their missing fields.
+    With `raises`, a field without a value is an error instead of false.
+    """
 
     def __init__(self, compiler: ValueCompiler, node: Call, *, holds_without_value: bool) -> None:
         self._compiler = compiler
@@ -241,7 +250,7 @@ def _are_plain(left: Any, right: Any) -> bool:
 
 
 def _holds_for_no_size(node: Call) -> bool:
-    """Whether the test is `size(x) == 0`, or another that is true for an absent field."""
+    """Whether a comparison of `size(x)` is true for the size 0, and so for an absent field, as `size(x) == 0` is."""
     left, right = node.arguments
     if not (_is_size(left) and isinstance(right, Constant) and type(right.value) is int):
         return False
@@ -250,7 +259,9 @@ def _holds_for_no_size(node: Call) -> bool:
 
 
 def _quick_equality(left: Any, one: str, right: Any, other: str, *, raises: bool) -> str:
-    """The test for values that Python's `==` compares as both formats do."""
+    """Returns the Python condition for the fast path of `==`. It is true for values that Python compares as both
+    configuration formats do.
+    """
     if isinstance(left, Constant):
         left, one, right, other = right, other, left, one
     if not isinstance(right, Constant):

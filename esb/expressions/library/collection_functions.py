@@ -41,7 +41,7 @@ def _entries(meter: Meter, value: Any, function: str, argument: int = 0) -> Mapp
 
 
 def _keys_of(scope: Any, meter: Meter, items: Sequence[Any]) -> Iterator[str]:
-    """The key of each item. Items with one key are equal, however they are spelled."""
+    """Returns a normalised text for each item, by which equal items are recognised however they are spelled."""
     meter.charge(len(items))
     return map(meter.charge_size, keys_of(items, mark_of_scope(scope)))
 

@@ -100,7 +100,9 @@ class DateFunctions:
         return self._timestamp_parser(forms, options)
 
     def prepare_plain_date(self, form: Any, *options: Any) -> Callable[[Any], date | str]:
-        """Like `prepare_date`, for `plain_date` with a format."""
+        """Returns `plain_date` with its format and options bound ahead of time, as `prepare_date` does for
+        `parse_date`.
+        """
         parse = self._day_parser(_sound_formats(form, is_read=True), options, "plainDate()")
 
         def plain_date(value: Any) -> date | str:
@@ -109,7 +111,9 @@ class DateFunctions:
         return plain_date
 
     def prepare_format_date(self, form: Any, *options: Any) -> Callable[[Any], str]:
-        """Like `prepare_date`, for `format_date`."""
+        """Returns `format_date` with its format and options bound ahead of time, as `prepare_date` does for
+        `parse_date`.
+        """
         [parsed] = _sound_formats([form], is_read=False)
         return self._formatter(parsed, options)
 

@@ -78,7 +78,7 @@ class Signer:
         self._secrets = secrets
 
     def declaration(self) -> Function:
-        """The function for an environment."""
+        """Returns `hmac` with its signature, to be registered as a function of expressions."""
         checks = {1: self._check_key, 2: _check_algorithm}
         types = (_CONTENT, "string|bytes", "string")
         return Function("hmac", self.sign, types, "string", 2, wants_meter=True, literal_checks=checks, protects=True)

@@ -174,8 +174,9 @@ def _require_single(value: Any, kinds: tuple[type, ...]) -> Any:
 
 
 def with_optional_key(name: str, call: Any, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
-    """The arguments of a call, where an absent key of `translate` or `lookup` counts as null. A call that refuses no
-    value anyway stays as it is: its error names the absent field."""
+    """Rewrites the arguments of `translate` or `lookup`, so that an absent key field counts as null. A call that would
+    refuse null anyway stays as it is: its error names the absent field.
+    """
     match name, arguments:
         case "translate", (_, MapLiteral(entries=entries)) if all(
             isinstance(code, Constant) and key_of(code.value) for code, _ in entries

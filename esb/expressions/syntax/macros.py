@@ -98,7 +98,7 @@ def expand_call(parser: NodeFactory, token: Token, arguments: tuple[Any, ...], e
 
 
 class _CallSite(Struct, eq=False):
-    """Makes the node that takes the place of a call."""
+    """A parsed call that is expanded as a macro. It makes the nodes that replace the call in the syntax tree."""
 
     text: str
     call: Call

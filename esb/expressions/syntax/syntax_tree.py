@@ -67,7 +67,7 @@ class Node(Struct, frozen=True, kw_only=True):
 
 
 def is_new(node: Node) -> bool:
-    """Whether the rules of format 2 hold for this part."""
+    """Whether this node is evaluated by the rules of configuration format 2."""
     return node.rules is not None and node.rules.format.version >= 2
 
 

@@ -37,7 +37,7 @@ class RouteContact(Struct, frozen=True):
 
 
 class NamedCause(Struct, frozen=True):
-    """Held items with one cause, and the file of the newest."""
+    """A group of held items with one cause, as a notification lists it. `file` is the file name of the newest item."""
 
     count: int
     condition: str

@@ -214,7 +214,9 @@ class Gate:
         until: float,
         results: list[Accepted | Exception],
     ) -> Exception | None:
-        """Adds the results of one caller's messages. Returns the error for all later messages, if they must wait."""
+        """Accepts consecutive messages of one caller as fast as its limit allows, and appends to `results`. Returns the
+        error for all later messages, if they must wait.
+        """
         while messages:
             try:
                 grant = await self._wait(limits, caller, len(messages), until)
@@ -233,8 +235,8 @@ class Gate:
         return None
 
     async def many_after(self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /) -> Results:
-        """Like `Acceptor.many_after`. A batch that the rate limit admits whole is planned while the one before is
-        written.
+        """Accepts a batch within the limits, and commits it only when `earlier` has returned, like
+        `Acceptor.many_after`. A batch that the rate limit admits whole is planned while the one before is written.
         """
         limits = self._limits
         callers = set(map(caller_key, messages))

@@ -260,7 +260,7 @@ async def start(bus: Bus, act: OperatorAction, config_hash: str = "", *, dry: bo
 
 
 class CanaryTrials(Trials):
-    """Lets the trial of a bus follow signatures and rollbacks."""
+    """Updates the canary trial when operators sign its configuration change, or roll a configuration back."""
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
@@ -317,7 +317,7 @@ async def stay_undone(bus: Bus, config: Config) -> None:
 
 
 def install(bus: Bus, trial: CanaryTrial | None) -> None:
-    """Replaces the trial of the bus, and starts it."""
+    """Ends the bus's present canary trial, and starts `trial` in its place."""
     slot = bus.parts[CanarySlot]
     if slot.trial is not None:
         slot.trial.end()
@@ -385,8 +385,9 @@ def _sticky(spec: Canary, services: BusServices) -> KeyTemplate | None:
 
 
 async def _undone(bus: Bus, config_hash: str) -> OperatorAction | None:
-    """The action that ended the trial of a configuration, here or at another node. None when there is none, or when the
-    trial was started again."""
+    """Returns the operator action that ended the canary trial of a configuration, here or at another node. None when
+    there is none, or when the trial was started again.
+    """
     notice = bus.cluster.membership.active_notice(UNDONE, config_hash)
     if notice is not None:
         return OperatorAction(what="canary undo", actor=notice.by, why=notice.reason)

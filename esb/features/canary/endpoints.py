@@ -77,7 +77,7 @@ class CanaryState(WithNext):
 
 
 def prefer_trials(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
-    """Leaves out the members without a canary, unless none has one."""
+    """Drops the responses of workers and nodes that have no canary trial, unless none of them has one."""
     others = [item for item in responses if item.status != 200 or item.answer["state"] != "none"]
     return others if any(item.status == 200 for item in others) else responses
 

@@ -136,7 +136,9 @@ def _absent_home(home: HomeJson, names: Names) -> ProblemJson:
 
 
 async def mark_problems(control: ControlBus) -> list[ProblemJson]:
-    """The reason why this node has no mark, or a source no position, at a broker that it can reach."""
+    """Returns the problem S722 if the broker is reachable, but lacks this store's version mark or a source's
+    position.
+    """
     node = find_node(control.bus)
     if node is None or not node.broker.connected:
         return []

@@ -38,7 +38,7 @@ REPLY_TIMEOUT_S: Final = 5.0
 
 
 class OwnerCall(Struct, frozen=True):
-    """A request to the node `owner`."""
+    """A broadcast request to the node that owns the counters, which is `owner`."""
 
     id: str
     owner: str
@@ -46,7 +46,7 @@ class OwnerCall(Struct, frozen=True):
 
 
 class OwnerReply(Struct, frozen=True):
-    """The reply of the node `owner` to the call with this id."""
+    """The reply of the node that owns the counters (`owner`) to the `OwnerCall` with this id."""
 
     id: str
     owner: str
@@ -99,7 +99,9 @@ class NodeOwner:
             del self._pending[call.id]
 
     async def run(self) -> None:
-        """Keeps the lock for the counters of this store, or passes them on when another node has it."""
+        """Checks regularly that this node still owns the counters that its store has, until cancelled. It keeps their
+        lock, or sends its last numbers to the node that has the lock now.
+        """
         while True:
             await self._broker.wait_until_ready()
             try:
@@ -128,7 +130,9 @@ class NodeOwner:
         self._saved_owner = owner
 
     async def _find_owner(self) -> str:
-        """The owner, as read on the present connection: a node may be removed while it is disconnected."""
+        """Returns the node that owns the counters. It is read anew on each connection, because a node may be removed
+        while it is disconnected.
+        """
         async with self._resolving:
             if not self._broker.connected:
                 raise Busy("the broker is not available")
@@ -142,7 +146,9 @@ class NodeOwner:
             return self._owner[0]
 
     async def _resolve(self) -> str:
-        """Reads the holder of the last lock. Takes the next lock if there is none, or if its holder was removed."""
+        """Finds the node that owns the counters: the holder of the last of their numbered locks at the broker. This
+        node takes the next lock if there is none, or if its holder was removed.
+        """
         me = self._store.node
         known = await self._known_owner()
         holders: list[str] = []
@@ -164,7 +170,7 @@ class NodeOwner:
         return holders[-1]
 
     async def _lock(self, step: int) -> str:
-        """The holder of a lock. This node becomes the holder if it was free."""
+        """Tries to take the counters' lock with the number `step`, and returns its holder: this node if it was free."""
         prefix = self._topology.receipt_queue("")
         holder = await self._broker.permanent_locks.acquire(self._lock_name(step), prefix + self._store.node)
         return holder.removeprefix(prefix)

@@ -43,7 +43,7 @@ class Prepared(Struct, eq=False):
     sending: Sending | None = None
 
     def noted(self, receipt: Receipt | None) -> Receipt | None:
-        """The receipt with the numbers in its note: the stored body does not have them."""
+        """Adds the control numbers to the note of a delivery's receipt, because the stored body does not have them."""
         if not self.note:
             return receipt
         receipt = receipt or Receipt()

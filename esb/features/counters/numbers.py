@@ -55,7 +55,7 @@ def save_owner(transaction: Transaction, node: str) -> None:
 
 
 def take_over(transaction: Transaction, *, had_owner: bool = False) -> None:
-    """Makes this store the owner. The counters are uncertain if this store knows another owner, or with `had_owner`."""
+    """Makes this store the owner of the counters. They are uncertain if it knows another owner, or with `had_owner`."""
     db = transaction.db
     node = db.execute("SELECT id FROM node").fetchone()[0]
     known = read_owner(db)
@@ -66,7 +66,7 @@ def take_over(transaction: Transaction, *, had_owner: bool = False) -> None:
 
 
 def confirm_all(transaction: Transaction) -> None:
-    """Lets all counters continue as they are."""
+    """Clears the doubt that stops the counters, so that all continue from their present numbers."""
     cursor_table.delete(transaction.db, *DOUBT_KEY)
 
 
@@ -89,7 +89,7 @@ def read_counters(db: sqlite3.Connection, name: str | None = None) -> list[Count
 
 
 def read_stopped(db: sqlite3.Connection) -> list[Counter]:
-    """The counters that wait for an operator."""
+    """Reads the counters that give no numbers until an operator confirms or sets them."""
     return [item for item in read_counters(db) if item.doubt] if read_doubt(db) else []
 
 

@@ -47,7 +47,7 @@ class CounterOwner(Protocol):
         """Returns the reply when its transaction is on the disk of the owner."""
 
     async def run(self) -> None:
-        """Does the work between requests, until cancelled."""
+        """Runs the background work of this connection, such as keeping a lock, until cancelled."""
 
 
 class LocalOwner:
@@ -63,7 +63,7 @@ class LocalOwner:
         return await self._store.write(partial(serve, request=request))
 
     async def run(self) -> None:
-        """Returns at once."""
+        """Returns at once: counters in the process's own store need no background work."""
 
 
 class CounterCall(Struct, frozen=True, tag="counters"):

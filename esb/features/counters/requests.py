@@ -24,26 +24,28 @@ class Count(Struct, frozen=True, tag="count"):
 
 
 class Expect(Struct, frozen=True, tag="expect"):
-    """Announces a document that waits for acknowledgements."""
+    """A request to record that a document which is being sent waits for the partner's acknowledgements."""
 
     sending: Sending
 
 
 class Failed(Struct, frozen=True, tag="failed"):
-    """Reports a failed attempt. `unsent` is set when the partner certainly has not got the document."""
+    """A request to record a failed attempt to send a document, so that its numbers are remembered for longer. `unsent`
+    is set when the partner certainly has not got the document.
+    """
 
     tickets: Sequence[bytes]
     unsent: Sending | None = None
 
 
 class Acknowledge(Struct, frozen=True, tag="acknowledge"):
-    """Passes on the answers of a partner."""
+    """A request to record a partner's acknowledgements of sent documents."""
 
     answers: Sequence[Acknowledgement]
 
 
 class Merge(Struct, frozen=True, tag="merge"):
-    """Passes on the last numbers of a node that owned the counters before."""
+    """A request to raise the counters to the last numbers of a node that owned them before."""
 
     node: str
     counters: Mapping[str, int]
@@ -73,7 +75,7 @@ def make_ticket(*parts: object) -> bytes:
 
 
 def serve(transaction: Transaction, request: CounterRequest) -> CounterReply:
-    """Executes a request in the store of the owner."""
+    """Executes a request about counters or acknowledgements in the store that owns the counters."""
     numbers.take_over(transaction)
     match request:
         case Count(tickets, counters):

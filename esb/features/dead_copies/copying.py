@@ -61,7 +61,7 @@ def copy_dead_letter(running: RunningConfig, files: BodyFiles, transaction: Tran
 
 
 def _with_sent(new: NewMessage, files: BodyFiles, db: sqlite3.Connection, row: StoredDelivery) -> NewMessage:
-    """The copy with the body that the target has refused."""
+    """Gives the copy of a dead letter the body that the target has refused."""
     data, file = (row.content, None) if row.content is not None else _locate(db, row.body_id)
     return replace(new, body=_copy_body(files, data, file, row.media))
 

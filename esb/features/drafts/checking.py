@@ -131,7 +131,9 @@ def _without_places(text: str, folder: Path) -> str:
 
 
 def _load(bus: Bus, draft: ConfigDraft, disk: dict[str, str]) -> tuple[Config, list[Problem]]:
-    """Guards and loads the configuration with a draft, and returns it with its warnings. Raises ConfigError."""
+    """Checks that a draft names nothing forbidden, loads the configuration with it, and returns that with its warnings.
+    Raises ConfigError.
+    """
     file = bus.config.file
     registry = bus.registry
     if not is_unchanged(registry, plugins_folder(file)):

@@ -68,7 +68,10 @@ async def _is_applying(control: ControlBus) -> bool:
 
 
 async def _examine(control: ControlBus, edits: AppliedEdits) -> None:
-    """Saves a draft that restores applied edits if their rewritten file lacks them. Forgets settled edits."""
+    """Checks whether a deployment has overwritten the edits that were applied to a file on the web page.
+
+    Saves a draft that restores applied edits if their rewritten file lacks them. Forgets settled edits.
+    """
     config = control.config
     modified_ns = await asyncio.to_thread(read_modified_ns, config, edits.file)
     if modified_ns == edits.modified_ns:

@@ -59,6 +59,6 @@ def delete_draft(transaction: Transaction, id: str, revision: int) -> bool:
 
 
 def put_record(transaction: Transaction, row: DraftRow, content: bytes | None = None) -> None:
-    """Saves or replaces a row that always has revision 1."""
+    """Saves or replaces a row of the table `draft` that is not versioned: its revision is always 1."""
     delete_draft(transaction, row.id, row.revision)
     save_draft(transaction, row, content)

@@ -75,7 +75,7 @@ def save_position(db: sqlite3.Connection, position: ConversionPosition) -> None:
 
 
 def convert_chunk(db: sqlite3.Connection) -> ConversionPosition:
-    """Converts the next rows and saves the position behind them, in the open transaction."""
+    """Encrypts the next rows with the current key, and saves the position behind them, in the open transaction."""
     at = read_position(db)
     if at.table is None:
         return at

@@ -20,7 +20,9 @@ NEEDS = ("caller_limits", "cluster", "drafts", "replay")
 
 @hook
 def esb_open(bus: Bus) -> None:
-    """Adds three jobs. Pruning keeps all that a hold may cover, until the first job has listed its messages."""
+    """Adds three maintenance jobs: list the messages under legal holds, compare the holds of nodes, finish erasures.
+    Pruning keeps all that a hold may cover, until the first job has listed its messages.
+    """
     from esb.features.erasure.erasures import Erasures, HoldComparison, RunningParts
 
     erasures = bus.parts.add(Erasures(bus.store, RunningParts(bus.outbound, bus.staged)))

@@ -96,7 +96,7 @@ class FinalSearch:
         """The last result that the journal has."""
 
     def add_inboxes(self, counts: Mapping[str, int]) -> None:
-        """Adds the inboxes that had messages before the search began."""
+        """Reports inbox queues as places that were not searched, if they had messages before the search began."""
         self._search.places |= {("inbox", name): Finds(count=count) for name, count in counts.items()}
 
     def _search_all(self, config: Config, tokens: Tokens, value: str) -> Iterator[None]:

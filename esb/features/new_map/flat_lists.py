@@ -62,7 +62,7 @@ class Levels:
                 yield {**own, name: item}
 
     def write(self) -> Expression:
-        """The expression of the flat list."""
+        """Returns the expression that flattens the nested source lists into one list of rows."""
         entries = [f'"{name}": {name}' for name in self.names]
         expression = compose("{}", "{" + ", ".join(entries) + "}")
         for level in reversed(range(len(self._lists))):

@@ -129,7 +129,7 @@ class MapWriter:
         self._maps[name] = [*header, *lets, *own.lists, *fields[0 if has_own_lines else 1 :]]
 
     def write_each(self, node: Each, path: Keys, names: NamedValues) -> str:
-        """Writes the map of the items, and returns the value that uses it."""
+        """Writes the map for the items of a list, and returns the inline TOML table with `each` that applies it."""
         wish = singular(local_name(next(key for key in reversed(("item", *path)) if key != "[]")))
         name = self.new_name(f"{self._name}-{wish}")
         inner = NamedValues(names, node.name)

@@ -98,7 +98,9 @@ class _Matcher:
         return Fields(fields)
 
     def _match_some(self, chooser: FieldChooser, path: Keys, nodes: Mapping[int, Any]) -> Node:
-        """Returns the outline node for wanted values that only some cases have. `nodes` has them by case."""
+        """Finds the rules for a wanted field that only some samples or list items have. `nodes` has its values by their
+        numbers.
+        """
         own = chooser if len(nodes) == chooser.scope.size else FieldChooser(chooser.scope.select([*nodes]), self._zone)
         return self._match(own, path, list(nodes.values()))
 

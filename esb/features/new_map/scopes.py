@@ -142,9 +142,9 @@ class ScopeReader:
         self.lists: list[SourceList] = []
 
     def read(self, place: SourcePath, nodes: Sequence[Any]) -> ScopeReader:
-        """Adds the columns and lists at and below a place. `nodes` has the place's value in each case.
+        """Collects the fields and lists of the source samples at and below a path.
 
-        Raises UnusableSample for too many fields.
+        `nodes` has the path's value in each sample or list item. Raises UnusableSample for too many fields.
         """
         if any(isinstance(node, list) for node in nodes) or self._is_known_list(place.keys):
             self._read_list(place, [as_items(node) for node in nodes])
@@ -245,7 +245,8 @@ class ScopeReader:
     def _without_uniform(
         self, place: SourcePath, lists: Sequence[Sequence[Any]], columns: Sequence[SourceColumn]
     ) -> Iterator[SourceColumn]:
-        """Rewrites the columns that are equal in all items of a list, from the first item to `same()`.
+        """Reads a field by `same(list[*].field)` instead of from the first item, if it is equal in all items of the
+        list.
 
         Such a column is proven, and a document in which the items differ is refused.
         """
@@ -381,8 +382,11 @@ class Scope(Struct, frozen=True, eq=False, dict=True):
         return cls(source, 0, len(source.trees), reader.columns, reader.lists)
 
     def enter(self, own: ScopeReader, parents: Sequence[int], walked: Sequence[Keys]) -> Scope:
-        """The scope of the items of a list. `parents` has the case of this scope for each item. Other paths into the
-        lists `walked` are left out, because they lead to one fixed item."""
+        """Returns the fields and lists that a map over a list's items can read: those of the item, and those around it.
+
+        `parents` has the case of this scope for each item. Other paths into the lists `walked` are left out, because
+        they lead to one fixed item.
+        """
 
         def is_visible(found: SourceColumn | SourceList) -> bool:
             is_below = any(found.keys[: len(keys)] == keys for keys in walked)

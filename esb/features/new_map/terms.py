@@ -199,7 +199,9 @@ def fit(term: Term, wanted: Wanted) -> Term | None:
 
 
 def _guard(term: Term, wanted: Wanted, cases: Sequence[int]) -> Term | None:
-    """Adds the default that the field has in the cases where the term has no value. None if no one default fits."""
+    """Adds a default to a candidate rule, for the samples or list items in which its source has no value. The default
+    is the wanted value there. Returns None if no one default fits.
+    """
     if term.is_copy and all(_is_copied_blank(term.sources[0].values[case], wanted, case) for case in cases):
         return replace(term, is_guarded=True)
     defaults = {repr(wanted.values[case]): wanted.values[case] for case in cases}

@@ -125,7 +125,7 @@ def _cut_at_separator(base: Term, whole: str, part: str) -> Iterator[Term]:
 
 
 def _cut_at(base: Term, sign: str, *, is_head: bool) -> tuple[Term, Term]:
-    """The text before or after the first separator, and the same for the last one."""
+    """Returns two candidate rules that take the text before or after a separator: the first one, and the last one."""
     quoted = literal(sign)
     if is_head:
         first = base.then_text("before({}, {})", lambda text: text.partition(sign)[0], quoted, cost=1)

@@ -240,13 +240,15 @@ class HomeForwarder:
         return [replace(result, reply=open_reply(result.id)) for result in stored]
 
     async def _watch(self, home: Address, is_abandoned: Callable[[], bool]) -> None:
-        """Tells the home when the caller has left."""
+        """Waits until the sender has abandoned its request, and then tells the home node that processes it."""
         while not is_abandoned():
             await self._store.clock.sleep(POLL_S)
         await self._channel.answer(home, InboxAnswer())
 
     async def _deposit(self, inbox: Inbox, frame: InboxFrame) -> Results:
-        """Leaves the messages in the inbox. Raises Busy for those that need an answer of the home."""
+        """Queues messages at the broker for their home node to store later, and returns their predicted results. Raises
+        Busy for messages that need an answer of the home.
+        """
         if frame.kind == "request" or any(item.only_repeat for item in frame.messages):
             raise Busy(f"the home of route {self._route} is away")
         results = [await self._foresee(item) for item in frame.messages]

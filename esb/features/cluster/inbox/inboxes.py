@@ -67,7 +67,7 @@ class Inboxes:
         self._bus.tasks.start(self.ledger.prune_aliases(), "aliases of deposits")
 
     def apply_config(self) -> None:
-        """Gives each route the inbox of its present group."""
+        """Assigns each route to the inbox queue of its group of routes in the running configuration."""
         self.by_route.clear()
         for route, group in self._node.homes.groups.items():
             self.by_route[route] = self._open(min(group.routes))

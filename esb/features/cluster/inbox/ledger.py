@@ -113,7 +113,9 @@ class DepositLedger:
             self._unrecorded.remove(ticket.id)
 
     async def record(self, inbox: str, ticket: Ticket, messages: Sequence[ForwardedMessage]) -> None:
-        """Saves the deposits of a frame that the broker has confirmed. Raises OutcomeUnknown."""
+        """Saves a tracking record for each message of an inbox frame that the broker has confirmed. Raises
+        OutcomeUnknown.
+        """
         make = partial(Deposit, ticket=ticket.id, inbox=inbox, route=ticket.route, at=self._bus.clock.now())
         pairs = zip(ticket.uids, messages, strict=True)
         new = {uid: make(caller=item.caller, size=len(item.body)) for uid, item in pairs}
@@ -133,7 +135,7 @@ class DepositLedger:
             self._sizes[deposit.inbox, deposit.route] += sign * deposit.size
 
     async def run(self) -> None:
-        """Checks the open deposits at regular intervals, until cancelled."""
+        """Checks regularly whether the messages left in inbox queues are stored or lost, until cancelled."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             await self.check()
@@ -146,7 +148,9 @@ class DepositLedger:
                 await self._store.write(deposits.prune_aliases)
 
     async def check(self) -> None:
-        """Ends the deposits that are stored or lost. They stay open while the broker, a node or the store fails."""
+        """Finds out which messages left in inbox queues are stored or lost by now, and stops waiting for them. They
+        stay open while the broker, a node or the store fails.
+        """
         async with self._checking:
             with suppress(EsbError, *PUBLISH_ERRORS):
                 if self._may_have_losses:
@@ -158,8 +162,9 @@ class DepositLedger:
                     await self._find_lost(inbox, route, may_probe=bool(finished))
 
     async def _find_lost(self, inbox: str, route: str, *, may_probe: bool) -> None:
-        """Marks deposits as lost if their inbox is empty and no node has their tickets. `may_probe` is false when a
-        node gives no tickets: it may be of version 0.7, which cannot read a probe.
+        """Marks the messages left in an inbox queue as lost if it is empty and no node has a proof of storing them.
+        `may_probe` is false when a node gives no such proofs (tickets): it may be of version 0.7, which cannot read a
+        probe.
         """
         homes = self._node.homes
         if route in homes.groups and not (homes.is_here(route) or homes.is_up(route)):

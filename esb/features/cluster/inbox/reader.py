@@ -97,12 +97,16 @@ class Inbox:
 
     @property
     def leading_route(self) -> str | None:
-        """The route whose home reads this inbox. Without one, any node does."""
+        """The route whose home node consumes this inbox queue. None if no route has a home any more: any node does
+        then.
+        """
         return min(self.routes & self._by_route.keys(), default=None)
 
     @property
     def received_deposits(self) -> int:
-        """The frames that are not stored yet, and that the broker no longer counts as waiting."""
+        """The number of frames that this node has fetched and not stored yet. The broker no longer counts them as
+        waiting.
+        """
         return sum(frame is None or frame.kind == "deposit" for _, frame in self._received)
 
     @property
@@ -150,8 +154,8 @@ class Inbox:
         return self._broker.connected and monotonic() < self._read_at + READER_LEASE_S
 
     async def overtake(self, route: str, source: str, messages: Sequence[Incoming]) -> None:
-        """Saves the order keys of the home's own messages that pass the inbox while it `may_have_deposits`. Raises
-        StoreError.
+        """Saves the order keys of messages that the home node accepts directly while older ones may wait in its inbox.
+        So an overtaken message can be recognised later. See `may_have_deposits`. Raises StoreError.
         """
         await save_keys(self._bus, self.queue, route, source, messages)
         self._fence = ""
@@ -252,7 +256,9 @@ class Inbox:
         return self._arrived.set()
 
     async def _read_next(self) -> None:
-        """Handles the frames that have arrived. Neighbours of one source share a commit."""
+        """Waits for frames of the inbox queue, and handles and acknowledges them. Consecutive frames of one source
+        share a commit.
+        """
         if (
             (self.is_behind or (self._has_saved_keys and self._has_lease))
             and self.leading_route

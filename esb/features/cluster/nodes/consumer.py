@@ -211,7 +211,7 @@ class DeliveryConsumer:
         self._window.refresh()
 
     def _reset(self) -> None:
-        """Drops all deliveries from the broker, which sends them again."""
+        """Forgets all deliveries that were received from the broker, which sends them again."""
         self._ready.rows = deque(row for row in self._ready.rows if row.row > 0)
         self._frames.clear()
         self._key_order.clear()

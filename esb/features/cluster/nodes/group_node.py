@@ -437,7 +437,7 @@ class GroupNode:
             await self.membership.wait_for_notices()
 
     async def start(self) -> None:
-        """Starts all tasks."""
+        """Loads the saved receipts and homes, and starts the node's background tasks, consumers and publishers."""
         self._is_started = True
         start_task = self._start_task
         await self.receipts.load()

@@ -17,8 +17,8 @@ from esb.plugin.sources import Share
 
 
 class HomePlacement:
-    """Runs a reading source only at the home of its route. There it still asks `in_group`, whose lease keeps two homes
-    apart during a move.
+    """Runs a source that fetches its input only on the home node of its route. There the source still needs the lease
+    of `in_group`, so that two nodes do not both run it while the home moves.
     """
 
     def __init__(self, in_group: Placement, homes: Homes) -> None:
@@ -41,7 +41,9 @@ class HomePlacement:
         return self._in_group.exclusive(name, on_release)
 
     def _is_at_home(self, state: SourceState) -> bool | None:
-        """Whether this node is the home at which a source must run. None for a source that may run anywhere."""
+        """Whether a source that is bound to its route's home node may run here. None for a source that may run
+        anywhere.
+        """
         route = state.route.name
         return self._homes.is_here(route) if route in self._homes.groups and is_read_at_home(state.spec) else None
 

@@ -90,7 +90,7 @@ class Homes:
         }
 
     def is_here(self, route: str) -> bool:
-        """Whether this machine is the home of a route."""
+        """Whether this machine is the home of a route: the one node that stores all its messages."""
         return self._is_own(self.home_of(route))
 
     def is_up(self, route: str) -> bool:
@@ -109,13 +109,15 @@ class Homes:
             await self._changed.wait()
 
     def apply_config(self, config: Config) -> None:
-        """Finds homes for the groups of a new configuration, and obeys its `node`."""
+        """Regroups the routes that need a home node for a new configuration. The next update assigns their homes, and
+        obeys the key `node`.
+        """
         self.groups = find_home_groups(config)
         self._seen = None
         self._notify()
 
     async def load(self) -> None:
-        """Reads the homes that an earlier run has saved."""
+        """Reads from the store which node was the home of each resource, such as `target erp`, in the last run."""
         claims = await self._store.query(read_claims)
         self._key_nodes = await self._store.query(read_key_nodes)
         self._claims = claims
@@ -126,7 +128,9 @@ class Homes:
                 log.warning("%s %s", risk.code, with_hint(risk.message, risk.hint))
 
     async def run(self) -> None:
-        """Follows the locks, takes free homes and moves homes, until cancelled."""
+        """Keeps the assignment of routes to home nodes up to date, until cancelled. It reads the locks at the broker,
+        takes free homes and moves homes.
+        """
         await self._membership.is_loaded.wait()
         while True:
             try:
@@ -155,8 +159,11 @@ class Homes:
                 raise ConnectionError(f"the homes cannot be requested now: {describe(error)}") from error
 
     async def hold_left_behind(self, rows: Sequence[StoredDelivery]) -> set[int]:
-        """Makes dead letters of those deliveries of one target that may overwrite a value of its new home, and returns
-        their rows. One that an operator has released since the move goes on. Raises ConnectionError, StoreError."""
+        """Holds outdated deliveries that stayed in this store when their target moved to another home node.
+
+        Makes dead letters of those deliveries of one target that may overwrite a value of its new home, and returns
+        their rows. One that an operator has released since the move goes on. Raises ConnectionError, StoreError.
+        """
         if not rows:
             return set()
         resource = f"target {rows[0].target}"
@@ -236,7 +243,7 @@ class Homes:
         await self._save({resource: claim})
 
     def _choose(self, group: RouteGroup, claim: HomeClaim) -> str | None:
-        """The node that should be the home of a resource; None while this node cannot tell."""
+        """Chooses the home node for a resource such as `target erp`; None while this node cannot tell."""
         first_worker = self._store.node if self._workers.number == 1 else None
         homes = self.find_homes(group)
         named = self._find_node(group.node)
@@ -289,7 +296,9 @@ class Homes:
         return self._is_elsewhere(self._claims.get(resource, HomeClaim())) and not claim.is_elsewhere
 
     def _has_left(self, resource: str, claim: HomeClaim) -> bool:
-        """Whether another machine has been the home since this one, also if the home has come back."""
+        """Whether a resource such as `target erp` has moved from this machine to another home node, even if it is
+        back.
+        """
         before = self._claims.get(resource, HomeClaim())
         return self._is_own(before.home) and not all(map(self._is_own, claim.holders[len(before.holders) - 1 :]))
 

@@ -41,7 +41,7 @@ _decode = msgspec.msgpack.Decoder(list[ClusterKey]).decode
 
 
 def _first_fitting(keys: Mapping[int, ClusterKey]) -> dict[int, ClusterKey]:
-    """Returns the first of these keys, as many as fit into one frame."""
+    """Returns as many of the first idempotency keys as fit into one message to the broker."""
     offsets = accumulate((len(item.key.encode()) for item in keys.values()), initial=0)
     return {row: keys[row] for row, offset in zip(keys, offsets, strict=False) if offset < MAX_METADATA_BYTES}
 

@@ -83,9 +83,9 @@ class KeyPartitions:
         self._unowned_since: dict[int, float] = {}
 
     def apply_homes(self, has_homes: bool) -> None:
-        """Notes whether the configuration uses homes.
+        """Notes whether the configuration binds routes to home nodes, which replace the key partitions.
 
-        With homes the partitions only carry messages from the time before, and own no aggregation group.
+        The partitions then only carry messages from the time before, and own no aggregation group.
         """
         if has_homes != self._has_homes:
             self._has_homes = has_homes
@@ -192,8 +192,9 @@ class KeyPartitions:
         self._membership.member_list.add_missing(owner)
 
     async def _lock(self, number: int, step: int) -> str:
-        """Returns the holder of the partition's lock with the number `step`. This node becomes the holder if the lock
-        was free."""
+        """Tries to take a partition's lock at the broker, and returns the node that holds it. `step` is the number of
+        the lock in the partition's chain. This node becomes the holder if the lock was free.
+        """
         prefix = self._topology.receipt_queue("")
         own_id = self._membership.member_list.local.id
         return (

@@ -129,7 +129,9 @@ class PartitionedConsumer(DeliveryConsumer):
         return self._partitions.owns(queue) if self._partitions.is_known(queue) else None
 
     async def on_frame(self, frame: ReceivedFrame) -> None:
-        """Leaves the frame to the new owner if this node was removed from the group while it was disconnected."""
+        """Processes a frame if this node still owns its partition, and otherwise leaves it to the new owner. This node
+        may have been removed from the group while it was disconnected.
+        """
         if self._is_draining or await self._partitions.confirm_owned(frame.queue):
             await super().on_frame(frame)
         else:

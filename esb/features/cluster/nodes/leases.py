@@ -156,8 +156,8 @@ class Leases:
         return True
 
     async def _leave_to_holder(self, name: str, source: str, *, may_borrow: bool) -> bool:
-        """Withdraws the request for a lease, and waits for the broker. Returns whether the broker is back, because
-        `may_borrow` limits the wait.
+        """Leaves a source to the node that had its lease, and waits until the broker is back. The request for the lease
+        is withdrawn meanwhile. Returns whether the broker is back, because `may_borrow` limits the wait.
         """
         extra = {"component": source}
         log.info("%s stays with another node while the broker is not available", source, extra=extra)

@@ -41,7 +41,9 @@ class LostKeys:
         self._lifetimes = {name: float(route.once_for) for name, route in config.routes.items()}
 
     async def announce_restore(self, copied_at: float) -> None:
-        """Tells the group that this node lacks the messages which it accepted after that time."""
+        """Tells the group that this node was restored from a copy, and lacks the messages accepted after
+        `copied_at`.
+        """
         node = self._store.node
         generation = self._store.start.generation
         await self._membership.is_loaded.wait()
@@ -64,7 +66,7 @@ class LostKeys:
 
     @property
     def is_last_node(self) -> bool:
-        """Whether all other nodes of the group are forgotten."""
+        """Whether all other nodes have been removed from the group."""
         return not self._members.members and bool(self._members.forgotten)
 
     def may_exist(self, route: str) -> bool:

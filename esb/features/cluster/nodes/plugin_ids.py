@@ -114,7 +114,7 @@ class SeedingAccept(Struct, frozen=True, kw_only=True):
         return replace(message, source_id=f"{message.source_id}@{self.node_id}")
 
     def _may_repeat(self) -> bool:
-        """Whether an equal item at another node may be the same message."""
+        """Whether the source may read an item again at another node, so that an equal item there may be a duplicate."""
         return not self.is_strict() if self.rereads is None else self.rereads
 
     def _needs_seed(self, message: Incoming) -> bool:

@@ -145,7 +145,7 @@ class Publisher:
         await self._is_idle.wait()
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Publishes the target's due deliveries, or bypasses the broker while it is away, until cancelled."""
         while True:
             await self._lane.flow_control.wait_until_resumed()
             if await self._broker.is_away():
@@ -259,7 +259,9 @@ class Publisher:
         return [load for load in frames.values() if load.rows]
 
     async def _without_left_behind(self, rows: Sequence[StoredDelivery]) -> Sequence[StoredDelivery]:
-        """Holds the deliveries that may overwrite a value of their route's new home, and returns the others."""
+        """Holds the deliveries that could overwrite a newer value since their route has moved to another home node.
+        Returns the others.
+        """
         try:
             held = await self._homes.hold_left_behind(rows)
         except (ConnectionError, StoreError) as error:

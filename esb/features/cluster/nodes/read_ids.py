@@ -69,7 +69,7 @@ class ReadIds:
         return is_known and (not self._expire or digest in self.digests)
 
     def add(self, digests: Sequence[bytes], results: Results) -> None:
-        """Notes the messages that are committed."""
+        """Remembers the digests of the source message ids of those messages that were committed."""
         for digest, result in zip(digests, results, strict=True):
             if digest and isinstance(result, Accepted):
                 self.digests += digest

@@ -203,7 +203,9 @@ class SharedPosition:
 
     @asynccontextmanager
     async def carry(self, is_holder: Callable[[], bool]) -> AsyncIterator[None]:
-        """Takes the group's position before the block, and publishes it during the block and after it."""
+        """Keeps a source's reading position in step with the broker while the source runs in the block. It takes over
+        the group's position before the block, and publishes its own during the block and after it.
+        """
         digests = b""
         for _ in range(READ_ATTEMPTS):
             with suppress(MarkUnavailable):  # `_publish` tries again, and reports it
@@ -233,8 +235,11 @@ class SharedPosition:
                 self._warn(f"S722 the next node may repeat its last messages: {describe(error)}")
 
     async def _take(self, found: BrokerPosition) -> bytes:
-        """Continues with the position that has the higher number, unless this store has lost messages of it. Returns
-        the ids of the found position, if the source continues there."""
+        """Decides whether the source continues at this store's reading position, or at the one `found` at the broker.
+
+        Continues with the position that has the higher number, unless this store has lost messages of it. Returns the
+        ids of the found position, if the source continues there.
+        """
         saved = (await self._read_store()).version
         own = await self._number_change()
         stores = await asyncio.to_thread(read_store_ids, bus_data_folder(self._store.folder))
@@ -308,7 +313,9 @@ class SharedPosition:
             self._send_again_at = now + REPEAT_INTERVALS * INTERVAL_S
 
     async def _number_change(self) -> BrokerPosition:
-        """The position in the store, with a new number if it has changed."""
+        """Returns the source's reading position from the store, and first raises its version number if it has
+        changed.
+        """
         count = self.ids.stored_count
         own = await self._read_store()
         if own.digest == own.version.digest and count == self._numbered_count:

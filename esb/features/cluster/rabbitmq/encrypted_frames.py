@@ -32,7 +32,7 @@ UNREADABLE_REASON: Final = "another node has encrypted the reason with a key tha
 
 
 class EncryptedFrame(Struct, frozen=True, array_like=True):
-    """An encrypted frame (`sealed`), with a plain `outline` that has nothing of a message's content."""
+    """A frame for the broker, encrypted (`sealed`), and a plain copy without any content of messages (`outline`)."""
 
     outline: bytes
     sealed: bytes
@@ -97,8 +97,11 @@ class FrameCipher:
         return wire_format.decode_receipts(self.open(data).data)
 
     def seal(self, data: bytes, kind: str = "") -> bytes:
-        """Encrypts a request for idempotency keys, or a control message of this kind. Only heartbeats have an outline:
-        a node that saw no others would decide alone what the group has to decide."""
+        """Encrypts a request for idempotency keys, or a control message of this kind.
+
+        Only heartbeats also get a plain part (the outline) for nodes without the key: a node that saw no others would
+        decide alone what the group has to decide.
+        """
         if not self._cipher.is_on or not data:
             return data
         if kind != "news":
@@ -107,11 +110,13 @@ class FrameCipher:
         return _seal(self._cipher, data, control_messages.encode(replace(news, notices=())))
 
     def seal_with(self, data: bytes, outline: bytes) -> bytes:
-        """Encrypts a record of which a node without the key gets this outline."""
+        """Encrypts a record, and attaches `outline` as the plain part that a node without the key can read."""
         return _seal(self._cipher, data, outline) if self._cipher.is_on else data
 
     def open(self, data: bytes) -> OpenedFrame:
-        """Decrypts a frame. One that cannot be decrypted is reported to health, and gives its outline."""
+        """Decrypts a frame. If that fails, it reports this to health, and returns only the frame's plain part (its
+        outline).
+        """
         if not data.startswith(MARK):
             return OpenedFrame(data)
         try:

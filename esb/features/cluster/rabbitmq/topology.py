@@ -63,7 +63,7 @@ class Topology(Struct, frozen=True):
 
     @property
     def identity_exchange(self) -> str:
-        """The exchange by which a node recognises its queues (see `QueueIdentity`)."""
+        """The exchange by which a node detects that a queue was deleted and declared again (see `QueueIdentity`)."""
         return f"{self.group}.witness"
 
     @property
@@ -97,7 +97,9 @@ class Topology(Struct, frozen=True):
         return f"{self.group}.owner.{number}"
 
     def home_lock_name(self, resource: str, step: int) -> str:
-        """The permanent lock that names the home of a resource after `step` moves."""
+        """The name of the permanent lock whose holder is the home node of a resource, such as `target erp`. `step` is
+        the number of times that the home has moved.
+        """
         return f"{self.group}.home.{hashlib.sha256(resource.encode()).hexdigest()[:16]}.{step}"
 
     @property

@@ -30,8 +30,9 @@ _READ_STATE = "SELECT attempts, coalesce(since, 0.0), state, line FROM delivery 
 
 
 def mark_forwarded(transaction: Transaction, holder: str, rows: Sequence[StoredDelivery]) -> None:
-    """Records that the broker has confirmed these rows. A row that was settled meanwhile, or came back untried and has
-    another time, is left as it is."""
+    """Records that the broker has confirmed these deliveries. A delivery that has ended meanwhile, or came back without
+    an attempt and has another due time, is left as it is.
+    """
     transaction.db.executemany(_FORWARD, [(holder, row.row, row.attempts, row.due) for row in rows])
 
 
@@ -99,12 +100,14 @@ def add_receipts(transaction: Transaction, bundles: Sequence[tuple[str, bytes]],
 
 
 def replace_receipts(transaction: Transaction, bundles: Mapping[int, bytes]) -> None:
-    """Replaces the receipts of these bundles."""
+    """Overwrites stored batches of delivery receipts, which are given by their ids."""
     rows = [(data, number) for number, data in bundles.items()]
     transaction.db.executemany("UPDATE receipt SET data = ? WHERE id = ?", rows)
 
 
 def read_receipts(db: sqlite3.Connection) -> list[tuple[int, str, bytes, bool]]:
-    """All bundles of receipts, in order: id, node, receipts, whether it was sent."""
+    """Reads the stored batches of delivery receipts for other nodes, in order: id, node, receipts, whether it was
+    sent.
+    """
     found = db.execute("SELECT id, node, data, sent FROM receipt ORDER BY id").fetchall()
     return [(number, node, data, bool(sent)) for number, node, data, sent in found]

@@ -106,10 +106,14 @@ def save_owners(transaction: Transaction, keys: Sequence[tuple[ClusterKey, str]]
 
 
 def has_expired(db: sqlite3.Connection) -> bool:
-    """Whether messages wait for keys that have expired here, or belong to a later message."""
+    """Whether a message waits for the group's duplicate check although its idempotency key is no longer its own. The
+    key has expired here, or belongs to a later message.
+    """
     return db.execute(f"SELECT 1 FROM message WHERE {_EXPIRED} LIMIT 1").fetchone() is not None
 
 
 def release_expired(transaction: Transaction) -> int:
-    """Lets messages go on whose keys have expired: they repeat nothing any more. Returns how many."""
+    """Releases the messages that wait for the group's duplicate check with an expired idempotency key. They can no
+    longer be duplicates. Returns how many.
+    """
     return transaction.db.execute(f"UPDATE message SET stage = '{KEY_OWNED}' WHERE {_EXPIRED}").rowcount

@@ -87,7 +87,7 @@ def save_deposits(transaction: Transaction, deposits: Mapping[str, Deposit]) -> 
 
 
 def read_waiting(db: sqlite3.Connection) -> dict[str, Deposit]:
-    """The deposits without a collected ticket, by the ids of their messages."""
+    """Reads the records of inbox messages that have no proof of storage (a ticket) yet, by message id."""
     return {uid: decode(saved, type=Deposit) for uid, saved in cursor_table.read_all(db, _WAITING).items()}
 
 
@@ -119,7 +119,9 @@ def describe_unstored(db: sqlite3.Connection, uid: str) -> str:
 
 
 def settle(transaction: Transaction, tickets: Iterable[Ticket]) -> list[Deposit]:
-    """Deletes the deposits that a home has stored, even if they counted as lost. Returns the waiting ones of them."""
+    """Deletes the records of inbox messages that these tickets prove to be stored, even if they counted as lost.
+    Returns the records that were still waiting.
+    """
     settled = []
     for ticket in tickets:
         for uid in ticket.uids:
@@ -132,7 +134,7 @@ def settle(transaction: Transaction, tickets: Iterable[Ticket]) -> list[Deposit]
 
 
 def mark_lost(transaction: Transaction, deposits: Mapping[str, Deposit]) -> list[Deposit]:
-    """Moves the deposits that still wait to the losses of their routes, and returns them."""
+    """Records these inbox messages as lost for their routes, if they still wait to be stored, and returns those."""
     db = transaction.db
     lost = {uid: deposit for uid, deposit in deposits.items() if _read(db, _WAITING, uid) == deposit}
     cursor_table.delete(db, _WAITING, *lost)

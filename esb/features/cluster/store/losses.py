@@ -22,5 +22,5 @@ def save_losses(transaction: Transaction, losses: Mapping[str, str | None]) -> N
 
 
 def read_saved_losses(db: sqlite3.Connection) -> dict[str, bytes]:
-    """The saved loss of each node."""
+    """Reads what was lost with the store of each removed node, as JSON by the node's id."""
     return cursor_table.read_all(db, _OWNER)

@@ -35,7 +35,7 @@ a copy and does not know. "replaced": another process has gone on with a copy of
 
 
 class ItemCount(Struct, frozen=True, array_like=True):
-    """The number of items of one kind. `name` is their target or route."""
+    """The number of a store's items of one kind, as its version mark reports it. `name` is their target or route."""
 
     kind: str
     name: str
@@ -69,8 +69,11 @@ def judge_at_start(saved: StoreVersion | None, found: StoreVersion | None, gener
 
 
 def judge_later(own: StoreVersion, confirmed: int, found: StoreVersion | None) -> Verdict:
-    """Compares the last mark of a running process, and the last number that the broker has `confirmed`, with the
-    broker's mark. The clone of a running machine has the same `run`."""
+    """Decides whether another process has taken over this running node's store, from the version mark at the broker.
+
+    It compares that mark with the last one of this process, and with the last number that the broker has `confirmed`.
+    The clone of a running machine has the same `run`.
+    """
     if found is None:
         return "sound"
     return "replaced" if found.number > (own.number if found.run == own.run else confirmed) else "sound"
@@ -83,7 +86,7 @@ def read_mark(db: sqlite3.Connection) -> StoreVersion | None:
 
 
 def save_mark(transaction: Transaction, mark: StoreVersion) -> None:
-    """Saves a mark in place of the one before."""
+    """Saves the store's version mark, without its counts, in place of the one before."""
     cursor_table.save(transaction.db, *_KEY, msgspec.msgpack.encode(replace(mark, counts=None)))
 
 
@@ -98,6 +101,6 @@ def save_as_copy(transaction: Transaction, mark: StoreVersion) -> None:
 
 
 def with_counts(db: sqlite3.Connection, mark: StoreVersion) -> StoreVersion:
-    """The mark with the present counts of the store."""
+    """Returns a version mark with the present counts of the store's items and journal records."""
     counts = [ItemCount(kind, name, count) for kind, name, count in db.execute(_COUNTS) if count > 0]
     return replace(mark, counts=counts, journal_records=select_value(db, "SELECT count(*) FROM action"))

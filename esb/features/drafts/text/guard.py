@@ -230,14 +230,16 @@ class Allowance:
                 yield self._resolve(Path(*plain))
 
     def _list_scripts(self, disk: Outline, claim: GuardedName) -> Iterator[Path]:
-        """The files that a program's arguments name, with their folders."""
+        """Yields the scripts that a configured program may run: the files that its arguments name, with their
+        folders.
+        """
         for word in re.findall(r"[\w./-]+", claim.name):
             path = self._resolve(disk.source_map.folder(claim.place).absolute() / word)
             if os.path.isfile(path):  # noqa: PTH113  Path.is_file raises for a long word
                 yield path if path.parent == self._folder else path.parent
 
     def find_problem(self, claim: GuardedName) -> Problem | None:
-        """Returns the reason why a draft may not make this claim, or None if the claim is allowed."""
+        """Returns the reason why a draft may not use this file, program, code or secret, or None if it may."""
         if (claim.kind, claim.name, claim.user, claim.use) in self._same:
             return None
         if claim.kind in _NOUNS:

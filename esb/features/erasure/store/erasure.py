@@ -409,7 +409,9 @@ def _is_own_key(
 
 
 def _end_deliveries(transaction: Transaction, messages: Sequence[int]) -> None:
-    """Drops the deliveries that wait or are dead, lets the next ones of their order keys go on, and blanks all."""
+    """Erases the content of all deliveries of these messages, and drops the deliveries that wait or are dead. The next
+    deliveries of their order keys go on.
+    """
     db = transaction.db
     given = _ids(messages)
     lines: dict[tuple[str, str], None] = {}

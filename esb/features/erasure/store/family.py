@@ -173,7 +173,9 @@ class FamilySearch:
                 self._add(row, is_own=row.values is not None)
 
     def follow(self, link: str) -> None:
-        """Adds the messages that a link names: `KIND:UID`. Other kinds than these are ignored."""
+        """Adds the messages that a reference `KIND:UID`, as from the search in another store, leads to. Unknown kinds
+        are ignored.
+        """
         if link in self._followed:
             return
         self._followed.add(link)
@@ -304,7 +306,9 @@ class FamilySearch:
         return self._names_value(member) if member.values is None else member.values <= self._spellings
 
     def _is_of_another(self, part: RelatedMessage) -> bool:
-        """Whether a part was handed to a route in which it has the key of another person."""
+        """Whether a part of a split message is another person's: it was handed to a route in which it has that one's
+        key.
+        """
         keyed = [child for child in self._read("WHERE m.parent = ?", part.row) if child.values is not None]
         return bool(keyed) and not any(map(self._has_value, keyed))
 
