@@ -53,7 +53,7 @@ class Partner:
 
     @property
     def has_responded(self) -> bool:
-        """Whether a good response is known."""
+        """Whether the partner has sent a good response before, with which later ones can be compared."""
         return self._evidence.kind is not None
 
     def learn_response(self) -> None:
@@ -82,7 +82,11 @@ class Partner:
         return ""
 
     def check_miss(self, body: bytes, media_type: str) -> str:
-        """Checks whether a "not found" is unexpectedly a web page. It is no good document, so nothing is learnt."""
+        """Returns a reason if a "not found" response is a web page, which this partner does not usually send, or else
+        "".
+
+        The response is no good document, so nothing is learnt from it.
+        """
         reason = judge_kind(self._evidence, "web page") if is_web_page(body, media_type) else ""
         return "" if reason and self._is_waived() else reason
 
@@ -111,10 +115,10 @@ class Partner:
         return [field for digest, field in fields.items() if digest not in (self._evidence.names or ())]
 
     def check_empty(self, place: ListPlace, read_names: Collection[str] = (), *, is_record: bool = False) -> str:
-        """Checks whether a document without items is really an empty list.
+        """Checks whether a document without items is really an empty list, and not an error report in its place.
 
-        A report of an error may have an empty list too, so it adds nothing to existing evidence, unless the check is
-        waived.
+        An error report may have an empty list too. So the document adds nothing to what is known of the partner's good
+        documents, unless the check is waived.
         """
         if not self.has_list and place.is_plainly_empty():
             self.learn(place)
@@ -158,9 +162,9 @@ class KnownDocuments:
         self._cached_partner = lru_cache(MAX_PARTNERS)(self._make_partner)
 
     def partner(self, place: str, *settings: str) -> Partner:
-        """Returns the partner at a place such as `target.erp`.
+        """Returns the checker for the documents of the system at a place of the configuration, such as `target.erp`.
 
-        Other `settings`, such as a new URL, make it another one.
+        With other `settings`, such as a new URL, the system counts as another partner.
         """
         return self._cached_partner(place, settings)
 
@@ -178,7 +182,7 @@ class KnownDocuments:
         )
 
     def _save(self, key: str, evidence: Evidence) -> None:
-        """Keeps the evidence of a partner and reports the change.
+        """Remembers what a partner's good documents look like (`evidence`), and reports the change to `on_change`.
 
         Beyond `MAX_PARTNERS` the oldest partner is forgotten.
         """

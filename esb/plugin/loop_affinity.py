@@ -16,8 +16,10 @@ R = TypeVar("R")
 
 
 class GivenUp(BaseException):
-    """Ends a planning that must begin again in another thread. It is no Exception, so that no step takes it for a fault
-    of its message."""
+    """Aborts the processing of a message, so that it begins again in another thread.
+
+    It is no Exception, so that no step takes it for a fault of its message.
+    """
 
 
 class LoopAffinity:
@@ -50,7 +52,7 @@ def require_loop() -> None:
 
 
 class WrappedFunction:
-    """A function that is called through `call`. It has the attributes of the function."""
+    """A wrapper that passes a function and its arguments to the interceptor `call`, and keeps its attributes."""
 
     def __init__(self, function: Callable[..., Any], call: Callable[..., Any]) -> None:
         self._function = function
@@ -65,7 +67,7 @@ class WrappedFunction:
 
 
 def loop_bound(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wraps a function so that `require_loop` runs before each call."""
+    """Wraps a third-party function so that it is kept on the event loop: `require_loop` runs before each call."""
     return WrappedFunction(function, _call_on_loop)
 
 
@@ -76,7 +78,10 @@ def _call_on_loop(function: Callable[..., R], /, *arguments: Any, **options: Any
 
 @contextmanager
 def noting_affinity() -> Iterator[LoopAffinity]:
-    """Yields a LoopAffinity that is bound when the block has opened or called third-party code without `blocking`."""
+    """Detects whether the code in the block needs the event loop.
+
+    Yields a LoopAffinity that is bound when the block has opened or called third-party code without `blocking`.
+    """
     affinity = LoopAffinity()
     token = AFFINITY.set(affinity)
     try:
@@ -86,8 +91,10 @@ def noting_affinity() -> Iterator[LoopAffinity]:
 
 
 def run_moved(affinity: LoopAffinity, plan: Callable[[], R]) -> R:
-    """Plans a small body in a thread, which must have its own copy of the context. Raises GivenUp before third-party
-    code without `blocking` would run.
+    """Runs the steps (`plan`) for a small message that was moved from the event loop into this thread.
+
+    The thread must have its own copy of the context. Raises GivenUp before third-party code without `blocking` would
+    run.
     """
     AFFINITY.set(affinity)
     _IS_MOVED.set(True)

@@ -38,11 +38,11 @@ def can_give_up(frames: Sequence[FrameType], plugin_packages: Collection[str]) -
 
 
 class LoopBudget:
-    """Watches the calls on the event loop from a thread, which sleeps while there are none.
+    """Detects a call that computes on the event loop for longer than its budget, `BUDGET_S`.
 
-    A call is identified by its start time. Before each call the caller sets `started`, and calls `wake` unless
-    `is_awake`. `running` returns the start of the call that is under way. When a call is over its budget, `overdue` is
-    set to its start and `on_overdue` is called.
+    It watches from a thread, which sleeps while there are no calls. A call is identified by its start time. Before each
+    call the caller sets `started`, and calls `wake` unless `is_awake`. `running` returns the start of the call that is
+    under way. When a call is over its budget, `overdue` is set to its start and `on_overdue` is called.
     """
 
     def __init__(self, running: Callable[[], float], on_overdue: Callable[[], None]) -> None:
@@ -54,18 +54,20 @@ class LoopBudget:
         self._is_closed = False
 
     def wake(self) -> None:
-        """Lets the watching thread resume its checks."""
+        """Wakes the thread that looks for slow calls on the event loop, so that it resumes its checks."""
         self.is_awake = True
         self._wakeup.set()
 
     def close(self) -> None:
-        """Ends `watch`."""
+        """Stops the monitoring of the event loop: `watch` returns."""
         self._is_closed = True
         self._wakeup.set()
 
     def watch(self, thread: int) -> None:
-        """Checks the calls of that thread until `close`. Only its processor time counts: a quick call that waits for a
-        processor stays within the budget."""
+        """Monitors the event loop's `thread` until `close`, and calls `on_overdue` for a call that computes too long.
+
+        Only its processor time counts: a quick call that waits for a processor stays within the budget.
+        """
         clock = time.pthread_getcpuclockid(thread)
         seen_start = -1.0
         used_when_seen_s = 0.0

@@ -54,12 +54,18 @@ _CONTRACT: Final = MemberRule("a result of context.contract()", lambda value: ha
 
 @cache
 def _warn_once(opened_class: Any, name: str, fault: str) -> None:
-    """Logs a wrong member of a class. The cache suppresses repeats."""
+    """Warns that an optional attribute of a plugin's class has a wrong type or cannot be read.
+
+    The cache suppresses repeats.
+    """
     log.warning("E135 %s.%s %s. Correct the member in the plugin, or rename it", opened_class.__name__, name, fault)
 
 
 class _Members(Struct, frozen=True, kw_only=True):
-    """The base of the lists of optional members. `_rules` has the check of each member by its name."""
+    """The base of the structs that hold the optional attributes and methods (members) of an opened component.
+
+    `_rules` has the check of each member by its name.
+    """
 
     _rules: ClassVar[Mapping[str, MemberRule]]
 

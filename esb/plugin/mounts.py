@@ -27,5 +27,5 @@ class Mounts:
         """
 
     def list_below(self, folder: Path) -> Sequence[Path]:
-        """Returns the subfolders that were on a share of their own."""
+        """Returns the subfolders of this folder that were seen on a separately mounted network share."""
         return ()

@@ -70,7 +70,7 @@ class Duration(float):
 
 
 class DurationOrOff(Duration):
-    """A duration of something that `"0"` switches off."""
+    """A duration in the configuration that may also be `"0"`, which switches its feature off."""
 
     @classmethod
     def parse(cls, value: object) -> DurationOrOff:
@@ -206,7 +206,7 @@ class Expression(str):
 
 
 class QuotedText(Expression):
-    """The expression for `{ text = "..." }`."""
+    """An expression that is only a string literal. The configuration writes it as `{ text = "..." }`."""
 
     __slots__ = ()
 
@@ -287,8 +287,10 @@ class RequestTemplate(Template):
 
 
 class RequestMap(RequestTemplate):
-    """A request that is written as a table. Its text only describes it. The loader reads `table`, and sets `name` to
-    that of the map in `Config.maps`."""
+    """The body of a step's request, configured as a TOML table that maps fields instead of as a template.
+
+    Its text only describes it. The loader reads `table`, and sets `name` to that of the map in `Config.maps`.
+    """
 
     table: Mapping[str, Any]
     name: str
@@ -297,18 +299,18 @@ class RequestMap(RequestTemplate):
 
     @classmethod
     def of_table(cls, table: Mapping[str, Any]) -> RequestMap:
-        """Makes the request for a table of the configuration. It has no `name` yet."""
+        """Creates a `RequestMap` from the TOML table of a step's request. It has no `name` yet."""
         request = cls(json.dumps(table, ensure_ascii=False, default=str))
         request.table = table
         return request
 
     @property
     def is_list(self) -> bool:
-        """Whether the request maps each item of a list."""
+        """Whether the table has `each` and `map`, so that the request's body is a list of mapped items."""
         return "each" in self.table and "map" in self.table
 
     def content(self, mapped: Any) -> Any:
-        """Returns the content of the request, from the result of the map."""
+        """Returns the request's body from the result of its map: the whole result, or with `each` only its list."""
         return mapped[self.LIST_FIELD] if self.is_list else mapped
 
 

@@ -58,7 +58,7 @@ class _PlainCopies:
         return _convert_children(value, None, self.plain)
 
     def typed(self, value: Any, before: Any = None) -> Any:
-        """Returns the value with its types restored.
+        """Turns the plain strings in a value from third-party code back into the `TypedText` objects that they were.
 
         `before` is the value that was at the same path before the call.
         """
@@ -137,7 +137,7 @@ def for_caller(value: Any) -> Any:
 
 
 def _call_plugin(function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
-    """Calls third-party code with plain arguments, and restores the types in its result.
+    """Calls third-party code with a plain `str` for each `TypedText`, and restores those types in its result.
 
     An argument that leads back into esb, such as the `run` of a block, is wrapped in `_call_esb`.
     """
@@ -175,7 +175,10 @@ def _with_original_body(returned: Any, message: Message, plain_message: Message)
 
 
 def _call_esb(function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
-    """Calls esb for third-party code: it restores the types of the arguments, and makes the result plain."""
+    """Calls a function of esb on behalf of third-party code, and converts the strings in both directions.
+
+    The arguments get their `TypedText` objects back, and the result has a plain `str` for each.
+    """
     outer = _COPIES.get()
     copies = outer or _PlainCopies()
     token = _COPIES.set(None)
@@ -189,7 +192,7 @@ def _call_esb(function: Callable[..., Any], /, *arguments: Any, **options: Any) 
 
 
 class _View:
-    """A proxy that calls the methods of its target through `call`."""
+    """A proxy that passes each method call of the wrapped object through `call`, which converts its typed texts."""
 
     def __init__(self, target: object, call: Callable[..., Any]) -> None:
         self._target = target
@@ -215,7 +218,7 @@ def _make_view(target: object, call: Callable[..., Any]) -> Any:
 
 @lru_cache(256)
 def _view_class(class_name: str, names: tuple[str, ...]) -> type:
-    """Makes a class of views with the name and the members of a target.
+    """Creates a proxy class with the class name and the public members of the object that it wraps.
 
     Errors show that name, and `isinstance` with a protocol needs the members.
     """

@@ -15,7 +15,7 @@ R = TypeVar("R")
 
 
 class Progress:
-    """The `Follower` that observes the progress of one source.
+    """Tracks whether a source is still active, so that a poll that hangs can be detected. It is a `Follower`.
 
     The source makes progress when one of its coroutines is resumed, or one of its threads uses the processor. So a
     download or the listing of a large folder needs no reports of its own.
@@ -28,7 +28,7 @@ class Progress:
         self._open_bus_calls = 0
 
     async def follow(self, coroutine: Coroutine[Any, Any, R]) -> R:
-        """Awaits a coroutine of the source."""
+        """Awaits a coroutine of the source, and counts each time that it resumes as progress."""
         return await step_through(coroutine, self._resume)
 
     def _resume(self, step: Callable[[Any], Any], value: Any) -> Any:
@@ -36,7 +36,7 @@ class Progress:
         return step(value)
 
     def call(self, code: Callable[[], R], /) -> R:
-        """Runs a call of the source in the current thread."""
+        """Runs a blocking call of the source in the current thread, and counts its processor time as progress."""
         clock = time.pthread_getcpuclockid(threading.get_ident())
         self._thread_clocks.append(clock)
         try:
@@ -77,7 +77,10 @@ class Progress:
 
     @contextmanager
     def calling_bus(self) -> Iterator[None]:
-        """Marks the block as a wait for the bus, for example for room or for the source's `limit`."""
+        """Marks the block as a wait for the bus, so that the source is not taken to hang.
+
+        It may wait for room, for example, or for the source's `limit`.
+        """
         self._open_bus_calls += 1
         try:
             yield
@@ -87,6 +90,9 @@ class Progress:
 
 
 def expected_wait(seconds: float = math.inf) -> AbstractContextManager[None]:
-    """Allows the running source to wait during the block. In other code it does nothing."""
+    """Marks the block as an intended wait, so that the running source is not taken to hang for these seconds.
+
+    Outside a source it does nothing.
+    """
     follower = current_follower()
     return follower.waiting(seconds) if isinstance(follower, Progress) else nullcontext()

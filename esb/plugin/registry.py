@@ -192,7 +192,7 @@ class Registry(Struct, frozen=True, kw_only=True):
 
 
 def _bound_numbering(numbering: Numbering) -> Numbering:
-    """Wraps a format's functions for control numbers, so that they stay on the event loop."""
+    """Wraps a format's functions for control numbers (as in EDI), so that they run only on the event loop."""
     calls = {name: loop_bound(value) for name, value in asdict(numbering).items() if callable(value)}
     return replace(numbering, **calls)
 

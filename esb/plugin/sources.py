@@ -62,7 +62,10 @@ class Version(Struct, frozen=True):
 
 
 def dated_version(name: str, deprecated: date | None, sunset: date | None) -> Version:
-    """Makes a version with these dates. One that has only a sunset is deprecated `SUNSET_NOTICE` before it."""
+    """Creates the `Version` of a contract or a source, with its dates of deprecation and sunset (its last day).
+
+    A version that has only a sunset is deprecated `SUNSET_NOTICE` before it.
+    """
     if sunset and not deprecated:
         deprecated = max(sunset, date.min + SUNSET_NOTICE) - SUNSET_NOTICE
     return Version(name, deprecated, sunset)

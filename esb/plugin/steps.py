@@ -129,7 +129,7 @@ class Parked(Exception):
 
 
 def is_outcome(miss: Any) -> bool:
-    """Returns whether a `miss` is an outcome and no value.
+    """Whether a step's option `miss` ends the message, as `"park"` does, instead of giving a default value.
 
     The bare words "drop", "dead" and "quarantine" are values there: they can be the status of an article.
     """

@@ -102,7 +102,10 @@ class SharedThreads(ThreadPoolExecutor):
         return is_spare
 
     def _run_next(self, owner: str) -> bool:
-        """Runs the next call of the owner. Without one it gives the thread back, and returns False."""
+        """Runs the next queued call of a source or target (`owner`) in this thread.
+
+        Without one it gives the thread back, and returns False.
+        """
         with self._lock:
             if not (jobs := self._jobs.get(owner)):
                 self._in_use[owner] -= 1

@@ -27,7 +27,7 @@ def read_times(thread: int) -> Times:
 
 
 def may_lack_processor(passed: Times) -> bool:
-    """Returns whether the process has computed so little that it may have waited for a processor.
+    """Whether the process has used so little processor time that a busy machine may have kept it waiting.
 
     Only then is it worth asking the `ProcessClock`.
     """
@@ -57,7 +57,7 @@ class TimeMeter:
         self._last_sample: Times | None = None
 
     def sample(self, now: Times, clock: ProcessClock, interval_s: float, limit_s: float) -> float:
-        """Adds the time since the last sample. Returns the sum."""
+        """Adds the seconds since the last sample that count against `step_timeout`, and returns their total."""
         if self._last_sample is not None:
             passed = Times(*(new - old for new, old in zip(now, self._last_sample, strict=True)))
             share = clock.share() if may_lack_processor(passed) else 1.0

@@ -30,7 +30,7 @@ class PooledAttempt(Struct, eq=False, kw_only=True):
     had_client: bool = False
 
     def end(self) -> None:
-        """Drops the references to the lane.
+        """Drops the task and the callbacks of a finished attempt, so that they do not leak the target's lane.
 
         The timers and clients that the attempt has started keep it in their context, even a timer that is cancelled.
         They would keep a closed lane and its configuration.
@@ -66,9 +66,9 @@ def waiting_unsent() -> Iterator[None]:
 
 
 def note_client() -> None:
-    """Notes that the current delivery attempt has a client of a pool, and so may send from now on, in any of its tasks.
+    """Records that the current delivery attempt has got a connection (client) from a pool, and so is under way.
 
-    Raises NotAttempted.
+    It may send from now on, in any of its tasks. Raises NotAttempted.
     """
     attempt = POOLED_ATTEMPT.get()
     if attempt is not None:
@@ -77,7 +77,10 @@ def note_client() -> None:
 
 
 def _record_again(attempt: PooledAttempt) -> None:
-    """Records a withdrawn attempt as under way again. Raises NotAttempted if the store fails."""
+    """Stores again that a delivery attempt is under way, if that was withdrawn while it waited for a pool.
+
+    Raises NotAttempted if the store fails.
+    """
     if attempt.is_recorded:
         return
     try:

@@ -46,7 +46,10 @@ _thread_state = threading.local()
 
 
 def name_if_slow(name: str, call: Callable[P, R], *arguments: P.args, **options: P.kwargs) -> R:
-    """Runs a part of a guarded call. When this part blocks the event loop, the report has its name."""
+    """Calls a function, and records `name` if it is slow, so that the report of a blocked event loop can name it.
+
+    It runs as a part of a call that the watchdog guards.
+    """
     started = time.monotonic()
     try:
         return call(*arguments, **options)
@@ -103,7 +106,10 @@ class Stall(NamedTuple):
 
 
 class GuardedCall:
-    """One guarded call. It is interrupted when its meter reaches `deadline`; the process is ended at `kill_at`."""
+    """The time limits of one call that the watchdog supervises.
+
+    It is interrupted when its meter reaches `deadline`; the process is ended at `kill_at`.
+    """
 
     __slots__ = ("deadline", "is_interrupted", "kill_at", "meter", "name", "owner", "timeout")
 
@@ -116,12 +122,12 @@ class GuardedCall:
         self.renew(size)
 
     def renew(self, size: int) -> None:
-        """Starts the limit again for the call's next piece of work, which has `size` bytes."""
+        """Restarts the call's timeout for its next piece of work, with extra time for its `size` bytes."""
         self.deadline = deadline = self.meter.used_s + self.timeout + size * EXTRA_S_PER_BYTE
         self.kill_at = deadline + KILL_AFTER_S
 
     def extend(self, seconds: float) -> None:
-        """Moves both limits by that many seconds, which may be negative."""
+        """Postpones the call's timeout, and the killing of the process, by these seconds, which may be negative."""
         self.deadline += seconds
         self.kill_at += seconds
 
@@ -166,7 +172,7 @@ class Watchdog:
 
     @property
     def is_idle(self) -> bool:
-        """Whether no task waits for a guarded thread."""
+        """Whether no task is waiting for time-limited work in a thread or another process."""
         return not self._awaited_count
 
     def guard(self, owner: str, call: Callable[P, R], *arguments: P.args, **options: P.kwargs) -> R:
@@ -178,8 +184,11 @@ class Watchdog:
             self._finish(call)
 
     def guard_briefly(self, owner: str, call: Callable[..., R], *arguments: Any) -> R:
-        """Runs a pure call like `guard`. Raises GivenUp when it is over its budget, unless a plugin's code runs then.
-        Afterwards `was_slow` says whether such calls belong in a thread."""
+        """Runs a call without side effects on the event loop like `guard`, and aborts it if it is not quick.
+
+        Raises GivenUp when it is over the budget of `LoopBudget`, unless a plugin's code runs then. Afterwards
+        `was_slow` says whether such calls belong in a thread.
+        """
         budget = self._budget
         budget.started = self._begin(owner)
         try:
@@ -190,9 +199,10 @@ class Watchdog:
             self._finish(call)
 
     def guard_step(self, owner: str, steps: Generator[None, None, R], is_brief: bool) -> R | None:
-        """Runs a generator up to its next pause, like `guard_briefly` if `is_brief` and otherwise like `guard`.
+        """Advances a generator to its next `yield`, on the event loop and within a time limit.
 
-        Returns the result of the generator when it has ended, and None before that.
+        The limit is that of `guard_briefly` if `is_brief`, and otherwise that of `guard`. Returns the result of the
+        generator when it has ended, and None before that.
         """
         budget = self._budget
         started = self._begin(owner)
@@ -209,7 +219,7 @@ class Watchdog:
             self._finish(steps)
 
     def _begin(self, owner: str) -> float:
-        """Marks the start of a call on the loop, and returns that time, which identifies the call.
+        """Starts to time a call on the event loop, and returns the start time, which identifies the call.
 
         One reading of the thread's clock serves several quick calls.
         """
@@ -222,7 +232,10 @@ class Watchdog:
         return now
 
     def _finish(self, code: Any) -> None:
-        """Marks the end of a call on the loop, and reports a stall. Raises GivenUp if the call was given up."""
+        """Stops timing a call on the event loop, and reports it if it has blocked the loop for too long.
+
+        Raises GivenUp if the call was aborted to begin again in a thread.
+        """
         started, self._started = self._started, 0.0
         elapsed_s = time.monotonic() - started if started else 0.0  # an inner guarded call has reported already
         self.was_slow = started == self._budget.overdue
@@ -313,7 +326,7 @@ class Watchdog:
 
     @property
     def thread_call(self) -> GuardedCall:
-        """The guarded call that this thread runs, which renews its limit for each piece of work."""
+        """The time limits of the call that runs in this thread. The call renews them for each piece of work."""
         call: GuardedCall = LIMIT.call
         return call
 
@@ -366,7 +379,7 @@ class Watchdog:
             os.kill(os.getpid(), signal.SIGALRM)
 
     def _send_alarm(self) -> None:
-        """Sends the alarm signal for a call that is over its budget."""
+        """Sends SIGALRM to the main thread, to interrupt a call that computes too long on the event loop."""
         if signal.getsignal(signal.SIGALRM) == self._on_alarm:  # another bus of this process may have changed it
             signal.pthread_kill(self._main_thread or 0, signal.SIGALRM)
 
@@ -410,7 +423,7 @@ class Watchdog:
             self._give_up(frame)
 
     def _give_up(self, innermost: types.FrameType) -> None:
-        """Raises GivenUp if the code that runs allows it."""
+        """Aborts the slow call on the event loop with GivenUp, if its stack shows that this is safe."""
         frames = list_frames(innermost, within=_BRIEF_GUARDS)
         if frames and frames[-1].f_globals is not globals() and can_give_up(frames, self._plugin_packages()):
             self._given_up_start = self._started

@@ -111,7 +111,7 @@ class Double:
         self._script = AnswerScript(self._clock)
 
     def answer(self, *script: Answer) -> None:
-        """Appends the next answers, in order, as `AnswerScript` has them."""
+        """Appends scripted answers, such as "ok" or "timeout", for the next deliveries. See `AnswerScript`."""
         self._script.add(script)
 
     def forget(self) -> None:
@@ -286,7 +286,7 @@ class Harness:
         return all(lane.is_idle and _is_lane_idle(lane) for lane in self.bus.outbound.lanes.values())
 
     async def advance(self, seconds: float) -> None:
-        """Moves the clock to the due time of each sleeper in turn, and lets the bus work at each."""
+        """Advances the virtual clock by these seconds, and lets the bus work at each timer that is due on the way."""
         began = self.clock.now()
         until = self.clock.now() + seconds
         await self.settled()
@@ -296,10 +296,11 @@ class Harness:
         await self.settled()
 
     async def _advance_to_next(self, began: float, until: float) -> bool:
-        """Moves the clock to the next sleeper. Returns False when none wakes before `until`.
+        """Advances the virtual clock to the next timer, and lets the bus work. Returns False if none is due by `until`.
 
         The maintenance alone stops the clock only when the time since `began` has doubled, and at the end: a day has
-        17,280 of its intervals."""
+        17,280 of its intervals.
+        """
         times = [due for due in self.clock.due_times() if due <= until]
         if not times:
             return False

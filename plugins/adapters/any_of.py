@@ -45,7 +45,7 @@ class AnyOf:
         self.receiving_members = [name for name in options.members if not (options.compare and name in options.shares)]
 
     def order(self, delivery: Delivery) -> Sequence[str]:
-        """Returns the members in the order in which they are to be tried."""
+        """Returns the targets of the group in the order in which a delivery tries them, as the option `by` says."""
         mode, _, key = delivery.values["by"].partition(":")
         if mode == "order":
             return self._members

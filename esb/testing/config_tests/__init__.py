@@ -98,7 +98,7 @@ async def _run_alone(config: Config, registry: Registry, spec: TestSpec, coverag
 
 
 def _can_share_bus(spec: TestSpec) -> bool:
-    """Whether the test scripts neither its targets nor a crash."""
+    """Whether a test can run on the same bus as others: it scripts neither the answers of targets nor a crash."""
     return spec.crash is None and not spec.answers
 
 

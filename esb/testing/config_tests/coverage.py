@@ -63,7 +63,7 @@ class Coverage:
             yield from (CoverageItem("error", f"target {target}", kind) for kind in ERROR_CLASSES)
 
     def attach(self, harness: Harness) -> None:
-        """Records every plan that this bus makes from now on."""
+        """Starts to record which steps and cases the messages of this test bus exercise."""
         for route in harness.bus.config.routes:
             planner = harness.bus.planners.current(route)
             if planner is not None:
@@ -92,7 +92,7 @@ class Coverage:
 
 
 class CoverageListener(PlanListener):
-    """Records the steps and cases of one route's plans."""
+    """Records for the test coverage which steps and cases of one route the messages pass through."""
 
     def __init__(self, coverage: Coverage, config: Config, route: CompiledRoute, services: BusServices) -> None:
         self._coverage = coverage

@@ -188,7 +188,7 @@ def _remove_field(tree: Any, place: BodyPath) -> None:
 
 
 def _change_type(tree: Any, place: BodyPath) -> None:
-    """Replaces a text by a map, and any other value by a text."""
+    """Gives a field of a test message a wrong type. Replaces a text by a map, and any other value by a text."""
     parent = _parent_of(tree, place)
     parent[place[-1]] = {"unexpected": "x"} if isinstance(parent[place[-1]], str) else "x"
 

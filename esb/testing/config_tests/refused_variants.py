@@ -31,7 +31,7 @@ _INDEX: Final = re.compile(r"\[\d+\]")
 
 
 class Given(Struct, frozen=True):
-    """A sample message to plan: its body, its headers and the name of its file."""
+    """An input message for a dry run of a route: its body, its headers and the name of its file."""
 
     body: bytes
     headers: dict[str, str] = {}
@@ -50,8 +50,9 @@ class RefusedVariant(Struct, frozen=True):
 
 
 class Variants(Struct, frozen=True):
-    """The result of a search for refused variants. `summary` has the number of variants, or the reason why there are
-    none.
+    """The result of the search for variations of the sample messages that their contract allows and the route refuses.
+
+    `summary` has the number of variants, or the reason why there are none.
     """
 
     summary: str
@@ -60,7 +61,7 @@ class Variants(Struct, frozen=True):
 
 
 class _StepErrors(PlanListener):
-    """Collects the errors of the steps while a message is planned."""
+    """Collects the errors that the steps of a route raise for a message in a dry run."""
 
     def __init__(self) -> None:
         self.errors: list[MessageError] = []
@@ -76,8 +77,9 @@ def _plan(replanner: Replanner, route: str, given: Given, now: float, listener: 
 
 
 def find_refusal(replanner: Replanner, route: str, given: Given, now: float) -> MessageError | None:
-    """Plans a message, and returns the error that stops it, one of its parts or one of its deliveries. Returns None if
-    there is none.
+    """Runs a message through a route without sending, and returns the error that stops it, or None.
+
+    The error may also stop one of its parts or one of its deliveries.
     """
     listener = _StepErrors()
     for plan in _plan(replanner, route, given, now, listener).with_inner():

@@ -70,12 +70,15 @@ class MessageOutcome(Struct, frozen=True, kw_only=True):
 
     @property
     def cases(self) -> list[str]:
-        """The names of the cases that matched. After `gather`, only the gathered message reaches them."""
+        """The names of the route's `cases` whose conditions the message has met.
+
+        After `gather`, only the gathered message reaches them.
+        """
         return _decided(self.journey, "cases") or _decided(self.gathered, "cases")
 
     @property
     def notes(self) -> list[str]:
-        """The findings that did not end the message."""
+        """The notes that the steps have recorded about the message: findings that did not end it."""
         return _decided(self.journey, "notes")
 
 
@@ -204,7 +207,7 @@ def _is_error(reply: Reply) -> bool:
 
 
 def _read_by_target(services: BusServices, target: str, reply: Reply) -> Answer:
-    """Returns a scripted answer that has the effect which this response would have at the real target."""
+    """Converts a test's response to an answer for the target's double, which judges it as the real target would."""
     if reply.body.lstrip().startswith(b"<"):
         reply = replace(reply, media_type="application/xml")
     spec = services.config.targets[target]

@@ -161,8 +161,9 @@ class JsonSample:
         self._texts = [value for _, value in leaves(self._holder) if isinstance(value, str)]
 
     def changes(self, along: Keys = ()) -> Iterator[DocumentEdit]:
-        """Yields the edits of the sample that its schema allows. With `along`, it descends only into the fields on that
-        path.
+        """Yields each single edit, such as removing an optional field, after which the sample still fits its schema.
+
+        With `along`, it descends only into the fields on that path.
         """
         return self._changes(self._holder, 0, self._shape, (), along)
 

@@ -66,7 +66,10 @@ def _load(request: Request) -> tuple[Registry, tuple[str, ...]]:
 
 
 def _without_refused(registry: Registry) -> Registry:
-    """Other plugins that were left out are no fault of this one. Its own installed copy is among them."""
+    """Returns the registry without the plugins that were refused at loading.
+
+    They are no fault of the plugin under check. Its own installed copy is among them.
+    """
     return replace(registry, plugins=tuple(item for item in registry.plugins if not item.refused))
 
 

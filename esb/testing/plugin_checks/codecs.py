@@ -73,7 +73,10 @@ async def _try_odd_trees(trial: ComponentTrial, codec: Codec) -> None:
 
 
 def _read_back(trial: ComponentTrial, codec: Codec, tree: Any, usual: Any) -> str:
-    """Describes the loss of writing and reading a tree; "" when there is none, or the tree is refused."""
+    """Encodes a tree and decodes it again, and describes the data that this round trip has lost.
+
+    Returns "" when nothing is lost, or when the codec refuses the tree.
+    """
     try:
         return find_loss(tree, codec.decode(codec.encode(copy.deepcopy(tree))).tree, usual)
     except EncodeError:
@@ -98,7 +101,7 @@ def _open(trial: ComponentTrial) -> Codec:
 
 @contextmanager
 def _no_error(trial: ComponentTrial) -> Iterator[None]:
-    """Turns an error into a violation: the codec must accept its own sample."""
+    """Reports any exception in the block as a broken rule (Violation): a codec must accept its own sample."""
     try:
         yield
     except (Violation, NotTried):
@@ -137,7 +140,10 @@ def _try_round_trip(trial: ComponentTrial, codec: Codec) -> None:
 
 
 def _try_tree_alone(trial: ComponentTrial, codec: Codec) -> None:
-    """Encodes a tree without the `memory` of its document, as happens after it was stored or mapped."""
+    """Checks that a codec can encode a tree without the `memory` of its document, and reads it back unchanged.
+
+    A tree has no `memory` after it was stored or mapped.
+    """
     for body in _sample_bodies(trial):
         tree = codec.decode(body).tree
         try:

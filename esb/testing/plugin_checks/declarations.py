@@ -26,7 +26,7 @@ _SECRET_OPTION: Final = re.compile(r"(.+_)?(password|passphrase|secret|token|api
 
 
 def check_declarations(trial: ComponentTrial) -> None:
-    """Tries the rules for a source or a target, without opening it."""
+    """Checks that a source or a target declares its files, its location and its secrets, without opening it."""
     with trial.report.rule("esb check names a file that is missing") as seen:
         seen += _try_missing_files(trial)
     with trial.report.rule("esb check finds a route that feeds itself") as seen:
@@ -36,7 +36,7 @@ def check_declarations(trial: ComponentTrial) -> None:
 
 
 def _options_of_type(trial: ComponentTrial, kind: type) -> Iterator[str]:
-    """The keys of the options that can have exactly this type."""
+    """Yields the option keys of the checked component whose type is exactly `kind`, or a union with it."""
     for item in fields(trial.component.options):
         if kind is item.type or kind in get_args(item.type):
             yield trial.component.name if item.name == trial.component.main else item.encode_name

@@ -102,13 +102,18 @@ class Report:
         return self._chosen in rule.casefold()
 
     def require_chosen(self) -> None:
-        """Raises NotTried unless the current rule is needed. Slow work begins with this call."""
+        """Skips the current rule, by raising NotTried, unless the user has selected it or it is needed anyway.
+
+        Slow work begins with this call.
+        """
         if not (self.tries_all or self._is_basic or self.is_chosen(self.current)):
             raise NotTried("another rule was chosen")
 
     def record(self, rule: str, passed: bool, detail: str = "", *, tried: bool = True) -> None:
-        """Reports a chosen rule, or one that is broken while a chosen one is tried. A second result is reported only
-        when it is the first violation."""
+        """Reports the result of a rule that the user has selected, or that breaks while a selected one is tried.
+
+        A second result is reported only when it is the first violation.
+        """
         if not (self.is_chosen(rule) or (not passed and self.is_chosen(self.current))):
             return
         if rule not in self._reported or (self._reported[rule] and not passed):
@@ -126,8 +131,11 @@ class Report:
 
     @contextmanager
     def rule(self, rule: str, *, is_basic: bool = False) -> Iterator[list[str]]:
-        """Tries a rule in the block, which may append its observations to the list. Raises Abandoned after Stuck.
-        Later rules build on one that `is_basic`, so it is always tried."""
+        """Reports the block as the check of one rule: passed, broken (Violation), or skipped (NotTried).
+
+        The block may append its observations to the list. Raises Abandoned after Stuck. Later rules build on one that
+        `is_basic`, so it is always tried.
+        """
         self.current = rule
         self._is_basic = is_basic
         self._emit(Begun(self._component, rule))

@@ -38,7 +38,7 @@ class Observer(logging.Handler):
         self._sockets: WeakSet[socket.socket] = WeakSet()
 
     def install(self) -> None:
-        """Begins to watch, for the rest of the process."""
+        """Hooks into logging, tasks, sockets and the event loop to watch the component, for the rest of the process."""
         _SIDE.set("check")
         logging.basicConfig(level=logging.DEBUG, handlers=[self], force=True)
         asyncio.get_running_loop().set_task_factory(self._create_task)
@@ -88,7 +88,7 @@ class Observer(logging.Handler):
         return tasks + [_describe_socket(item) for item in self._open_sockets()]
 
     def forget_leftovers(self) -> None:
-        """Clears the leftovers, so that a leak is reported only once."""
+        """Forgets the tasks and sockets that the component has left open, so that a leak is reported only once."""
         self._tasks.clear()
         self._sockets.clear()
 

@@ -9,7 +9,10 @@ from msgspec import UNSET
 
 
 def with_each_field(tree: Any, value: Any) -> Iterator[Any]:
-    """The tree with this value in each field in turn; UNSET removes the field. Of a list the first item varies."""
+    """Yields copies of a tree, each with another one of its fields set to `value`; UNSET removes the field.
+
+    Of a list only the first item varies.
+    """
     if isinstance(tree, dict):
         for key, item in tree.items():
             for other in (value, *with_each_field(item, value)):
@@ -19,7 +22,7 @@ def with_each_field(tree: Any, value: Any) -> Iterator[Any]:
 
 
 def _fields(tree: Any, key: str = "") -> Iterator[tuple[str, str]]:
-    """Each value that is not empty, as a text, with its key."""
+    """Yields each leaf of a tree that is not empty, as its key and its text."""
     if isinstance(tree, dict):
         for name, item in tree.items():
             yield from _fields(item, name)

@@ -53,7 +53,10 @@ def check_in_file(path: str, component: str, *, connect: bool, rule: str, server
 
 
 def _check(request: Request) -> tuple[tuple[str, ...], list[Finding]]:
-    """The names of all components of the plugin, and the findings about the requested one."""
+    """Checks one component of a plugin in a child process.
+
+    Returns the names of all components of the plugin, and the findings about the requested one.
+    """
     components: tuple[str, ...] = ()
     findings: list[Finding] = []
     current: Begun | None = None

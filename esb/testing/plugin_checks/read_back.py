@@ -133,7 +133,7 @@ async def _send(sender: targets.TargetSession, sample: bytes) -> dict[bytes, byt
 
 
 def _parts_of(message: Incoming, reader: ComponentTrial) -> dict[str, Any]:
-    """The parts of a message, as a route would read them."""
+    """Returns the body, the media type, the test header and the key of a message, as a route would read them."""
     services = reader.configure(reader.new_folder())
     source = reader.component
     headers = Headers({name.lower(): value for name, value in message.headers.items()})

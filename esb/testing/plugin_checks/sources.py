@@ -54,7 +54,7 @@ async def check_fetching_source(trial: ComponentTrial, peer: SourcePeer) -> None
 
 
 def _count_stored(session: SourceSession) -> int:
-    """The stored messages without their repeats."""
+    """Returns how many different messages the source has stored; a repeated message counts once."""
     return len({offer.claim or offer.once or number for number, offer in enumerate(session.accept.stored)})
 
 

@@ -166,7 +166,7 @@ class TargetSession:
         return self.judge(result)
 
     async def call(self, call: Coroutine[Any, Any, Any], delivery: Delivery, seconds: float = WORK_S) -> Any:
-        """The result or the error of a call of the target."""
+        """Runs a delivery call of the target with a timeout, and returns its result or its error."""
         seen = self.script.seen
         before = len(self.script.seen)
         task = self._trial.observer.start(call)
@@ -200,7 +200,10 @@ class TargetSession:
         return None
 
     async def deliver_accepted(self) -> None:
-        """Delivers a message that the peer accepts. A target may fail a few times before it sends it."""
+        """Delivers a message that the simulated server accepts, and raises Violation unless the target reports success.
+
+        A target may fail a few times before it sends it.
+        """
         delivery = self.new_delivery()
         before = len(self.script.seen)
         for attempt in range(1, 20):
@@ -332,7 +335,10 @@ async def _try_repeat(trial: ComponentTrial) -> str:
 
 
 def _options_for_id(trial: ComponentTrial) -> dict[str, str]:
-    """Names a header for the id, because a target with the option `headers` only has to send its id then."""
+    """Returns the option `id_header` for a target that sends the delivery id only when a header is named for it.
+
+    A target with the option `headers` only has to send its id then.
+    """
     component = trial.component
     needs_name = component.idempotent == "by id" and "headers" in struct_keys(component.options)
     if needs_name and trial.sample.target_peer and "id_header" not in trial.sample.options:
@@ -341,7 +347,7 @@ def _options_for_id(trial: ComponentTrial) -> dict[str, str]:
 
 
 async def _deliver_one(opening: AbstractAsyncContextManager[TargetSession], seconds: float) -> BaseException | None:
-    """The error of one delivery, or the error with which the target was not opened."""
+    """Opens a target and delivers one message. Returns the error of the opening or of the delivery, or None."""
     try:
         async with opening as session:
             return await session.deliver(seconds=seconds)
@@ -399,7 +405,10 @@ async def _try_move(trial: ComponentTrial, move: Move, expected: tuple[type[Deli
 
 
 async def _try_late(trial: ComponentTrial) -> None:
-    """Lets the acceptance of the first message arrive while the target waits for the response to the second."""
+    """Checks that a target does not take a late acknowledgement for that of the next message.
+
+    Lets the acceptance of the first message arrive while the target waits for the response to the second.
+    """
     _require_move(trial, "late")
     second: Move = "no" if "no" in trial.sample.moves else "silence"
     _require_move(trial, second)

@@ -99,7 +99,7 @@ class ComponentTrial:
         (folder / "secrets" / self.sample.login).write_text(WRONG_SECRET)
 
     def spec(self, config: Config) -> Any:
-        """The first place of the configuration that uses the component."""
+        """Returns the first source, target or step of the configuration that uses the component under check."""
         routes = config.routes.values()
         specs: list[ComponentSpec] = [*config.targets.values(), *(s for r in routes for s in (*r.sources, *r.do))]
         wanted = (self.component.kind, self.component.name)
@@ -197,13 +197,16 @@ class ComponentTrial:
         self.observer.forget_leftovers()
 
     async def becomes(self, is_clean: Callable[[], bool]) -> bool:
-        """Whether resources are released in time, if need be by the garbage collector."""
+        """Waits for `is_clean`: whether resources are released in time, if need be by the garbage collector."""
         if await wait_until(is_clean, QUIET_S):
             return True
         gc.collect()
         return await wait_until(is_clean, END_S)
 
     async def mark_resources(self) -> None:
-        """Counts files and threads after the first use, which may open some for the life of the process."""
+        """Records the numbers of open files and threads as the baseline for finding leaks.
+
+        They are counted after the component's first use, which may open some for the life of the process.
+        """
         await asyncio.sleep(0.02)
         self.resources = count_resources()

@@ -42,7 +42,7 @@ class Recording(Struct, frozen=True):
     messages: Sequence[Recorded]
 
     def find(self, body: bytes, path: str = "") -> tuple[int, bool]:
-        """The index of the message that is most like this one, and whether it is the same."""
+        """Returns the index of the recorded message that is most like this one, and whether it is the same."""
         for index, item in enumerate(self.messages):
             if item.body == body and path in ("", item.path):
                 return index, True
@@ -57,7 +57,7 @@ def _words(body: bytes, path: str) -> set[bytes]:
 
 
 class _Entry(Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """A `Recorded` in the index: `body` and `answer` are names of files."""
+    """One recorded message (`Recorded`) as `recording.toml` lists it: `body` and `answer` are names of files."""
 
     body: str = ""
     media_type: str = ""

@@ -68,7 +68,7 @@ class UnacknowledgedMessages:
 
 
 def _without_delivery(message: ReceivedMessage) -> ReceivedMessage:
-    """Returns the message without the values that differ between its deliveries."""
+    """Returns a message in a form that is equal at each redelivery: without tag, size, time of arrival and counts."""
     properties = message.properties
     headers = {name: value for name, value in properties.headers.items() if name not in _COUNT_HEADERS}
     fields = {name: value for name, value in properties.fields.items() if name not in _COUNT_HEADERS}

@@ -248,7 +248,7 @@ class Stream:
             self._context.health("degraded" if notice else "up", notice)
 
     def _check_placement(self) -> None:
-        """Raises Unavailable if several nodes would read the stream."""
+        """Raises Unavailable if the source of a RabbitMQ stream runs on several nodes: only one knows its offset."""
         if self._is_known_stream and self._context.runs_on_other_nodes:
             reason = "it is a stream, and only one node knows how far it has read"
             raise Unavailable(f'{reason}. Write node = "NAME" beside queue', code="D488")

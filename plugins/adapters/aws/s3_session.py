@@ -137,7 +137,10 @@ class S3Session:
 
 @contextmanager
 def _refusing() -> Iterator[None]:
-    """Translates the errors of a request for one object: an answer concerns only that object."""
+    """Translates the errors of an S3 request for one object to those of a file session.
+
+    An error response concerns only that object, and becomes Changed or Refused. Any other failure becomes OSError.
+    """
     try:
         yield
     except (ServiceError, Unauthorized) as error:

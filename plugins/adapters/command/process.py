@@ -92,7 +92,10 @@ def run_program(
 
 
 def _wait_for_outcome(outcomes: SimpleQueue[ProgramResult | Exception]) -> ProgramResult | Exception:
-    """Waits in short periods, because an error from outside arrives only between them."""
+    """Waits for the result or the error of the program.
+
+    It waits in short periods, because an error that another thread raises in this one arrives only between them.
+    """
     while True:
         with contextlib.suppress(Empty):
             return outcomes.get(timeout=_POLL_INTERVAL_S)

@@ -45,11 +45,11 @@ class EarlyFiles:
         self._accepted.append(file)
 
     def paths(self) -> set[Path]:
-        """Returns the paths of the files that wait for their check."""
+        """Returns the paths of the accepted files whose size is still to be checked for growth."""
         return {file.path for file in self._accepted}
 
     def take_due(self, now: float) -> list[AcceptedFile]:
-        """Returns the files that are to be checked now, and forgets them."""
+        """Returns the accepted files whose size is to be checked for growth now, and forgets them."""
         due: list[AcceptedFile] = []
         while self._accepted and self._accepted[0].recheck_at <= now:
             due.append(self._accepted.popleft())

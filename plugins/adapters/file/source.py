@@ -286,7 +286,7 @@ class FileSource:
         return _fits_match(self._options, name, capitals=False) and self.watches(folder)
 
     def _takes(self, folder: Path, name: str) -> bool:
-        """Whether this source reads this file now."""
+        """Whether this source reads a file now, and leaves it to no other process or source of the folder."""
         return self._share.takes(name) and not self._belongs_to_sibling(folder, name)
 
     def _belongs_to_sibling(self, folder: Path, name: str) -> bool:

@@ -45,7 +45,10 @@ class Attempt(Protocol):
     """The session login as one request uses it: supplies its values, recognises its refusal, and renews it."""
 
     def beside_headers(self) -> tuple[Mapping[str, str], Mapping[str, str], Sequence[str]]:
-        """Returns the parameters for the query, the fields for the body, and the secret values of the session."""
+        """Returns what the login adds to a request besides headers: query parameters and body fields.
+
+        The third value has the secret values of the session.
+        """
         ...
 
     def is_refused(self, status: int, headers: Mapping[str, str], read_body: Callable[[], Any], /) -> bool:

@@ -258,7 +258,7 @@ class OutcomeClassifier:
             raise
 
     def _has_rule_for(self, status: int) -> bool:
-        """Whether `classes` or `ok` names this status, so that its rejection is meant."""
+        """Whether the option `classes` or `ok` names this HTTP status, so that the user has chosen to reject it."""
         return str(status) in self._classes or (self._ok is not None and str(status) in self._ok.text)
 
     def read_reason(self, response: Response) -> str | None:
@@ -305,7 +305,10 @@ class OutcomeClassifier:
             note_guess("ok is true for a refusal, but applies only to 2xx", remedy, ok.text, is_information=True)
 
     def _check_later(self, response: Response, later: Program, outcome: OutcomeClass) -> None:
-        """Raises Unavailable when `later` is true. It is false for a response that lacks a field that it reads."""
+        """Raises Unavailable, so that the delivery is retried, when the expression `later` is true for a response.
+
+        It is false for a response that lacks a field that it reads.
+        """
         evidence = response.body[:MAX_EVIDENCE_BYTES]
         try:
             if self._evaluate(later, response, outcome):

@@ -54,9 +54,10 @@ def _with_own_secrets(address: str, own_url: str) -> str:
 def page_receipt(
     delivery: Delivery, response: Response, check: Callable[[Response], Receipt], *, takes_part: bool
 ) -> Receipt:
-    """Returns the receipt for a step or a route that uses the response, and notes in it a further page.
+    """Returns the receipt of an HTTP response that a step or a route reads, with a note if the API has more pages.
 
-    `check` raises the error of a failure. With `takes_part` a further page is not noted."""
+    `check` raises the error of a failure. With `takes_part` a further page is not noted.
+    """
     page = _decode_page(delivery.page) if delivery.page else None
     if page is not None and response.status in page.end and not is_limited(response):
         return Receipt(note=f"{response.status} behind the last page", reply=Reply(status=response.status))

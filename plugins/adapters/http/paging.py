@@ -73,8 +73,10 @@ class Progress(Struct, frozen=True, omit_defaults=True):
     doubts: Doubts = Doubts()
 
     def restarted(self) -> Progress:
-        """Returns the position at the beginning of this poll. Items that were accepted already are recognised by their
-        ids."""
+        """Returns the poll's position set back to its first page.
+
+        Items that were accepted already are recognised by their ids.
+        """
         return Progress(count=self.first, state=self.begun, reset=self.reset, window=self.window, doubts=self.doubts)
 
 

@@ -267,7 +267,7 @@ class Member(BrokerSession[Message]):
             await self._release()
 
     async def _release(self) -> None:
-        """Frees the offsets of stored records for a commit, once their ordered deliveries have ended.
+        """Marks the offsets of stored records as ready to commit, once the deliveries that keep an order have ended.
 
         The next reader of a partition can then not overtake them.
         """

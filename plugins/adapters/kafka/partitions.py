@@ -44,7 +44,7 @@ class Partition:
 
     @property
     def is_due(self) -> bool:
-        """Whether a released offset still has to be committed."""
+        """Whether the partition has an offset that is ready to commit (`released`), and not yet committed."""
         return self.released.offset > self.committed
 
     def note_read(self, offset: int) -> None:

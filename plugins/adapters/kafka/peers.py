@@ -91,7 +91,7 @@ class _Request(BytesIO):
         return (value >> 1) ^ -(value & 1)
 
     def at_partition(self) -> _Request:
-        """Moves to the fields of the partition."""
+        """Moves the read position in the request to the fields that follow the mock broker's only partition."""
         self.seek(self.getvalue().index(_PARTITION) + len(_PARTITION))
         return self
 

@@ -302,7 +302,10 @@ def _as_forwarded(entries: list[Entry]) -> list[Entry]:
 
 
 def _with_one_text(forms: list[list[Entry]]) -> list[list[Entry]]:
-    """Keeps one form of a text: the plain one, unless it is empty. Attachments stay in all forms."""
+    """Chooses one text of a multipart/alternative, and marks the others as left out.
+
+    It is the plain text, unless that is empty. The attachments of all alternatives stay.
+    """
     texts = [[entry.part for entry in form if not entry.reason] for form in forms]
     numbers = [number for number, parts in enumerate(texts) if parts]
     numbers.sort(key=lambda number: any(part.kind == "text/html" for part in texts[number]))

@@ -227,7 +227,7 @@ class MailContent(Struct, frozen=True):
         return any(fnmatchcase(name.lower(), pattern.lower()) for pattern in self.patterns)
 
     def takes(self, name: str) -> bool:
-        """Whether an attachment is read: it fits, or is an archive whose files may fit."""
+        """Whether an attachment is read: its name fits `match`, or it is an archive whose files may fit."""
         return self.fits(name) or is_unpacked(name, self.unpack)
 
     @property

@@ -174,7 +174,7 @@ class MailPort:
             self._context.count_connections(-1)
 
     def report(self, problem: str) -> None:
-        """Shows a problem with a sender until the next mail is accepted."""
+        """Shows a problem with a sender in the health of the source, until the next mail is accepted."""
         self._problem = problem
         self._update_health()
 

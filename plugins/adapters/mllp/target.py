@@ -92,7 +92,10 @@ class MllpTarget:
             connection.take_skipped()
 
     def _read_late(self, refusal: str) -> None:
-        """Takes note of a result that came after its delivery had ended; `refusal` is "" for a success."""
+        """Handles an HL7 acknowledgement that came after its delivery had ended; a refusal degrades the health.
+
+        `refusal` is "" for a success.
+        """
         self._wait.sends_results = True
         if refusal:
             self._late_refusals += 1

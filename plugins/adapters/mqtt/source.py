@@ -286,7 +286,10 @@ class Session(BrokerSession[Item]):
             self._context.health("degraded" if problems else "up", problems)
 
     async def maintain(self, warning: str) -> None:
-        """Subscribes, and then ends each warning after its time. A failure ends the connection."""
+        """Subscribes to the topics, and then keeps the source's health current while the connection lasts.
+
+        Each warning in the health ends after its time. A failure to subscribe ends the connection.
+        """
         self._warning = warning
         self._warning_ends = self._context.clock.now() + WARNING_S
         self._report()

@@ -162,7 +162,7 @@ class Disposal:
                 yield chunk
 
     async def recheck_bad(self, session: Session) -> None:
-        """Ends the problems of the files that have left `bad`."""
+        """Clears the reported problem of each refused file that is no longer in the folder `bad`."""
 
         async def exists(path: str) -> bool:
             try:

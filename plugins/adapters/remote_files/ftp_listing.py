@@ -123,8 +123,10 @@ def unknown_line(line: str) -> Entry:
 
 
 def unexplained(lines: Sequence[str], names: Sequence[str]) -> list[Entry]:
-    """The problems for lines of an unknown format that have none of these names. An indented line continues the one
-    before it."""
+    """Returns an entry with a problem for each unparsed line of a listing that has none of these file names.
+
+    An indented line continues the one before it.
+    """
     words = {word for name in names for word in _WORD.findall(name.lower())[:1]}
     return [
         unknown_line(line)
@@ -170,7 +172,7 @@ def _parse_member(line: str) -> Entry:
 
 
 def _first_time(text: str, *formats: str) -> float:
-    """The time in the first format that fits; 0 when none does."""
+    """Parses a time in UTC by the first format that fits, as seconds since the epoch; 0 when none does."""
     for format in formats:
         with suppress(ValueError):
             return datetime.strptime(text, format).replace(tzinfo=UTC).timestamp()

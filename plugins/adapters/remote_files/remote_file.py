@@ -43,8 +43,10 @@ class RemoteFile(Struct, frozen=True):
 
     @property
     def pending_delete_path(self) -> str:
-        """The path at which the file waits to be deleted. The name has the size that is stored, so that a restart
-        forgets nothing."""
+        """The temporary path of a file that was read, and waits to be deleted.
+
+        The name has the size that is stored, so that a restart forgets nothing.
+        """
         return join(self.folder, f"{self.name}.esb-{self.claim[:6]}-{self.size:x}.tmp")
 
     @property
@@ -61,7 +63,7 @@ class RemoteFile(Struct, frozen=True):
         return self.key_at(self.path)
 
     def key_at(self, path: str) -> bytes:
-        """The key that the file has under another spelling of its path."""
+        """Returns the digest that would identify the file (see `key`) if its path were written as `path`."""
         state = f"{path}/{self.size}/{self.mtime:.3f}{self.version}"
         return hashlib.sha256(os.fsencode(state)).digest()[:KEY_BYTES]
 

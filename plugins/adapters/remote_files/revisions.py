@@ -58,14 +58,14 @@ class Revisions(Struct, array_like=True):
         return self.replaced.get(path) or self.recent.get(path)
 
     def put(self, path: bytes, record: LastRead, *, is_replaced: bool = False) -> None:
-        """Notes the last file of a path. Call `trim` afterwards."""
+        """Records which file was read last at a path. Call `trim` afterwards."""
         self.recent.pop(path, None)
         was_replaced = self.replaced.pop(path, None) is not None
         records = self.replaced if is_replaced or was_replaced else self.recent
         records[path] = record
 
     def trim(self) -> None:
-        """Forgets the oldest paths at which no file was replaced."""
+        """Limits the size of the checkpoint: drops the oldest records of paths at which no file was replaced."""
         for path in list(self.recent)[:-MAX_RECENT_PATHS]:
             del self.recent[path]
 

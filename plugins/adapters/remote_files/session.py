@@ -91,12 +91,12 @@ class Session(Protocol):
 
 
 class Login(Session, Protocol):
-    """A session with its own connection."""
+    """A `Session` that owns one logged-in connection to a file server, as the pool keeps it."""
 
     async def ping(self) -> None: ...
 
     async def reset(self) -> None:
-        """Prepares the session for another source or target."""
+        """Undoes changes such as the working folder, before the pool lends the session to another source or target."""
         ...
 
     async def aclose(self) -> None:

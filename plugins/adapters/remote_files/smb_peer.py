@@ -29,7 +29,7 @@ _MAX_BYTES: Final = 65_536
 
 
 class Status(Exception):
-    """Ends a request with the status in its argument."""
+    """Makes the mock SMB server answer the current request with the status code in its argument."""
 
 
 class Unanswered(Exception):

@@ -61,7 +61,7 @@ BeginPoll = Callable[[], Awaitable[Session]]
 
 
 def first_seen(files: Sequence[RemoteFile], before: Mapping[RemoteFile, float], now: float) -> dict[RemoteFile, float]:
-    """The time since which each file has had its size and modification time."""
+    """Returns for each file the time since which the listings show it with the same size and modification time."""
     return {file: before.get(file, now) for file in files}
 
 
@@ -220,7 +220,10 @@ class RemoteSource:
         return Choice(files, [file for file in marked if file in settled])
 
     def _put_in_order(self, choices: Sequence[Choice], now: float) -> list[list[RemoteFile]]:
-        """Returns the files to read, in runs of one folder. Reports the files that stay unread."""
+        """Sorts the files that are ready by the option `order`, and groups consecutive files of one folder.
+
+        Reports the files that stay unread.
+        """
         readable: dict[int, list[RemoteFile]] = {}
         for number, choice in enumerate(choices):
             ready = self._selection.in_order(choice.ready)
@@ -241,7 +244,7 @@ class RemoteSource:
         return max(self._listed_at - self._since[file], 0) < self._line_wait.seconds
 
     async def _remember(self, present: Sequence[RemoteFile], now: float) -> None:
-        """Notes the files of a listing, and forgets all others."""
+        """Records since when each listed file is unchanged, and drops the state of files that are no longer listed."""
         while self._handover.settled:
             if not (file := self._handover.settled.pop()).mtime:
                 self._since[file] = now  # a later file of this name is listed in the same way
@@ -341,7 +344,7 @@ class RemoteSource:
         return fits
 
     async def _release(self, session: Session, choice: Choice) -> Choice:
-        """Claims the files whose marker has arrived, and returns the choice in which they are ready."""
+        """Claims the data files whose marker file (`trigger`) has arrived, and returns the `Choice` with them ready."""
         if self._selection.trigger is None or not self._options.renames:
             return choice
         unfinished = {file.claim for file in choice.files if file.claim and self._selection.is_marker(file.name)}
@@ -426,9 +429,10 @@ class RemoteSource:
     async def _fetch_after_look(
         self, session: Session, listed: RemoteFile, spools: ExitStack, batch: list[Fetched]
     ) -> int:
-        """Reads a file before its claim to see whether it must wait, and else fetches it as `_fetch` does.
+        """Downloads a file before renaming it, to see whether it seems incomplete and must wait.
 
-        This is for protocols on which renaming a waiting file back could replace a new upload.
+        If it need not wait, it is claimed and fetched as by `_fetch`. This is for protocols on which renaming a waiting
+        file back could replace a new upload.
         """
         size = 0
         with self._problems.reporting(listed.path, "cannot be read"):
@@ -462,7 +466,7 @@ class RemoteSource:
         return size >= item.size
 
     async def _put_back(self, session: Session, file: RemoteFile, listed: RemoteFile) -> None:
-        """Lets a file wait under the name with which it was listed, so that its sender can resume the upload."""
+        """Renames a file that seems incomplete back to its listed name, so that its sender can resume the upload."""
         with suppress(Refused):
             if file != listed and await session.size(listed.path) is None:
                 await session.rename(file.path, listed.path)

@@ -27,7 +27,10 @@ def server_root(options: SourceOptions, home: str) -> str:
 async def _find_stored_spelling(
     paths: Sequence[str], root: str, files: Sequence[RemoteFile], stored: StoredFiles
 ) -> str | None:
-    """Returns the first of these spellings of `root` under which one of its files was stored."""
+    """Finds out how the path of the folder `root` was written when its files were read.
+
+    Returns the first of the `paths` under which one of its files was stored, or None.
+    """
     for path in paths:
         if await process_listing(len(files) + len(stored), stored.has_any_below, path, root, files):
             return path
@@ -44,7 +47,11 @@ class Spellings(Struct, frozen=True):
     root_of: RootOf
 
     async def identify(self, session: Session, root: str, files: Sequence[RemoteFile], stored: StoredFiles) -> None:
-        """Tells `stored` which folder has these files. A listing without a new file asks the server nothing."""
+        """Tells `stored` the real path of the listed folder, and how its path was written when it was first read.
+
+        So a differently written path does not read its files again. A listing without a new file asks the server
+        nothing.
+        """
         if await process_listing(len(files), stored.has_listed, files):
             return
         real = await session.real_folder(root)

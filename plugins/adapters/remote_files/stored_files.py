@@ -113,7 +113,10 @@ class StoredFiles:
         return f"{key.hex()}.{revision}" if revision else key.hex()
 
     def add(self, file: RemoteFile, sha256: str, *, is_saved: bool) -> None:
-        """Notes a stored file. With `is_saved` its message had the checkpoint."""
+        """Remembers that a file is stored as a message, so that it is not read again.
+
+        With `is_saved` the checkpoint was committed with that message.
+        """
         self._keys = self._others(file)
         self._keys.add(self._key(file, sha256))
         self._record(file, sha256, self._revisions)
@@ -154,7 +157,10 @@ class StoredFiles:
                 self._is_saved = False
 
     def _note_replacing(self, appeared: Iterable[RemoteFile]) -> None:
-        """Keeps the records of the paths at which another file has appeared, and makes sure that it is read."""
+        """Makes sure that a file is read which has replaced an earlier one at the same path.
+
+        The record of the earlier file is kept.
+        """
         for file in appeared:
             path = self._path_digest(file)
             last = self._revisions.find(path)
@@ -220,5 +226,5 @@ class StoredFiles:
 
 
 def _respell(path: str, root: str, other_root: str) -> str:
-    """Returns a path below `root` as it is written below `other_root`."""
+    """Replaces the folder `root` at the beginning of a path by `other_root`."""
     return path if root == other_root else join(other_root, path.removeprefix(join(root, "")))

@@ -151,7 +151,10 @@ class Endpoint:
 
 
 def headers_of_step(accepted: Accepted) -> dict[str, str]:
-    """The headers of a reply, without header blocks and those about the bytes of a target's response."""
+    """Returns the headers of the route's reply that go into the HTTP response.
+
+    SOAP header blocks are left out, and so are the headers about the bytes of a target's response.
+    """
     given = {} if accepted.reply is None else accepted.reply.headers
     return {name: text for name, text in given.items() if ":" not in name and name not in REPLY_HEADERS}
 

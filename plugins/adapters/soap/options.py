@@ -239,7 +239,7 @@ def secret_places(block: Element, name: str) -> list[tuple[Element, str]]:
 
 
 def secret_blocks(options: SoapTarget) -> frozenset[str]:
-    """The tags of the configured blocks that get a secret."""
+    """Returns the tags of the SOAP header blocks in the option `blocks` into which a secret is filled."""
     blocks = _sample_blocks(options)
     return frozenset(block.tag for block in blocks if any(secret_places(block, name) for name in options.secrets))
 

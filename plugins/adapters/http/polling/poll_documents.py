@@ -50,7 +50,7 @@ class PollDocuments:
 
     @property
     def is_waived(self) -> bool:
-        """Whether the configuration accepts every page."""
+        """Whether the configuration switches off the check for unexpected pages, so that every page is accepted."""
         return self._context.documents.is_waived(self._config_path)
 
     def find_unexpected(self, response: Response, tree: Any, *, has_items: bool) -> UnexpectedPage | None:
@@ -80,7 +80,7 @@ class PollDocuments:
         )
 
     async def report(self, page: UnexpectedPage, response: Response) -> None:
-        """Makes the page a problem of the source. With `strict` it then raises Rejected."""
+        """Reports an unexpected page as a problem in the source's status. With `strict` it then raises Rejected."""
         is_strict = self._context.accepted_format().is_strict
         problems = self._context.problems
         if _NOTICE + page.form not in await problems.list_keys():

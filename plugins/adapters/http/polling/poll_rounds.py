@@ -109,7 +109,10 @@ class PollRounds:
         return next_window is not None and next_window.start == window.end and window.end < int(now - options.delay)
 
     async def _open_window(self, options: WindowOptions, now: float) -> None:
-        """Saves a new window before its first request, so that it is the same after a failure or a crash."""
+        """Chooses the time window of the next poll, and saves it before its first request.
+
+        So the window is the same after a failure or a crash.
+        """
         progress = self._poller.progress
         zone = ZoneInfo(self._context.time_zone)
         saved = progress.window or first_window(progress.window_start or options.start, options, zone, now)

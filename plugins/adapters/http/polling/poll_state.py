@@ -79,7 +79,7 @@ def _reliable_variables(scope: Mapping[str, Any], items: Program | None, *, has_
 
 
 def went_back(state: Mapping[str, Any], begun: Mapping[str, Any]) -> list[str]:
-    """Returns the names of the values that are lower than at the beginning of the poll."""
+    """Returns the names of the variables in `state`, such as a latest time, that have fallen during the poll."""
     ranks = {name: _rank(value) for name, value in state.items()}
     return [name for name, rank in ranks.items() if rank and _is_lower(rank, _rank(begun.get(name)))]
 

@@ -38,9 +38,10 @@ class Window(Struct, frozen=True):
     """The value of `start` when the source was started. The clock of a running bus does not jump."""
 
     def closed(self, options: WindowOptions) -> Window:
-        """Returns the position after the last page of this window.
+        """Ends this time window after its last page, and returns the `Window` from whose start the next poll reads.
 
-        If our clock is ahead, the next window begins at the time of the API, which could not know later items."""
+        If our clock is ahead, the next window begins at the time of the API, which could not know later items.
+        """
         if self.end is None:
             return self
         known = self.end if self.api_time is None else min(self.end, self.api_time - int(options.delay))
@@ -53,7 +54,7 @@ class Window(Struct, frozen=True):
 
 
 def first_window(start: Any, options: WindowOptions, zone: tzinfo, now: float) -> Window:
-    """Returns the position before the first poll: at `start`, or else now."""
+    """Returns the time window from whose start the very first poll reads: at `start`, or else now."""
     if start is None:
         return Window(int(now - options.delay))
     seconds = parse_time(start, zone)
@@ -72,10 +73,11 @@ def opened(window: Window, options: WindowOptions, now: float) -> Window:
 
 
 def after_clock_change(window: Window, options: WindowOptions, now: float) -> Window:
-    """Returns the position to go on from, which is an earlier one if the clock was set back.
+    """Moves the start of the next time window back if the system clock was set back, and returns that window.
 
-    A position in the future that no API has confirmed comes from a clock that was ahead: the windows of that run were
-    requested before their time."""
+    A start in the future that no API has confirmed comes from a clock that was ahead: the windows of that run were
+    requested before their time.
+    """
     if window.end is not None or window.api_time is not None or window.start <= now:
         return window
     return replace(window, start=max(min(window.before_run, int(now - options.delay)), window.earliest))

@@ -82,18 +82,21 @@ class HttpPoller:
         """Whether the latest poll has gone back to its beginning, so that its window is not complete."""
 
     def with_closed_window(self, progress: Progress) -> Progress:
-        """Returns the position after a complete poll, from which the next window begins."""
+        """Returns the source's position after a complete poll, from which the next time window begins."""
         if progress.window is None or self._options.period is None:
             return progress
         return replace(progress, window=progress.window.closed(self._options.period))
 
     async def save(self, progress: Progress) -> None:
-        """Commits a position without a message."""
+        """Saves the source's position as its checkpoint, without storing a message."""
         await self._context.save_checkpoint(self._encode_checkpoint(progress))
         self.progress = progress
 
     def _encode_checkpoint(self, progress: Progress) -> bytes:
-        """Encodes a position for the store. A repeat must not move the source, so it saves the regular position."""
+        """Encodes the source's position as the JSON of its checkpoint.
+
+        The repeat of an earlier poll must not move the source, so it saves the regular position.
+        """
         return self._json.encode(to_builtins(self._regular_progress or progress, builtin_types=(Decimal,)))
 
     async def poll(self, accept: Accept) -> None:
@@ -331,7 +334,10 @@ class HttpPoller:
         return not may_be_usual or self._restarts < poll_doubts.MAX_REPEATS
 
     def _is_covered_by_next_poll(self) -> bool:
-        """Whether the next poll can simply begin where this one did, and still brings the items that come later."""
+        """Whether a poll with an unexpected page needs no repeat of its own, because the next poll can replace it.
+
+        That is so if the next poll can begin where this one did, and still brings the items that come later.
+        """
         progress = self.progress
         window = progress.window
         if window is None or window.end is None or self._options.period is None:

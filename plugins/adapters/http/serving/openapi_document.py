@@ -94,7 +94,10 @@ def with_login(
 
 
 def with_terms(operation: Mapping[str, Any], accepted: AcceptedFormat, problem: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the operation with its limits and its deprecated versions. `problem` is the content of a refusal."""
+    """Adds a route's rate limits and deprecated versions to its OpenAPI operation, and returns that.
+
+    `problem` is the content of a refusal.
+    """
     headers: dict[str, Any] = {}
     responses = dict(operation["responses"])
     sentences = []

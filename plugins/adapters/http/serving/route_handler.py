@@ -194,8 +194,11 @@ class RouteHandler:
         return handler == self.handle and not self._context.accepted_format().answers_head
 
     async def find_message(self, uid: str, variant: str) -> Any:
-        """Returns the status of a message of any route; None for an unknown one. A home of version 0.7 knows no
-        variants, so the id alone is tried too."""
+        """Returns the status of a message of any route; None for an unknown one.
+
+        The cluster node that stores the message (its home) knows no variants in version 0.7, so the id alone is tried
+        too.
+        """
         if len(uid) != MESSAGE_ID_CHARS:
             return None
         status = await self._context.message_status(f"{uid}.{variant}") if variant.isalnum() else None
