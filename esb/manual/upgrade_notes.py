@@ -63,8 +63,11 @@ def list_upgrade_notes(page: str, config: Config, since: Version) -> Iterator[Up
 
 
 def _find_otherwise_among_all(config: Config) -> list[str]:
-    """The cases of each route with `match = "all"` that has `otherwise` behind other cases. A table with `when` is
-    left out, because its results have not changed."""
+    """Finds the settings that the upgrade note with the condition `@otherwise` applies to.
+
+    These are the cases of each route with `match = "all"` that has `otherwise` behind other cases. A table with `when`
+    is left out, because its results have not changed.
+    """
     routes = [route for route in config.written.routes.values() if route.match == "all" and route.decision is None]
     return [f"route.{route.name}.cases" for route in routes if len(route.cases) > 1 and route.cases[-1].when is None]
 

@@ -37,7 +37,7 @@ def shown_body(request: BuiltRequest | None, body: bytes, media: str) -> tuple[b
 
 
 def other_fields(request: BuiltRequest | None) -> dict[str, str]:
-    """The fields that are shown beside the body."""
+    """Returns the fields of a target's request except the main one, which is shown as the body."""
     if request is None:
         return {}
     return {name: text for name, text in request.fields.items() if name != request.main}

@@ -42,4 +42,4 @@ class Tally(Protocol[C]):
         """
 
     def add(self, counts: C, /) -> None:
-        """Adds the counts from the pool, as if the message had been planned in this process."""
+        """Adds the counts that a planner process has made for a message, as if this process had planned it."""

@@ -33,7 +33,7 @@ def call_before_sending(
 
 
 def work_before_sending(deliveries: Collection[Delivery]) -> Work:
-    """Returns a copy of the running `Work` that attributes each guess to these deliveries."""
+    """Returns a copy of the current `Work` context that attributes guesses about unclear data to these deliveries."""
     is_strict = any(delivery.exchange.hold is not None for delivery in deliveries)
     return replace(WORK.get(), keep_doubt=partial(_hold_or_report, deliveries), is_strict=is_strict, is_sending=True)
 

@@ -138,8 +138,9 @@ def collecting_examples() -> Iterator[list[GuessExample]]:
 
 
 def note_example(example: GuessExample) -> None:
-    """Adds the example of a guess to the list of `collecting_examples`, which is open while a held item is being
-    shown.
+    """Records the value about which esb has made a guess, so that an operator can see it.
+
+    The example goes to the list of `collecting_examples`, which is open while a held item is being shown.
     """
     examples = _EXAMPLES.get()
     if examples is not None:

@@ -79,7 +79,7 @@ class Names(Struct, frozen=True, dict=True):
         return ", ".join(self.shown("route", name) for name in stored)
 
     def shown_part(self, part: str) -> str:
-        """`route.orders`, `route.orders.1` or `target.erp.do` with the written name."""
+        """Replaces the stored name by the configured one in `route.orders`, `route.orders.1` or `target.erp.do`."""
         return ".".join(map(str, self.shown_place(tuple(part.split(".")))))
 
     def stored_part(self, part: str) -> str:
@@ -87,7 +87,7 @@ class Names(Struct, frozen=True, dict=True):
         return self.inverse.shown_part(part)
 
     def shown_place(self, place: tuple[str | int, ...]) -> tuple[str | int, ...]:
-        """A place such as `("route", "orders", "do", 0)` with the written name."""
+        """Replaces the stored name by the configured one in a place such as `("route", "orders", "do", 0)`."""
         match place:
             case ("route", str(name), *rest):
                 return ("route", self.shown("route", name), *rest)
@@ -112,8 +112,11 @@ class Names(Struct, frozen=True, dict=True):
         return shown
 
     def in_text(self, text: str) -> str:
-        """The text with the written name in `route X`, `route "X"`, `route.X`, `route:X` and `--route X`, and in the
-        same forms for a target. `sources reset X` names a route too."""
+        """Replaces the stored names of renamed routes and targets in a text by their configured names.
+
+        It finds `route X`, `route "X"`, `route.X`, `route:X` and `--route X`, and the same forms for a target. `sources
+        reset X` names a route too.
+        """
         return _NAME_IN_TEXT.sub(self._show_found, text) if self else text
 
     def _show_found(self, found: re.Match[str]) -> str:

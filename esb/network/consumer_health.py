@@ -19,7 +19,7 @@ MAX_DOUBTS: Final = 3
 
 
 class Stalled(Unavailable):
-    """Ends a stalled session. The health has the reason already."""
+    """Ends a broker session that receives nothing although messages may wait. The health has the reason already."""
 
 
 class ConsumerHealth:
@@ -136,5 +136,5 @@ class ConsumerHealth:
 
 
 def _has_moved(before: Lag | None, now: Lag) -> bool:
-    """Whether another consumer has taken messages."""
+    """Whether the broker's lag shows that another consumer has taken messages since the check `before`."""
     return before is not None and (now.messages < before.messages or now.offsets != before.offsets)

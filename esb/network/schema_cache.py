@@ -108,7 +108,10 @@ class SchemaCache:
             raise NotReady(f"{name}: {subject}: no response yet", pending=request.first_attempt)
 
     def _run(self, key: Hashable, subject: str, fetch: Callable[[SchemaRegistry], Any], request: _Request) -> None:
-        """Repeats a request until it is answered, so that the status recovers also when no sender tries again."""
+        """Sends a request to the schema registry and caches the answer, in a background thread.
+
+        It repeats the request until it is answered, so that the status recovers also when no sender tries again.
+        """
         delay_s = FIRST_RETRY_DELAY_S
         while True:
             try:

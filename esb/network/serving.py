@@ -125,7 +125,9 @@ class Receiver:
         self._context.health("degraded", problem)
 
     def update_health(self) -> None:
-        """Reports the lasting problem, unless a problem with a sender is shown."""
+        """Sets the source's health by `lasting_problem`, such as an expiring certificate, unless a problem with a
+        sender is shown.
+        """
         if not self._has_problem:
             problem = self.lasting_problem()
             self._context.health("degraded" if problem else "up", problem)

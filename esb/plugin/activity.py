@@ -31,11 +31,11 @@ class Follower(Protocol):
     active."""
 
     async def follow(self, coroutine: Coroutine[Any, Any, R]) -> R:
-        """Awaits a coroutine of the observed code."""
+        """Awaits a coroutine, and observes when its code runs and when it waits."""
         ...
 
     def call(self, code: Callable[[], R], /) -> R:
-        """Runs a call of the observed code in the current thread."""
+        """Runs a function in the current thread, and observes that its code is running meanwhile."""
         ...
 
 
@@ -73,7 +73,7 @@ class Activity:
                 self._report(False)
 
     async def follow(self, coroutine: Coroutine[Any, Any, R]) -> R:
-        """Awaits a coroutine. Its code between two waits is active."""
+        """Awaits a coroutine, and reports the attempt as active whenever that coroutine runs between two waits."""
         return await (coroutine if self._has_ended else step_through(coroutine, self.call))
 
     def call(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> R:

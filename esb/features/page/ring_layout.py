@@ -260,7 +260,7 @@ class _Ring:
         return Rectangle(self._field.middle, _BOX_WIDTH, height)
 
     def _spread_ports(self) -> dict[tuple[str, Pair], _Port]:
-        """The port of each box for each of its arrows, in an order in which the arrows of a box do not cross."""
+        """Computes the point at which each arrow meets each of its boxes, so that the arrows of a box do not cross."""
         ends = [(name, other, pair) for pair in self._pairs for name, other in (pair, pair[::-1])]
         ports = {}
         for (name, facing), arrows in group_by(ends, lambda end: (end[0], self._face(end[0], end[1]))).items():

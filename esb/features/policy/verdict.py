@@ -26,7 +26,7 @@ _NOT_EVALUATED: Final = "E871"
 
 
 class Checked(NamedTuple):
-    """The bus, a route or a target for which rules are checked, with the variables that they see."""
+    """The bus, a route or a target to check against `policy.toml`, with the variables that its rules see."""
 
     subject: Subject
     place: Place
@@ -41,7 +41,7 @@ class Checked(NamedTuple):
 
 
 def list_checked(config: Config) -> Iterator[Checked]:
-    """The values that rules see: the bus, its routes and its targets."""
+    """Yields the bus, each route and each target, with the variables that the rules of `policy.toml` see."""
     classes = find_classes(config, config.contracts_folder)
     reached: dict[str, list[str]] = {}
     for route, spec in config.routes.items():
@@ -75,7 +75,10 @@ def _describe_bus(config: Config, classes: set[str]) -> dict[str, Any]:
 
 
 def _describe_route(route: RouteSpec, config: Config) -> dict[str, Any]:
-    """The values of `route`. A step that only a copy or a request passes must not satisfy a rule for the route."""
+    """Builds the variable `route` for the rules of `policy.toml`.
+
+    A step that only a copy or a request passes must not satisfy a rule for the route.
+    """
     return {
         **{key: getattr(route, key) for key in ("name", "about", "owner", "contact", "runbook", "why", "review_by")},
         "contracts": contracts_of(config, route),
@@ -114,7 +117,10 @@ def check_policy(config: Config, now: float) -> RuleVerdict:
 
 
 def list_worsened(config: Config, before: Config) -> list[Problem]:
-    """The breaches that have another cause than in `before`, and the errors of the file itself."""
+    """Returns the breaches of `policy.toml` that have a new cause since the configuration `before`.
+
+    Errors of the policy file itself are returned too.
+    """
     try:
         policy = read_policy(config)
     except ConfigError as error:

@@ -160,7 +160,7 @@ def _choose_rows(newest: Sequence[tuple[int, str, float]], known: Mapping[str, f
 
 
 def _read(planner: Planner, stored: OpenMessage) -> tuple[Any, str]:
-    """The body as the steps of the route read it, and the contract that describes it."""
+    """Parses a stored message with its route's read steps. Returns the body and the name of its contract."""
     message = stored_message(stored, stored.body or b"")
     for step in planner.route.steps:
         if step.kind == "check":

@@ -190,7 +190,10 @@ def _score_sources(scores: Mapping[str, Score], config: Config, route: str) -> l
 
 
 def _count_figures(item: Score) -> Counter[str]:
-    """The figures and the count of each rule, whose name gets a prefix."""
+    """Flattens a data quality score into a Counter, so that scores can be added and subtracted.
+
+    It has the totals, and the count of each rule under its name with a prefix.
+    """
     rules = {_RULE_PREFIX + rule["name"]: rule["count"] for rule in item["rules"]}
     return Counter({name: count for name, count in item.items() if isinstance(count, int)} | rules)
 

@@ -16,7 +16,7 @@ from esb.expressions.body_reads import ANY_KEY
 
 
 class UsedFields:
-    """The used fields of one route, and of the routes to which it hands its messages."""
+    """Tells whether a field of a route's messages is used, by that route or by the routes to which it hands them."""
 
     def __init__(self, config: Config, planner: Callable[[str], Planner | None], route: str) -> None:
         self._config = config

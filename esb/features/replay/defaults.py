@@ -32,7 +32,7 @@ class ReplayOptions(Struct, frozen=True):
 
     @classmethod
     def take(cls, given: dict[str, Any]) -> ReplayOptions:
-        """Removes its own options from those of a command."""
+        """Builds the replay options from the arguments of a command, and removes them from `given`."""
         taken = {name: given.pop(name) for name in cls.__struct_fields__ if name in given}
         return cls(**taken | {"through": taken["through"] or "now"})
 

@@ -355,7 +355,7 @@ def _group_by_batch(db: sqlite3.Connection, items: Sequence[Selected]) -> Groups
 
 
 def _take(groups: Groups, items: int) -> Groups:
-    """Removes and returns the first groups that have this many items together."""
+    """Removes and returns the groups for a replay's next step: the first ones that have this many items together."""
     taken: Groups = deque()
     while groups and items > 0:
         taken.append(groups.popleft())
@@ -389,7 +389,7 @@ def _read_troubles(
 
 
 def _find_dropped(db: sqlite3.Connection, sent: Sequence[str]) -> list[str]:
-    """The messages among these items of which nothing has gone out."""
+    """Returns the replayed messages among `sent` that have ended without a delivery to any target."""
     dropped = []
     for name in sent:
         row = find_row(db, name)

@@ -125,12 +125,12 @@ class ReplayRun(Struct, frozen=True, kw_only=True):
 
     @property
     def action(self) -> OperatorAction:
-        """The entry in the journal for each item."""
+        """The audit log entry that is written for each replayed item."""
         return OperatorAction(what="replay", actor=self.actor, why=self.why or f"through {self.through}")
 
 
 class Turn(Struct, frozen=True, array_like=True):
-    """The position of a replayed item in the order of its keys: its time, and the digests of its keys.
+    """The time and the key digests of an item to replay, by which the workers keep the items of one key in order.
 
     Empty `keys` mean that the item may have any key.
     """
@@ -143,7 +143,10 @@ class Turn(Struct, frozen=True, array_like=True):
 
 
 class NextItems(Struct, frozen=True):
-    """The items that a store has yet to send, for the other workers. The list is complete up to the time `until`."""
+    """The items that one worker has yet to replay, published so that other workers can keep the order of each key.
+
+    The list is complete up to the time `until`.
+    """
 
     saved_at: float
     turns: tuple[Turn, ...] = ()
@@ -228,7 +231,7 @@ def is_unchanged(db: sqlite3.Connection, name: str, kind: str) -> bool:
 
 
 def add_counts(transaction: Transaction, name: str, **counts: int) -> None:
-    """Adds to these fields of a `ReplayRun`."""
+    """Increases counters in the stored `ReplayRun` with this name. Each keyword is the name of a field."""
     run = read_run(transaction.db, name)
     if any(counts.values()) and run is not None:
         _save(transaction, replace(run, **{field: getattr(run, field) + count for field, count in counts.items()}))
@@ -241,7 +244,10 @@ def count_outcomes(
     failed: Collection[FailedReplayItem],
     late: Collection[FailedReplayItem],
 ) -> None:
-    """Counts the outcomes of a step. A failure or a missing outcome ends the replay."""
+    """Records which items of a replay's step have succeeded, failed or have no outcome yet.
+
+    A failure or a missing outcome ends the replay.
+    """
     if (run := read_run(transaction.db, name)) is not None:
         phase: Phase = "failed" if failed else "slow" if late and run.phase == "running" else run.phase
         outcomes = replace(run, failed=tuple(failed)[:MAX_SETBACKS], open=tuple(late)[:MAX_SETBACKS])

@@ -86,7 +86,10 @@ def count_unstored(db: sqlite3.Connection, request: Mapping[str, Any]) -> int:
 
 
 def parse_through(request: Mapping[str, Any]) -> str:
-    """Returns a request's `through`, which says with what a replay plans. Raises BadRequest if it is invalid."""
+    """Returns a request's `through`: the configuration that reprocesses the replayed items, or "sent" for none.
+
+    Raises BadRequest if it is invalid.
+    """
     through: str = request.get("through") or "now"
     if through not in ("now", "sent", KEEPING_EDITS) and not through.startswith("plan:"):
         raise BadRequest(f"--through {through:.60}: write plan:HASH, now or sent")
@@ -96,7 +99,7 @@ def parse_through(request: Mapping[str, Any]) -> str:
 
 
 def targets_of(trials: Sequence[DeliveryTrial]) -> set[str]:
-    """The targets that would get these items."""
+    """Returns the names of the targets that a replay would send to, according to these dry runs."""
     return {output.target or trial.target for trial in trials for output in trial.outputs}
 
 

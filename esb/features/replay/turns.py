@@ -64,7 +64,7 @@ class Turns:
             self._turns[item] = Turn(self._last_at, digests)
 
     async def complete(self) -> None:
-        """Says that all items are added."""
+        """Tells the other stores that all items of this store's replay have been added."""
         self._is_complete = True
         await self._save()
 
@@ -81,7 +81,10 @@ class Turns:
             await self._save()
 
     async def count_free(self, items: Sequence[Selected], wait_s: float) -> int:
-        """Returns how many of these next items may be sent now. A step waits up to `wait_s` for its outcomes."""
+        """Returns how many of the next items can be replayed without overtaking one of their key in another store.
+
+        A step of the replay waits up to `wait_s` for its outcomes.
+        """
         if not self._turns:
             return len(items)
         return await asyncio.to_thread(self._count_free, items, wait_s)

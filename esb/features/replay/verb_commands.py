@@ -208,14 +208,14 @@ def replan_waiting(target: str, through: str, diff: bool, why: str, file: Path |
 
 
 def list_verbs(group: str) -> list[click.Command]:
-    """The verb `replay` of a group of commands, if it has one."""
+    """Returns the subcommand `replay` for a command group such as `esb messages`, or [] if the group has none."""
     if group in STATE_OF_KIND:
         return [replay_command(group)]
     return {"messages": [replay_messages], "waiting": [replan_waiting]}.get(group, [])
 
 
 def replay_command(kind: str) -> click.Command:
-    """`esb held replay`."""
+    """Builds the subcommand `replay` for one kind of held items, such as `esb held replay`."""
 
     @click.command("replay", epilog=f"Example: esb {kind} replay --all --diff")
     @selection_options

@@ -84,7 +84,7 @@ def _figures(period: Report | PreviousPeriod, incidents: Sequence[ReportedIncide
 
 
 def list_changes(comparison: Sequence[ComparedFigure]) -> list[list[Any]]:
-    """The rows of the figures that either period has."""
+    """Builds the table rows that compare the report's period with the one before, for each figure that either has."""
     return [
         [item["name"], _format(item["name"], item["now"]), _format(item["name"], item["before"]), _change(item)]
         for item in comparison
@@ -195,7 +195,7 @@ def _minute(moment: str) -> str:
 
 
 def _list_limits(response: Report) -> Iterator[str]:
-    """The gaps in the store's data for the period."""
+    """Yields a note for each reason why the report is incomplete, such as messages that were deleted."""
     if response["first"] is None:
         yield "the store has never had a message"
     elif datetime.fromisoformat(response["first"]) > datetime.fromisoformat(response["since"]):

@@ -76,7 +76,10 @@ def read_pairs(db: sqlite3.Connection, limit: int) -> list[AnswerPair]:
 
 
 def count_differences(transaction: Transaction, found: Sequence[tuple[AnswerPair, str, str]]) -> None:
-    """Counts each pair under its difference ("alike": none) with an example, and deletes the pair."""
+    """Records the results of comparing the responses of an old and a new target, and deletes the compared pairs.
+
+    Each pair is counted under its kind of difference ("alike": none), with an example.
+    """
     known: dict[str, set[str]] = {}
     for pair, what, example in found:
         if transaction.db.execute(_DELETE_PAIR, (pair.pair,)).rowcount:

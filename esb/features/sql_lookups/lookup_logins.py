@@ -28,7 +28,7 @@ class LookupLogin:
         self.joined.enter_context(services.logins.joined(self, self._login))
 
     def hold(self) -> None:
-        """Does nothing when the login is paused: the rows stay in use.
+        """Ignores that the shared database login was paused, because the lookup's rows stay in use.
 
         Only a reading that is due reports the refusal.
         """

@@ -356,7 +356,10 @@ async def room_in_pool(bus: Bus, query: LookupQuery) -> AsyncIterator[None]:
 
 
 def _pool_key(query: LookupQuery, folder: Path) -> tuple[object, ...]:
-    """The key that the adapter `sql` has for this database. It is empty for an address that only lookups take."""
+    """Returns the key of the connection pool that the adapter `sql` has for a lookup's database.
+
+    It is empty for an address that only lookups take.
+    """
     options = query.options
     if not options.url.startswith(POSTGRES_PREFIXES):
         return ()

@@ -33,7 +33,7 @@ def describe_condition_column(table: Table, name: str) -> str:
 
 
 def _parse_clear(reader: CellReader, cells: Sequence[str]) -> Iterator[Condition]:
-    """The conditions in the cells that are valid and not misread."""
+    """Parses the condition cells of a column, and skips the cells that are invalid or would be misread."""
     for cell in cells:
         with suppress(ValueError):
             if reader.find_misread(cell) is None:

@@ -94,7 +94,7 @@ def _read_deployed(table: Table) -> TableFile | None:
 
 
 async def _examine(control: ControlBus, table: Table, known: OpenEdits) -> None:
-    """Compares a rewritten table file with the known edits, and adds a loss of edits to the history."""
+    """Checks whether a deployment has overwritten a table's `known` edits, and records such a loss in the history."""
     stamp = await asyncio.to_thread(read_stamp, table.config, table.name)
     if stamp == known.stamp and table.version == known.running:
         await _forget_old_edits(control, table, known)

@@ -37,7 +37,7 @@ def parse_field(form: Mapping[str, str], name: str, kind: Any) -> Any:
 
 
 def _basis_of(form: Mapping[str, str]) -> dict[str, Any]:
-    """Returns the fields that say what an edit builds on: a draft's revision, or else the table's version."""
+    """Returns the request fields that name what a form has edited: a draft's revision, or else the table's version."""
     if form.get("draft"):
         return {"draft": form["draft"], "revision": parse_field(form, "revision", int)}
     return {"version": form.get("version") or None}

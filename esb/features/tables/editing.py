@@ -119,7 +119,10 @@ class RowEditor:
 
     @cached_property
     def _by_key(self) -> dict[tuple[str, ...], int]:
-        """The ID of the first row of each key. An exact spelling wins over a key with only the same value."""
+        """Indexes the table's rows: maps each key to the ID of its first row.
+
+        An exact spelling wins over a key with only the same value.
+        """
         keys = (self._table.key_by_value, self._table.key_of)
         return {key_of(cells): id for key_of in keys for id, cells in reversed(self._cells.items())}
 
@@ -203,7 +206,10 @@ async def edit_table(control: ControlBus, request: EditRequest) -> Edited:
 async def _take_upload(
     control: ControlBus, table: Table, draft: TableDraft, data: bytes
 ) -> tuple[TableDraft, DraftRows]:
-    """The rows of an upload, with the changes that were applied since its download. Raises DecodeError."""
+    """Reads an uploaded file into a draft, and merges in the table's changes since that file was downloaded.
+
+    Returns the draft and its rows. Raises DecodeError.
+    """
     rows, version = await asyncio.to_thread(_read_upload, table, data)
     draft = replace(draft, base=table.version, disk="", undoes="")
     older = None if version in ("", table.version) else await _read_older_rows(control, table, version)

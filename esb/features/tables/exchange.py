@@ -82,7 +82,10 @@ async def make_offers(control: ControlBus, known: Mapping[str, float]) -> list[s
 
 
 async def exchange(control: ControlBus, offers: Sequence[str] = ()) -> Replies:
-    """Sends offers to all other members, and adopts the changes that they have and this store lacks."""
+    """Synchronises the changes of tables with all other workers and nodes.
+
+    It sends `offers`, and adopts the changes that they have and this store lacks.
+    """
     newest = {name: repr(change.at) for name, change in (await control.query(history.read_newest)).items()}
     replies = await Members(control).ask(
         find_endpoint("POST", "/tables/exchange"), {"newest": newest, "offers": offers}

@@ -79,7 +79,7 @@ class OpenEdits(Struct, frozen=True, kw_only=True):
         return restore_edits(table, [*list_returned(table, self.contained), *self.edits], self.order)
 
     def with_contained(self, table: TableFile, edits: list[RowEdit], now: float) -> OpenEdits:
-        """Returns a copy whose `contained` lists the given edits that this file has."""
+        """Returns a copy that records in `contained` which of these row edits the table's file has already."""
         lacking = {key_of_edit(table, edit) for edit in restore_edits(table, edits, self.order).open}
         kept = [edit for edit in edits if key_of_edit(table, edit) not in lacking][-MAX_EDITS:]
         return replace(self, contained=[replace(edit, contained_at=edit.contained_at or now) for edit in kept])
@@ -101,7 +101,7 @@ class OpenEdits(Struct, frozen=True, kw_only=True):
 
 
 class _Versions(Struct, frozen=True):
-    """The two versions of `OpenEdits`, which can be read without the edits."""
+    """The versions of a table's file and of its running rows, decoded from `OpenEdits` without the edits."""
 
     file: str = ""
     running: str = ""

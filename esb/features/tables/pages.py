@@ -60,7 +60,7 @@ def refusal_notice(what: str, error: Refused) -> ActionNotice:
 
 
 async def read_rows(page_request: PageRequest, draft: str = "", limit: int = ROWS_OF_PAGE) -> tuple[Rows, Paging]:
-    """The rows that the address selects, from the first one of its page. Raises Refused."""
+    """Fetches the table rows for the search and the page in the URL, from that page's first row on. Raises Refused."""
     query = page_request.request.query
     fields = {"table": table_of(page_request), "draft": draft, "q": query.get("q"), "only": draft and query.get("only")}
     wanted = parse_paging(query.get("rows", ""), MAX_LINES, ROWS_OF_PAGE)

@@ -73,7 +73,7 @@ class EditDecoder:
 
 
 class Restored(Struct, frozen=True):
-    """The result of repeating edits on a table's file.
+    """The result of applying recorded row edits again to a table's file, which may have lost them.
 
     `rows` have all edits. `missing` are the edits that the file lacked, and `open` are all edits of the rows that these
     touch.
@@ -213,7 +213,10 @@ def _repeat_edits(
 
 
 def _count_contained(table: TableFile, edits: Sequence[RowEdit], found: dict[int, Cells]) -> int:
-    """Counts the leading edits that a file has already: their result is exactly the rows `found`."""
+    """Returns how many of a row's edits, from the oldest on, a table's file has already.
+
+    The result of these edits is exactly the rows `found`.
+    """
     for count in range(len(edits), 0, -1):
         edit = edits[count - 1]
         result = edit.twins if edit.kind == "removed" else [*edit.twins, edit.cells]

@@ -32,7 +32,7 @@ _BOM: Final = codecs.BOM_UTF8
 
 
 def key_columns(use: TableUse) -> list[str]:
-    """The columns by which a row is found."""
+    """Returns the columns by which a row is looked up, for one place in the configuration that uses a table."""
     match use.kind:
         case "lookup":
             key = use.options["key"]
@@ -159,7 +159,7 @@ class Table(TableFile):
         return super().read(content)
 
     def route_of(self, use: TableUse) -> RouteSpec:
-        """The route of a routing table, with the names that the table has."""
+        """Returns the route that uses a routing table, with the configured names, which the table has too."""
         return self._written.routes[str(use.place[1])]
 
     def columns_of(self, use: TableUse) -> list[str]:

@@ -16,7 +16,10 @@ _LOOKUP_CALL: Final = re.compile(r"""lookup\((?:\s|\\[nt]?)*(?:["']([\w-]+))?"""
 
 
 def used_sections(config: Config, route: RouteSpec, files: Mapping[str, bytes]) -> set[Place]:
-    """The sections that a route needs. A lookup whose name is computed may be any lookup."""
+    """Returns the configuration's sections that a route needs, including its decision tables and lookups.
+
+    A lookup whose name is computed may be any lookup.
+    """
     places = set(used_places(config, route))
     of_targets = [step for item in config.targets.values() if item.place[:2] in places for step in item.do]
     steps = *steps_of(route, config.targets), *with_inner_steps(of_targets)

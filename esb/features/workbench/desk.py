@@ -173,7 +173,7 @@ class Desk:
         return suggested
 
     async def vary(self, request: WorkRequest) -> Varied:
-        """Finds the variants of the samples that their schema allows and the text refuses.
+        """Tests the edited route with variants of the samples that their schema allows, and returns the refused ones.
 
         Raises BadRequest and TrialStopped.
         """

@@ -103,7 +103,7 @@ async def save_work(control: ControlBus, request: SaveRequest) -> Saved:
 
 
 async def _find_earlier(control: ControlBus, request: SaveRequest) -> ConfigDraft | None:
-    """The draft of the last save, unless it has been applied or discarded."""
+    """Returns the configuration draft that the editor's last save made, unless it has been applied or discarded."""
     earlier: RevisionRequest = {"draft": request.get("draft", ""), "revision": request.get("revision", 0)}
     try:
         draft = await read_draft(control, earlier)

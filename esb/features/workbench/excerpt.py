@@ -97,7 +97,10 @@ def choose_route(route: str, excerpt: str) -> str:
 
 
 def choose_sections(texts: Mapping[str, str], route: str, more_names: Iterable[str] = ()) -> dict[str, list[str]]:
-    """The keys of the sections that a route uses, by file. The file with its maps comes first, or else its own."""
+    """Chooses the TOML sections to show in the editor: those that a route uses. Returns their keys by file.
+
+    The file with the route's maps comes first, or else its own.
+    """
     files = {name: split_sections(text) for name, text in texts.items()}
     sections = [item for found in files.values() for item in found if item.kind in _NAMED_KINDS and item.name]
     own = [item for item in sections if item.key == f"route.{route}"]
@@ -120,7 +123,7 @@ def _group(text: str) -> dict[str, str]:
 
 
 def cut_excerpt(text: str, keys: Sequence[str]) -> str:
-    """The sections with these keys, with LF as the line end."""
+    """Extracts the TOML sections with these keys from a file's text for the editor, with LF as the line end."""
     texts = _group(text.replace("\r\n", "\n"))
     return "\n".join(f"{texts[key]}\n" for key in keys if key in texts)
 
@@ -164,8 +167,10 @@ def _is_same(one: str, other: str) -> bool:
 
 
 def select_needed(texts: Mapping[str, str], route: str, excerpt: str) -> frozenset[str]:
-    """The keys of the sections that a trial of the route with this excerpt needs. Loading only these is quick also in a
-    large configuration."""
+    """Returns the keys of the TOML sections that must be loaded to test a route with the editor's text `excerpt`.
+
+    Loading only these is quick also in a large configuration.
+    """
     sections = [section for text in texts.values() for section in split_sections(text)]
     named = [item for item in sections if item.kind in _NAMED_KINDS and item.name]
     general = [item for item in sections if item.kind not in _IRRELEVANT_KINDS]

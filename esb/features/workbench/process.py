@@ -38,7 +38,7 @@ class TrialProcess:
 
     @cached_property
     def second(self) -> TrialProcess:
-        """Another process, for long jobs that must not delay the result of an edit."""
+        """A second child process, for long jobs that must not delay the editor's result after an edit."""
         return TrialProcess()
 
     async def run(self, job: bytes) -> bytes:
@@ -92,7 +92,7 @@ class TrialProcess:
         return result
 
     async def close(self) -> None:
-        """Ends the process, and the second one."""
+        """Ends both child processes: this one, and the `second` one for long jobs."""
         await self._stop()
         await self.second._stop()
 

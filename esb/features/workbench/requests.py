@@ -155,8 +155,11 @@ class Remedy(TypedDict):
 
 
 class Fault(TypedDict):
-    """The errors of one place. `line` is 0 outside the excerpt and its tables; `place` names the field or the file.
-    `field_lines` are those of the rules that fail with it. `xml_contract` is the XML schema that a body breaks."""
+    """The errors or warnings that the workbench shows for one place in the configuration.
+
+    `line` is 0 outside the excerpt and its tables; `place` names the field or the file. `field_lines` are those of the
+    rules that fail with it. `xml_contract` is the XML schema that a body breaks.
+    """
 
     severity: str
     code: str
@@ -192,8 +195,11 @@ class Output(TypedDict):
 
 
 class TargetField(TypedDict):
-    """A field of a contract, by its key in a map. The result has it `count` times, first with `value`. `children` is
-    empty until the field is opened. `rivals` are the names in the other branches of its choices."""
+    """A field of the target's schema, as the workbench shows it. `key` is its key in a map.
+
+    The result has it `count` times, first with `value`. `children` is empty until the field is opened. `rivals` are the
+    names in the other branches of its choices.
+    """
 
     key: str
     need: Literal["required", "choice", ""]

@@ -24,9 +24,10 @@ _NEVER_REAL: Final = frozenset({"var", "map", "set", "template", "with", "test",
 
 
 class StandIn(Struct, frozen=True):
-    """The TOML literals that can replace the mark of one hidden value in a trial: a masked and the real one.
+    """The replacement for one hidden value of the configuration, such as a secret, while the workbench tests a route.
 
-    `real` is empty where the real value must never be used.
+    `masked` and `real` are the TOML literals that can replace the value's placeholder `mark`. `real` is empty where the
+    real value must never be used.
     """
 
     file: str
@@ -68,7 +69,7 @@ def fill_texts(texts: Mapping[str, str], stand_ins: Iterable[StandIn], *, is_rea
 def select_real(
     main: Path, registry: Registry, texts: Mapping[str, str], stand_ins: Sequence[StandIn]
 ) -> list[StandIn]:
-    """Returns the fewest stand-ins whose real values are needed to load the texts on disk.
+    """Returns the fewest hidden values that must be real, and not masked, for the configuration on disk to load.
 
     The editor's text is not considered, or an error that it provokes could uncover a secret.
     """

@@ -57,7 +57,10 @@ def _read_earlier_pauses(group: WorkerGroup) -> dict[StoredPause, GroupNotice | 
 
 
 def _find_earlier_store(group: WorkerGroup) -> Path | None:
-    """The store with the lowest number that has run, if it comes before this one."""
+    """Returns the folder of the store from which a new worker inherits its pauses, or None.
+
+    That is the store with the lowest number that has run, if it comes before this one.
+    """
     for number, folder in sorted(find_stores(group.folder).items()):
         if number < group.number and (number == 0 or any(query_each([folder], handed_over.read_members))):
             return folder

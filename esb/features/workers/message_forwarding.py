@@ -67,7 +67,9 @@ class MessageForwarding:
         self._repeats = repeats
 
     def is_planned_first(self, route: str) -> bool:
-        """Whether the owner of a route's messages is known only after planning."""
+        """Whether a route's messages must be planned first, because their idempotency key decides which worker stores
+        them.
+        """
         return self._ownership.is_planned_first(route)
 
     def owner_before_planning(self, route: str, message: Incoming) -> int | None:

@@ -70,11 +70,16 @@ class Ownership:
         return () if places is None else places.former
 
     def is_planned_first(self, route: str) -> bool:
-        """Whether the owner of a route's messages is known only after the receiving worker has planned them."""
+        """Whether the receiving worker must plan a route's messages first, because their idempotency key decides the
+        owner.
+        """
         return route in self._with_idempotency_key and route not in self.group_owners
 
     def owner_before_planning(self, route: str, message: Incoming) -> int | None:
-        """The owner of a message. None when it is not known before planning, or when any worker will do."""
+        """Returns the number of the worker that must store a message, as far as that is known on its arrival.
+
+        Returns None when it is not known before planning, or when any worker will do.
+        """
         if route in self.group_owners:
             return self.group_owners[route]
         return None if self.is_planned_first(route) else self._by_key(route, message, message.once)

@@ -86,7 +86,9 @@ class WorkerGroup:
 
     @asynccontextmanager
     async def share(self, name: str) -> AsyncIterator[Share]:
-        """Runs the block in all workers at once; each gets its part of the source."""
+        """Divides a source among the workers: all run the block at once, and each gets its `Share` of the source's
+        objects.
+        """
         self.shared_sources.add(name)
         with open_descriptor(self.shared_file(f"{name} {self.number}", "part")) as descriptor:
             try:

@@ -74,7 +74,7 @@ def _timeout_of(endpoint: Endpoint) -> float:
 
 
 def _timed_out(item: MemberResponse, is_made: bool = False) -> MemberResponse:
-    """A worker that did not respond, as an error: a change needs all of them."""
+    """Builds the 503 response for a worker that did not respond, because a change needs all workers."""
     return MemberResponse(
         item.name, 503, problem(503, "C503", f"{item.name} does not respond{_MADE_BY_OTHERS if is_made else ''}")
     )

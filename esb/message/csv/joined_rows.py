@@ -130,7 +130,7 @@ class DeliveryRows(Struct, frozen=True, array_like=True):
 
     @classmethod
     def of(cls, values: Mapping[str, str], key: str = ROWS_KEY) -> DeliveryRows | None:
-        """Decodes the record from the values of a delivery. Returns None if they have none."""
+        """Decodes from a delivery's stored values which rows of a split it carries. Returns None if they do not say."""
         text = values.get(key)
         return None if text is None else msgspec.msgpack.decode(zlib.decompress(b64decode(text)), type=cls)
 
@@ -158,7 +158,7 @@ def with_rows(values: Mapping[str, str], **changes: tuple[int, ...]) -> Mapping[
 
 
 class _Decisions(Struct):
-    """The two fields of a decision log that say which rows a part contains."""
+    """The part of a message's stored decision log that says which rows of a split file the message contains."""
 
     rows: PartRows | None = None
     part: tuple[int, int | None, bool, int | None] | None = None

@@ -60,7 +60,7 @@ class DateWriter:
 
 @sized_cache(1000)
 def date_writer(form: ParsedFormat, language: Language) -> DateWriter:
-    """The writer of a format."""
+    """Returns the `DateWriter` for a date format and a language."""
     return DateWriter(form, language)
 
 

@@ -85,7 +85,7 @@ class Shape(Struct, frozen=True, eq=False, kw_only=True):
         return replace(either_field(found), least=0) if found else None
 
     def lacks(self, name: str) -> bool:
-        """Whether no valid value has this field."""
+        """Whether the schema rules out a field of this name, in this type and in all its subtypes."""
         return self.closed and self.field(name) is None and all(shape.closed for shape in self.subtypes().values())
 
     def open_choices(self, given: Collection[str]) -> Iterator[Branches]:

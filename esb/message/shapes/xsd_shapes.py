@@ -99,7 +99,7 @@ class _XsdShapes:
         return replace(shape, nullable=True) if _is(node, "nillable") else shape
 
     def _type_in(self, node: Node, attribute: str, depth: int) -> Shape:
-        """The type that the node contains, or names by this attribute."""
+        """Returns the shape of the type that a schema's node defines inline, or else names in this attribute."""
         for child in children_of(node):
             if kind_of(child) in ("complexType", "simpleType"):
                 return self._shape_of(child, depth)

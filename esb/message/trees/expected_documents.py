@@ -87,9 +87,9 @@ class ListPlace(Struct, frozen=True):
     value: Any
 
     def other_fields(self) -> dict[int, tuple[str, Any]]:
-        """Returns the name and the value of each field beside the path, by a digest of its depth and name.
+        """Returns the other fields of the objects on the path to the list, each as its name and value.
 
-        Only the digests are stored, because a name may be personal data.
+        They are keyed by a digest of depth and name. Only the digests are stored, because a name may be personal data.
         """
         return {
             crc32(ascii((depth, name)).encode()): (name, value)
@@ -119,8 +119,11 @@ def find_list(tree: Any, path: Sequence[str]) -> ListPlace:
 
 
 def judge_names(evidence: Evidence, place: ListPlace, read_names: Collection[str], *, is_record: bool) -> str:
-    """Says why a document without its list is unexpected; "" if it only omits an empty list. The configuration expects
-    the `read_names`. A record, such as an order, may have optional fields among its usual ones."""
+    """Compares the field names of a document that lacks its list with those of the partner's earlier documents.
+
+    Returns why the document is unexpected, or "" if it only omits an empty list. The configuration expects the
+    `read_names`. A record, such as an order, may have optional fields among its usual ones.
+    """
     if evidence.names is None or len(evidence.names) >= MAX_NAMES:
         return ""
     fields = place.other_fields()
@@ -140,7 +143,10 @@ def with_names(evidence: Evidence, place: ListPlace) -> Evidence:
 
 
 def _is_suspect(name: str, value: Any) -> bool:
-    """Whether a field has content, other than the statement that there are no further items."""
+    """Whether a new field in a document without its list may show that something is wrong.
+
+    It does if it has content, other than the statement that there are no further items.
+    """
     if isinstance(value, dict):
         return any(starmap(_is_suspect, value.items()))
     if isinstance(value, str) and _NO_ITEMS.fullmatch(value.strip()):

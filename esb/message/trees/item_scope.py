@@ -51,7 +51,7 @@ class BodyScope(dict[str, Any]):
 
 
 class FileScope(BodyScope):
-    """A scope that knows only the decimal mark of a file."""
+    """A scope without variables, which only passes a file's decimal mark to the functions that parse numbers."""
 
     __slots__ = ("_decimal_mark",)
 

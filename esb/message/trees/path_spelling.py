@@ -73,7 +73,9 @@ class Misspelling(Struct, frozen=True):
 
 
 def find_misspelling(text: str, form: PathForm, names: FormatNames = ANY_NAMES) -> Misspelling | None:
-    """The fault in a path of an option. None for a path that is plausible as it is."""
+    """Finds a probable mistake in an option's path to a field, such as JSONPath syntax. Returns None if it is
+    plausible.
+    """
     if not names.is_xml and _URL.search(text):
         return None
     if form == "parameter":
@@ -172,7 +174,7 @@ def _misspelt_parameter(text: str) -> Misspelling | None:
 
 
 def _impossible_in_xml(parts: list[str], names: FormatNames) -> str | None:
-    """The first name that no tree of XML has."""
+    """Returns the first name in a path that no field of an XML body can have, or None."""
     for part in parts:
         has_prefix = ":" in part and not part.startswith("@")
         if not _XML_NAME.fullmatch(part) or (has_prefix and not names.has_prefixes):
@@ -181,6 +183,6 @@ def _impossible_in_xml(parts: list[str], names: FormatNames) -> str | None:
 
 
 def _changed_name(text: str, meant: str) -> str:
-    """The first name of a path that its right spelling lacks."""
+    """Returns the first name in a misspelt path that the corrected path `meant` lacks."""
     kept = re.split(r"\.|(?=\[)", meant) + meant.split(".")
     return next((name for name in text.split(".") if name and name not in kept), text)

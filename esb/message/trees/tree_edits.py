@@ -29,7 +29,7 @@ class TreeEdit(Struct, frozen=True):
     xml: bool = False
 
     def put(self, tree: Any, new_value: NewValue, depth: int = 0, item: Any = None) -> Any:
-        """The tree with the new values; UNSET when nothing is set. Raises MessageError."""
+        """Returns the tree with new values set at the path, or UNSET when nothing is set. Raises MessageError."""
         if depth == len(self.steps):
             return new_value(item)
         key = self.steps[depth]
@@ -73,8 +73,11 @@ class TreeEdit(Struct, frozen=True):
         raise self._not_a_map(value, depth)
 
     def drop(self, tree: Any, depth: int = 0) -> Any:
-        """The tree without the values; the same object when it has none, UNSET when nothing is left of it. A name
-        behind a list applies to every item. Raises MessageError."""
+        """Returns the tree with the values at the path removed. Raises MessageError.
+
+        The result is the same object when the tree has no such values, and UNSET when nothing is left of it. A name
+        behind a list applies to every item.
+        """
         if depth == len(self.steps):
             return UNSET
         key = self.steps[depth]
@@ -152,5 +155,5 @@ class TreeEdit(Struct, frozen=True):
 
 
 def spell_steps(steps: tuple[str | PathChoice, ...]) -> str:
-    """The steps as they are written behind the root of a path."""
+    """Formats the names and selectors of a path as they are written behind its root, such as `.lines[0].sku`."""
     return "".join(f".{step}" if isinstance(step, str) else f"[{step.text}]" for step in steps)

@@ -115,7 +115,10 @@ class TreePath(Struct, frozen=True, cache_hash=True):
 
 
 def chooses_items(text: str) -> bool:
-    """Whether a text is a path into the body with a choice, so that its expression has the variable `item`."""
+    """Whether a text is a path into the body with a selector for list items, such as `body.lines[*].sku`.
+
+    The expression for such a path has the variable `item`.
+    """
     try:
         return bool(TreePath.parse(text, ("body",), choices=True).choices)
     except ValueError:

@@ -238,7 +238,10 @@ def looks_like_fraction(value: Any) -> bool:
 
 
 def has_made_thousands() -> bool:
-    """Whether this process has ever made a text that `looks_like_fraction`. Until then no tree need be searched."""
+    """Whether this process has ever marked a text such as 1.250 as one whose point may separate thousands.
+
+    Until then no tree need be searched for a text that `looks_like_fraction`.
+    """
     return _WithThousands.has_made_thousands
 
 
@@ -303,7 +306,7 @@ def tree_from(codec: object, tree: Any) -> Any:
 
 
 def mark_to_add(codec: object) -> str:
-    """The decimal mark that `tree_from` gives to the strings of a codec, or ""."""
+    """Returns the decimal mark that `tree_from` attaches to the strings which a codec has read, or "" for none."""
     return "" if _wants_types(codec) else getattr(codec, "decimal_mark", "")
 
 

@@ -78,7 +78,7 @@ class _Step(Struct, eq=False):
 
 
 class _Walk(Struct):
-    """The state of one pass over the tags of a document.
+    """The state of one pass that rewrites the tags of an XML document from the cache.
 
     `filled` has its steps with values of attributes, by the places of the step before and the tag. They are dropped
     with the walk, because the message may be erased.
@@ -111,7 +111,10 @@ class KnownTags:
         return self._kept_bytes > _MAX_KEPT_BYTES
 
     def apply(self, document: bytes, naming: Naming) -> bytes:
-        """The document in UTF-8 with the order and the namespaces of the schema. Raises UnusualDocument."""
+        """Rewrites an XML document to the element order and the namespaces of the schema, in UTF-8.
+
+        Raises UnusualDocument.
+        """
         return self._apply(document, naming, joins_tags=self._was_in_turn)
 
     def _apply(self, document: bytes, naming: Naming, *, joins_tags: bool) -> bytes:
@@ -256,7 +259,10 @@ class KnownTags:
         return marked[:end] + prefixes.declarations() + marked[end:]
 
     def _sort(self, pieces: list[bytes], steps: Sequence[_Step], parents: Collection[_Place | None]) -> None:
-        """Sorts the children of the elements at these places. Each is sorted at its end, so inner ones come first."""
+        """Puts the children of the XML elements `parents` into the schema's order, by moving their `pieces`.
+
+        Each element is sorted at its end, so inner ones come first.
+        """
         opened: list[tuple[list[int], list[_Place]]] = []
         for at, step in enumerate(steps):
             place = step.place

@@ -40,9 +40,11 @@ class Interleaving(NamedTuple):
 
 
 class Markup:
-    """The namespaces and the order in some documents of lxml, by local names. "" stands for no namespace.
+    """An index of the namespaces and the element order in lxml documents, to find what a copy has lost.
 
-    Attributes and order are collected at their first use, because most copies cannot lose them."""
+    It is keyed by local names, and "" stands for no namespace. Attributes and order are collected at their first use,
+    because most copies cannot lose them.
+    """
 
     def __init__(self, roots: Iterable[Any]) -> None:
         self._roots = list(roots)

@@ -61,9 +61,11 @@ class NewPrefixes:
 
 
 class _Open(Struct):
-    """An open element. `given` is its namespace in the document, and `wanted` that in the schema. The default namespace
-    below it is `read` in the document, and `default` in the result. `renaming` has the old and the new name, if its end
-    tag must change."""
+    """An XML element whose end tag the parser has not reached yet, with its present and its correct namespace.
+
+    `given` is its namespace in the document, and `wanted` that in the schema. The default namespace below it is `read`
+    in the document, and `default` in the result. `renaming` has the old and the new name, if its end tag must change.
+    """
 
     shape: Shape
     given: str = ""
@@ -124,7 +126,9 @@ class Renamer:
             self.edits.append((at + 2, at + 2 + len(renaming[0]), renaming[1]))
 
     def edited(self, declared: bytes = b"") -> bytes:
-        """The document with the edits, and with these declarations at its root."""
+        """Returns the XML document with the collected renamings applied, and these namespace declarations at its
+        root.
+        """
         pieces = []
         done = 0
         for start, end, text in sorted([*self.edits, (self._end_of_root_name, self._end_of_root_name, declared)]):

@@ -46,7 +46,10 @@ def prepare_lxml() -> None:
 
 
 class _Document:
-    """A file with an empty schema. It calls `before_reading` at each read."""
+    """A file object with an empty XML Schema, by which `prepare_lxml` makes the parsing in two threads overlap.
+
+    It calls `before_reading` at each read.
+    """
 
     def __init__(self, before_reading: Callable[[], None]) -> None:
         self._before_reading = before_reading

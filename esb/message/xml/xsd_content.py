@@ -112,7 +112,10 @@ class SchemaContents:
         return None
 
     def referred(self, node: Node, attribute: str, kind: str, name: str = "") -> Node | None:
-        """The global declaration that an attribute names. `name` is one name of an attribute that has several."""
+        """Resolves a reference in an XML Schema: returns the global declaration that a node's attribute names, or None.
+
+        `name` is one name of an attribute that has several.
+        """
         if not (name := name or node.get(attribute)):
             return None
         prefix, _, local = name.strip().rpartition(":")

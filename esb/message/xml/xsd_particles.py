@@ -160,7 +160,10 @@ def _by_name(children: list[Child]) -> dict[str, list[Child]]:
 
 
 def _ends(particle: Particle, names: Sequence[str], starts: set[int]) -> set[int]:
-    """The positions in `names` at which the particle can end, when it begins at one of `starts`."""
+    """Matches a particle of a content model against the child `names`, from each of the positions `starts`.
+
+    Returns all positions at which a match can end.
+    """
     ends = set(starts if particle.least == 0 else ())
     count = 0
     while starts and count < particle.most:

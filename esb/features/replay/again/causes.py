@@ -65,7 +65,10 @@ Explained = tuple[DeliveryDifference, Sequence[CausingChange]]
 
 
 class _Version(Struct, frozen=True):
-    """A loaded configuration. `stack` closes its `inputs`, which are opened for each set of routes."""
+    """A configuration from the history, loaded to find out what it makes of a stored message.
+
+    `stack` closes its `inputs`, which are opened for each set of routes.
+    """
 
     loaded: LoadedConfig
     files: Mapping[str, bytes]
@@ -100,8 +103,10 @@ class _KnownCauses(Struct, frozen=True):
 
 @asynccontextmanager
 async def open_choice(control: ControlBus, request: Mapping[str, Any]) -> AsyncIterator[ChosenCauses]:
-    """Yields the `ChosenCauses` for a request, with the store's history of changes. Closes its configurations at the
-    end."""
+    """Yields the `ChosenCauses` that trace a request's differing deliveries to changes of the configuration.
+
+    They use the store's history of changes. The configurations that they load are closed at the end.
+    """
     changes = await control.query(read_history, MAX_CHANGES)
     changes = [item for item in reversed(changes) if item.plan.before != item.plan.after]
     async with AsyncExitStack() as stack:
@@ -325,7 +330,10 @@ class ChosenCauses:
         """Whether `explain` takes much time for a batch, however small that is."""
 
     async def explain(self, batch: Sequence[Compared]) -> list[list[Explained]]:
-        """Returns a list for each message family of a batch, with each finding and its causes."""
+        """Finds the configuration changes that have caused each differing delivery of a batch.
+
+        Returns a list for each message family, with each finding and its causes.
+        """
         cases_by_family = list(map(self._list_cases, batch))
         await self._history.trace([case for cases in cases_by_family for case in cases])
         return [await self._explain_cases(cases) for cases in cases_by_family]
@@ -354,7 +362,7 @@ class ChosenCauses:
         return self.is_repeat(item) and any(map(self._config.is_strict, item.routes))
 
     async def narrow(self, batch: Sequence[Compared]) -> list[Compared]:
-        """Reduces a batch to the findings whose causes the request has chosen.
+        """Reduces a batch to the differing deliveries that the chosen configuration changes have caused.
 
         The causes are cached, because a run asks twice for a message: to count it, and just before it is sent.
         """

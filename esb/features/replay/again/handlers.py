@@ -69,9 +69,9 @@ async def process_again(control: ControlBus, request: ProcessAgainRequest) -> Re
 
 
 async def _find_open_choices(control: ControlBus, request: Mapping[str, Any]) -> list[CauseJson]:
-    """Returns the causes among which the caller would have to choose under `strict`, but has not.
+    """Returns the configuration changes among which the caller must choose under `strict`, but has not.
 
-    One store may see only one of the causes, so all stores are asked.
+    One store may see only one of these causes, so all stores are asked.
     """
     has_chosen = any(request.get(name) for name in ("ids", "causes", "declined", "total"))
     if has_chosen or not any(map(control.config.is_strict, control.config.routes)):
@@ -133,7 +133,10 @@ async def find_differences(control: ControlBus, request: ListingAgain, change: C
 
 
 async def _read_declined(control: ControlBus, request: Mapping[str, Any]) -> set[str]:
-    """Returns the causes that earlier runs have left out. Runs with a wider selection are ignored."""
+    """Returns the names of the configuration changes that earlier runs of "Process again" have left out.
+
+    Runs with a wider selection are ignored.
+    """
     options = {name for name in SELECTION_OPTIONS if request.get(name)}
     selections = [run.selection for run in await control.query(read_runs)]
     return {name for earlier in selections if options <= earlier.keys() for name in earlier.get("declined", ())}

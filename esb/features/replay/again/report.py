@@ -93,7 +93,10 @@ class AgainPreview(TypedDict):
 
 
 def list_choices(preview: AgainPreview) -> list[CauseJson]:
-    """The causes among which an operator must choose, the oldest first. Empty after a single correction."""
+    """Returns the configuration changes among which an operator must choose for "Process again", the oldest first.
+
+    The list is empty after a single correction.
+    """
     causes = sorted(preview.get("causes", ()), key=lambda cause: cause["at"])
     # A delivery at a wrong target is still found long after its repair.
     causes = list(dropwhile(lambda cause: cause["counts"].keys() <= {"wrong", "outdated", "left_out"}, causes))
@@ -102,13 +105,16 @@ def list_choices(preview: AgainPreview) -> list[CauseJson]:
 
 
 def _explains_all(preview: AgainPreview, cause: CauseJson) -> bool:
-    """Whether a cause accounts for all different and missing deliveries, so that choosing it sends everything."""
+    """Whether one configuration change explains all different and missing deliveries, so that choosing it sends all."""
     counts = cause["counts"]
     return counts.get("different", {}) == preview["different"] and counts.get("missing", {}) == preview["missing"]
 
 
 def describe_declined(choices: Sequence[CauseJson]) -> str:
-    """Says how to send the repeats that `strict` leaves out without a choice; "" if there are none."""
+    """Returns the warning that `strict` has left out deliveries which would arrive twice, or "" if there are none.
+
+    That happens when no cause was chosen. The warning names the `--cause` flags that send them.
+    """
     flags = " or ".join(f"--cause {cause['name']}" for cause in choices if cause["strict_repeats"])
     return f"strict has left out what would arrive a second time. To send it, add {flags}" if flags else ""
 

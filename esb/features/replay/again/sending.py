@@ -44,7 +44,7 @@ OpenChange = Callable[[], AbstractAsyncContextManager[ChangeScope | None]]
 
 
 class _Prepared(Struct, frozen=True):
-    """A compared message with its repairs, whose bodies are stored and ready to commit."""
+    """A message that is processed again, with its corrections. Their bodies are stored, and ready to commit."""
 
     compared: Compared
     repairs: Sequence[Repair]
@@ -172,7 +172,7 @@ class ProcessingAgain(ReplayJob):
         return sent
 
     def _park(self, transaction: Transaction, prepared: _Prepared, busy: set[int], act: OperatorAction) -> None:
-        """Parks the waiting deliveries whose rows cannot be paired with a row of the newly planned message."""
+        """Holds waiting deliveries for an operator if their rows match no row of the reprocessed message."""
         for item in prepared.parked:
             if item.sent and item.sent.delivery.row not in busy:
                 spec = self._search.config.targets.get(item.target)

@@ -95,7 +95,8 @@ class Choices:
         return shapes
 
     def read_others(self, rule: Computed) -> str:
-        """Rewrites a rule with `default()`, so that it also reads the other branches of its choices.
+        """Rewrites a map's expression with `default()`, so that it also reads a field's alternatives in a schema's
+        choice.
 
         Branches that a rule reads already are skipped. Returns "" if there is nothing to add.
         """
@@ -129,7 +130,10 @@ class Choices:
         return False
 
     def _list_forks(self, rule: Computed) -> Iterator[_Fork]:
-        """Yields the other branches of each choice that a rule reads. Paths that the rule guards are left out."""
+        """Yields the alternative branches for each field that a map's expression reads in a schema's choice.
+
+        Paths that the expression guards are left out.
+        """
         steps = self._paths.steps[rule.place]
         reads = (read for read in self._paths.reads if read.place == rule.place and not read.is_guarded)
         needed = {path for read in reads if read.use == "name" for path in read.paths}

@@ -57,7 +57,9 @@ def locate_entries(config: Config) -> dict[str, Place]:
 
 
 def describe_error(loaded: LoadedWork, config: Config, error: BaseException, fallback: Place) -> Fault:
-    """An error at the line of its field or its expression, or else at `fallback`."""
+    """Converts an exception to a fault for the editor, at the line of its field or expression, or else at
+    `fallback`.
+    """
     label = getattr(error, "place", "")
     text = getattr(error, "text", "")
     written = (place for place, value in leaves(config.raw_values) if text and value in (text, f"{{{text}}}"))
@@ -119,7 +121,7 @@ def _cause_of(item: FieldError) -> object:
 
 
 def _summarize(value: Any) -> str:
-    """The first values of an item, by which a person recognises it."""
+    """Returns a short text with the first values of a list's item, by which a person recognises the item."""
     parts: list[str] = []
     for path, leaf in leaves(value):
         name = next((str(key) for key in reversed(path) if key != TEXT_KEY and type(key) is not int), "")
@@ -130,7 +132,10 @@ def _summarize(value: Any) -> str:
 
 
 def _find_missed_row(item: FieldError, config: Config, wanted: Any) -> MissedRow | None:
-    """The row that a lookup lacks. Where the field is only that lookup, the wanted result has its value."""
+    """Returns the table row to add when a map's field has failed because a lookup lacks its key, or None.
+
+    Where the field is only that lookup, the row's value is taken from the wanted result.
+    """
     if item.missed is None or item.missed.section[0] != "lookup":
         return None
     options = config.raw_values["lookup"][item.missed.section[1]]

@@ -67,7 +67,7 @@ def store_schema(job: Job, schema: TargetSchema) -> None:
 
 
 def find_shape(job: Job, steps: Sequence[Mapping[str, Any]]) -> TargetSchema | None:
-    """The `shape` of the route's read step, which a suggestion keeps."""
+    """Loads the schema that the route's read step names as its `shape`, so that suggested steps can keep it."""
     folder = Path(job.main_file).parent.resolve()
     for name in (str(step["shape"]) for step in steps if "read" in step and "shape" in step):
         with suppress(ConfigError, OSError, ValueError):  # the trial shows the error

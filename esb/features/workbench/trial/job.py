@@ -41,8 +41,11 @@ class WorkbenchSample(Document, frozen=True, kw_only=True):
 
 
 class UnmappedField(Struct, frozen=True, kw_only=True):
-    """A field of the result that needs a source. `item` has the steps to the item of its loop in the input of `map`.
-    `value` is its wanted value, and `fields` are the names within a group that `is_loop`."""
+    """A field of a map's result for which the user is looking for a source field in the input.
+
+    `item` has the steps to the item of its loop in the input of `map`. `value` is its wanted value, and `fields` are
+    the names within a group that `is_loop`.
+    """
 
     path: tuple[str, ...]
     map: str = ""
@@ -63,7 +66,7 @@ class Focus(Struct, frozen=True, kw_only=True):
 
 
 class Work(Struct, frozen=True, kw_only=True):
-    """The state of the editor in a job: a decoded `WorkRequest` or `SuggestRequest`."""
+    """The editor's text, tables and samples for the child process: a decoded `WorkRequest` or `SuggestRequest`."""
 
     route: str
     file: str = ""
@@ -78,9 +81,10 @@ class Work(Struct, frozen=True, kw_only=True):
 
 
 class Job(Struct, frozen=True, kw_only=True):
-    """One task for the trial process.
+    """One task for the workbench's child process, such as testing the editor's text on a sample.
 
-    `texts` are those on disk, without their hidden values. With `is_guarded` the rules of drafts hold.
+    `texts` are the configuration files on disk, without their hidden values. With `is_guarded` the rules of drafts
+    hold.
     """
 
     action: Action
@@ -92,7 +96,7 @@ class Job(Struct, frozen=True, kw_only=True):
 
 
 class DataLacking(Exception):
-    """A document came without data, and is not remembered."""
+    """The browser has sent only the ID of a document, and the document is not in the cache."""
 
 
 class DocumentCache:

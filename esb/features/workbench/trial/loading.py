@@ -89,12 +89,15 @@ class LoadedWork(Struct, frozen=True):
 
 
 def encode_tables(tables: Mapping[str, str]) -> dict[str, bytes]:
-    """The texts of the tables as files."""
+    """Returns the CSV texts of these tables as bytes, by their paths in the folder of lookups."""
     return {f"{LOOKUPS_FOLDER}/{name}": text.encode() for name, text in tables.items()}
 
 
 def load_work(job: Job, registry: Registry) -> LoadedWork:
-    """Loads the sections that the route needs; all of them if that gives errors outside the excerpt."""
+    """Loads the configuration with the editor's text.
+
+    It loads only the sections that the route needs, or all of them if that gives errors outside the excerpt.
+    """
     needed = select_needed(job.texts, job.work.route, job.work.text)
     loaded = _ExcerptLoader(job, registry, needed).load()
     if loaded.config is None and any(item["severity"] == "error" and not item["line"] for item in loaded.faults):
@@ -133,7 +136,10 @@ def load_steps(job: Job, registry: Registry, failed: LoadedWork) -> Iterator[Loa
 
 
 def load_with_tests(job: Job, registry: Registry) -> Config:
-    """Loads all sections, and the files of tests. Raises BadRequest with the first error."""
+    """Loads the whole configuration with the editor's text, and its test files.
+
+    Raises BadRequest with the first error.
+    """
     keys = {item.key for text in job.texts.values() for item in split_sections(text)}
     config, problems = _ExcerptLoader(job, registry, keys).load_once(include_tests=True)
     relevant = (item for item in problems if config is None or item.place.startswith("test"))
@@ -156,7 +162,10 @@ def _fill_marks(text: str) -> str:
 
 
 def _uses_marks(texts: Iterable[str]) -> bool:
-    """Whether a section that makes a body has a hidden value, or names a hidden variable."""
+    """Whether a route's result may depend on a value that is hidden from the editor.
+
+    That is so if a section that makes a body has a hidden value, or names a hidden variable.
+    """
     sections = [item for text in texts for item in split_sections(text)]
     code = "".join(item.text for item in sections if item.kind in EDITED_KINDS)
     names = (name for item in sections if item.kind == "var" for name in _HIDDEN_KEY.findall(item.text))
@@ -288,7 +297,7 @@ class _ExcerptLoader:
         return None
 
     def _index(self, problem: Problem) -> int:
-        """The index of a problem's line in the excerpt; negative for any other place."""
+        """Returns the index of a problem's line in the editor's text; negative for a problem elsewhere."""
         is_own = Path(problem.file or "") == self._path
         return min((problem.line or 0) - self._offset, len(self._lines)) - 1 if is_own else -1
 
@@ -297,7 +306,7 @@ class _ExcerptLoader:
         return next((found[1] for line in above if (found := _HEADER.match(line))), "") == "map"
 
     def _remove_statement(self, at: int) -> None:
-        """Removes the fewest lines around this one that are a statement."""
+        """Blanks the TOML statement at a line of the editor's text: the fewest lines around it that form one."""
         for length in range(1, _MAX_STATEMENT_LINES):
             for start in range(max(0, at - length + 1), at + 1):
                 lines = self._lines[start : start + length]

@@ -80,7 +80,7 @@ class RemedyFinder:
             found += [one for name, one in named if name in names and isinstance(one, Computed) and one not in found]
 
     def _find_value(self, field: str) -> Computed | Fixed | Each | None:
-        """The value of a field of a map, or the list of a step with `each`."""
+        """Finds the definition that an error names: the value of a map's field, or the list of a step with `each`."""
         if field in self._entries:
             return self._entries[field][1].value
         for place, name in leaves(self._config.raw_values):
@@ -163,7 +163,7 @@ def _is_one_of_several(parent: Any, child: Any) -> bool:
 
 
 def _needs(text: str, path: str) -> bool:
-    """Whether an expression is sure to give no value without the path."""
+    """Whether an expression is sure to give no value when the field at `path` is missing."""
     return any(all(map(_needs_its_parts, way[:-1])) for way in _list_ways(text, parse(text), path))
 
 
@@ -202,7 +202,10 @@ def _tie(value: Computed | Fixed, condition: str) -> _Change:
 
 
 def settle_guess(text: str, positions: Positions, mark: MapMark) -> list[Remedy]:
-    """The remedies of a GUESS: its other rule, if it has one, and the written one. Both drop the mark."""
+    """Returns the editor's quick fixes for a GUESS comment in a suggested map.
+
+    One takes the alternative rule, if there is one, and one keeps the written rule. Both remove the comment.
+    """
     line = sum(len(one) + 1 for one in text.split("\n")[: mark.line - 1])
     start = line + len(text[line : line + mark.column - 1].rstrip())
     comment = _MARK_WITH_OFFER.match(text, start)

@@ -44,7 +44,11 @@ class RowWriter:
             yield depth, key, _format(value), "", ""
 
     def _pair_children(self, value: Any, wanted: Any, path: Keys) -> Iterator[tuple[str | int, Any]]:
-        """Yields the children of a value under the comparison's keys, with None for a missing child."""
+        """Yields the fields or items of a result's value for display, with None for those that only the wanted result
+        has.
+
+        Their keys are those that the comparison of the two results uses.
+        """
         named = self._below.get(path, {})
         if isinstance(value, list) or any(type(key) is int for key in named):
             items = iter(value if isinstance(value, list) else [value])

@@ -52,7 +52,7 @@ _HIDDEN_NOTE: Final = "The text uses a hidden value. The workbench has *** in it
 
 
 class Delivered(Struct, frozen=True):
-    """The first of `count` bodies for a target."""
+    """The output of a sample for one target: the first of its `count` bodies, with its format."""
 
     body: bytes
     format: DocumentFormat
@@ -106,7 +106,7 @@ class RouteTrial(Struct, eq=False):
             return self.replanner.plan(row, listener)
 
     def list_delivered(self, result: ReplanResult) -> dict[str, Delivered]:
-        """The bodies by target."""
+        """Returns the first body that each target would get for a sample, and the number of its bodies."""
         sent = group_pairs(
             (item.target, (plan, item))
             for plan in result.with_inner()
@@ -140,7 +140,7 @@ async def open_trial(config: Config, route: str, registry: Registry) -> AsyncIte
 
 
 def find_wanted(sample: WorkbenchSample, targets: Sequence[str]) -> dict[str, Document]:
-    """The wanted results by target. One without a target belongs to the first."""
+    """Returns the expected output documents of a sample, by target. One without a target belongs to the first."""
     unnamed = {targets[0]: sample.wanted[""]} if targets and "" in sample.wanted else {}
     return {**unnamed, **{target: sample.wanted[target] for target in targets if target in sample.wanted}}
 
@@ -237,7 +237,7 @@ class _TrialView:
             yield f"{f'Line {line}' if line else 'Guess'}: {with_hint(problem.message, problem.hint)}."
 
     def _add_rejected(self) -> None:
-        """Adds the results that break their contract to the delivered ones, so that they are shown too."""
+        """Adds the outputs that break their contract to the delivered ones, so that they are shown too."""
         route = self._config.routes[self._trial.route]
         codecs = self._trial.services.codec
         first = self._first_target()
@@ -248,13 +248,13 @@ class _TrialView:
             self._recorder.maps.setdefault(target, map)
 
     def _first_target(self) -> str:
-        """The first target in a `to`, since only those get the result of the route; "" if there is none."""
+        """Returns the route's first target in a `to`, or "". Only such targets get the result of the route."""
         route = self._config.routes[self._trial.route]
         targets = targets_of(self._config, [route], without=OUTSIDE_TO)
         return targets[0].name if targets else ""
 
     def _read_wanted(self, sample: WorkbenchSample) -> Iterator[tuple[str, Any]]:
-        """The trees of the wanted results, by target."""
+        """Parses the expected output documents of a sample, and yields each target with its tree."""
         for target, wanted in find_wanted(sample, list(self._delivered)).items():
             format = self._delivered[target].format
             try:

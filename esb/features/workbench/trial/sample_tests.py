@@ -121,7 +121,7 @@ async def read_test_samples(job: Job, registry: Registry) -> list[SampleJson]:
 
 
 def list_samples(job: Job) -> Iterator[SampleJson]:
-    """The samples of all tests of the route. Refusals come last."""
+    """Returns the input messages of all tests of the route, as samples. Tests that expect a refusal come last."""
     tests = sorted(list_tests(job), key=lambda found: _expects_refusal(found[0]))
     return filter(None, (_read_sample(test, folder) for test, folder in tests if test.get("route") == job.work.route))
 

@@ -61,7 +61,7 @@ class _TreeBuilder:
         self.leaves: dict[Keys, list[FieldNode]] = {}
 
     def describe(self, node: FieldNode, values: Sequence[Any], path: Keys) -> FieldNode:
-        """Fills the node of a field that has these values."""
+        """Fills a node of the sample's field tree with example values and children, from all values of its field."""
         lists = [value for value in values if type(value) is list]
         if node.get("key", "").isdigit():
             name = self._find_name(path)

@@ -32,7 +32,9 @@ _STAND_IN: Final = secrets.token_urlsafe(32)
 
 
 class Item(Struct, frozen=True):
-    """One item of an `each`: its position from 1, the name of its list, and its value."""
+    """The list item that a map's `each` loop is working on: its position from 1, the name of its list, and its
+    value.
+    """
 
     number: int
     list_name: str
@@ -115,7 +117,7 @@ class FieldWalk:
         self._report = report
 
     def apply(self, mapping: CompiledMap, scope: Scope, items: tuple[Item, ...], above: Keys) -> dict[str, Any]:
-        """The tree of the fields that do not fail."""
+        """Evaluates a map, reports each field that fails, and returns the tree of the other fields."""
         for let in (field for field in mapping.entries if field.role == "let"):
             compute = partial(self._evaluate, let, items=items, path=let.path) if let.inner else let.evaluate_named
             scope = NamedScope(scope, let.path[0], compute, let.origin)

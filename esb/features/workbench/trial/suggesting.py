@@ -60,7 +60,7 @@ def _list_sections(job: Job) -> list[TomlSection]:
 
 
 def is_new(job: Job) -> bool:
-    """Whether the route has no text yet."""
+    """Whether the route is still to be created: neither the editor nor a configuration file has a text for it."""
     return not job.work.text.strip() and job.work.route not in list_routes(job.texts)
 
 
@@ -101,7 +101,10 @@ def _free_name(kind: str, wish: str, keys: set[str]) -> str:
 
 
 async def suggest_text(job: Job, registry: Registry) -> Suggested:
-    """The suggestion for the samples, and for the schema of the result if one is given. Raises BadRequest."""
+    """Returns the editor's text with maps suggested from the samples, and from the result's schema if one is given.
+
+    It may return a question instead. A schema of the input only sets the `shape` of the read step. Raises BadRequest.
+    """
     try:
         schema = open_given_schema(job)
         if schema and job.work.is_input:
@@ -117,7 +120,7 @@ async def suggest_text(job: Job, registry: Registry) -> Suggested:
 
 
 def _set_shape(job: Job, registry: Registry, schema: TargetSchema) -> Suggested:
-    """The text in which the read step has the schema as its `shape`. Raises BadRequest."""
+    """Returns the editor's text with this schema as the `shape` of the route's read step. Raises BadRequest."""
     text = write_starter(job, registry) if is_new(job) else job.work.text
     route = choose_route(job.work.route, text)
     for at, step in enumerate(_read_steps(split_sections(text), route, ())):
@@ -135,8 +138,10 @@ def _set_shape(job: Job, registry: Registry, schema: TargetSchema) -> Suggested:
 
 
 async def _suggest(job: Job, registry: Registry, schema: TargetSchema | None) -> Suggested:
-    """The text with suggested maps in place of those in the route's steps. A map that is also used elsewhere stays.
-    Raises BadRequest and UnusableSample."""
+    """Derives maps from the samples, and returns the editor's text with them in place of the maps in the route's steps.
+
+    A map that is also used elsewhere stays. Raises BadRequest and UnusableSample.
+    """
     pairs = [(_to_sample(item), _to_sample(wanted)) for item in job.work.samples for wanted in item.wanted.values()]
     if not pairs and not schema:
         raise BadRequest("a suggestion needs a sample and its wanted result")
@@ -214,7 +219,10 @@ def _find_zone(job: Job) -> str:
 
 
 def _read_steps(sections: Sequence[TomlSection], route: str, targets: Sequence[str]) -> list[Mapping[str, Any]]:
-    """The `do` of the route. Raises BadRequest where a suggestion would have no place."""
+    """Parses the route's steps (`do`) from the editor's text.
+
+    Raises BadRequest if no suggested map could be put there.
+    """
     try:
         values = syntax.parse("".join(item.text for item in sections if item.kind in ("route", "target")), "")
     except ConfigError:

@@ -162,7 +162,10 @@ class RepeatFinder:
         return {self._ownership.owner_of_key(message.route, message.caller, acceptance.other_key)}
 
     def _must_answer(self, worker: int, acceptance: Acceptance) -> bool:
-        """Whether a message is refused while this worker is away. A SharedKey may be the key of another message."""
+        """Whether a message is refused when this worker cannot be asked whether it is a duplicate.
+
+        A SharedKey may be the key of another message.
+        """
         return type(acceptance.other_key) is not SharedKey or worker in self._former_stores(acceptance)
 
     async def _ask(self, worker: int, asked: Mapping[int, Acceptance]) -> Mapping[int, FirstElsewhere]:
