@@ -144,13 +144,16 @@ def differs_from_disk(config: Config, registry: Registry) -> bool:
 
 
 class FilesNotice(Struct, frozen=True):
-    """A text for the operator that is true while the files on disk have this hash."""
+    """A notice for the operator about the configuration files.
+
+    It is valid only while the files on disk have this hash.
+    """
 
     files_hash: str = ""
     text: str = ""
 
     def text_for(self, file: Path) -> str:
-        """The text, or "" when the files have changed."""
+        """Returns the text of the notice, or "" if the configuration files have changed since it was made."""
         return self.text if self.text and hash_files(file) == self.files_hash else ""
 
 

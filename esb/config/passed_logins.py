@@ -69,7 +69,7 @@ def find_login_owner(config: Config, route: str, name: str) -> LoginOwner:
 
 
 def called_routes(config: Config, names: Sequence[str]) -> Sequence[RouteSpec]:
-    """The routes among these callees, and the routes behind them."""
+    """Returns the routes among these recipients of requests, and all routes to which they pass their messages on."""
     return RouteGraph(config.routes, ONWARD_EDGES).reached(filter(None, map(requested_route, names)))
 
 

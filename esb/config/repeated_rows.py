@@ -18,7 +18,9 @@ _WEEK_S: Final = 7 * 86400
 
 
 def expects_repeats(route: RouteSpec) -> bool:
-    """Whether the route's `once_for` is shorter than a week, which says that the next list may repeat the rows."""
+    """Whether a route expects later files to repeat rows. It does if its deduplication window, `once_for`, is shorter
+    than a week.
+    """
     return route.once_for < _WEEK_S
 
 

@@ -33,14 +33,17 @@ _POSITIONS: Final = frozenset({"offset", "line", "row", "message_id", "correlati
 
 
 class RequestInputs(Struct, frozen=True):
-    """The `headers` and source `fields` that a callee reads by name, and `patterns` for the headers that it gets."""
+    """The parts of a message besides its body on which the response of a called target or route may depend.
+
+    The `headers` and source `fields` that a callee reads by name, and `patterns` for the headers that it gets.
+    """
 
     patterns: frozenset[str]
     headers: frozenset[str]
     fields: frozenset[str]
 
     def select(self, headers: Mapping[str, str], source: Mapping[str, Any]) -> list[tuple[str, Any]]:
-        """The inputs of one request, with their names."""
+        """Returns the name and the value of each header and source field of a request that can affect its response."""
         found: list[tuple[str, Any]] = []
         if self.patterns or self.headers:
             found += sorted(item for item in headers.items() if self._has_header(item[0].lower()))
@@ -85,7 +88,7 @@ class InputFinder:
 
     @cached_property
     def _readers(self) -> Mapping[str, Iterable[str | StepSpec]]:
-        """The expressions and steps of each route."""
+        """The expressions and steps that may read headers or source fields, by the name of their route."""
         return group_pairs((route.name, reader) for route, (reader, *_) in route_readings(self._config))
 
 

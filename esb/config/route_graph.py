@@ -93,7 +93,7 @@ class RouteGraph(Struct, frozen=True, dict=True):
 
     @cached_property
     def _following(self) -> dict[str, list[str]]:
-        """The answers of `following` so far."""
+        """The cache of `following`, by the name of the route."""
         return {}
 
 

@@ -46,7 +46,10 @@ class RouteGroup(Struct, frozen=True):
 def find_worker_groups(
     config: Config, only_main: Collection[str] = (), *, by_overwrites: bool = True
 ) -> Mapping[str, RouteGroup]:
-    """The group of each route whose messages must meet in one worker, in a bus without homes."""
+    """Groups the routes whose messages must be stored by the same worker process, and returns each route's group.
+
+    It applies to a bus without home nodes.
+    """
     main = _main_resources(config, by_overwrites=by_overwrites, with_state=_keeps_state_in_store(config))
     return _join(config, main, _without(_side_resources(config), only_main))
 
@@ -64,19 +67,23 @@ def find_related(config: Config, only_main: Collection[str] = ()) -> Mapping[str
 
 
 def find_groups_of_several_nodes(config: Config) -> list[RouteGroup]:
-    """The groups of related routes whose sources name different nodes."""
+    """Returns the groups of routes that need a common home node, but whose sources name different nodes."""
     if len(set(_chosen_nodes(config, config.routes))) < 2:
         return []
     return _find_divided(config, _main_memory(config), _side_memory(config))
 
 
 def chosen_node(source: SourceSpec) -> str | None:
-    """The machine that a source chooses as the home of its route."""
+    """Returns the machine that a source names in `node`, which becomes the home node of its route; None if it chooses
+    none.
+    """
     return None if source.node is None or source.placement == "every node" else source.node.partition("/")[0]
 
 
 def is_read_at_home(source: SourceSpec) -> bool:
-    """Whether a source fetches its messages, so that they can wait for the home. Other sources pass theirs on."""
+    """Whether a source runs only on its route's home node. It does if it fetches its messages, since these can wait for
+    that node. Other sources forward their messages there.
+    """
     if "subscription" in source.traits:
         return source.options.bus is not None
     return source.runs_on_one_node or (source.placement is None and source.component.lag is not None)
@@ -207,9 +214,10 @@ def _side_memory(config: Config, only_main: Collection[str] = ()) -> Resources:
 
 
 def find_changed_targets(config: Config, route: RouteSpec) -> list[TargetSpec]:
-    """The targets at which the order of a route's messages can matter.
+    """Returns the targets whose data a route may change, so that the order of its messages can matter there.
 
-    A group has the order for its members. A question only reads, and so do some requests."""
+    A group has the order for its members. An `ask_first` question only reads, and so do some requests.
+    """
     asked = config.find_targets(name for step, name in requests_of(route) if may_change(config, step, name))
     return targets_of(config, [route], without=("request", *BY_TARGETS)) + asked
 
@@ -245,7 +253,10 @@ def _lines(adapters: Iterable[SourceSpec | TargetSpec]) -> Iterator[str]:
 
 
 def _entered_routes(config: Config, graph: RouteGraph, route: RouteSpec, *, with_state: bool) -> Iterator[str]:
-    """The next routes that need all their messages in one store."""
+    """Yields a resource name for each next route that needs all its messages in one store, as for `once`.
+
+    It also yields the routes whose messages complete the replies of the next routes.
+    """
     for name in graph.following(route.name):
         entered = graph.routes[name]
         if entered.once is not None or (with_state and _needs_one_store(entered)):
@@ -258,12 +269,18 @@ def _keeps_state_in_store(config: Config) -> bool:
 
 
 def _needs_one_store(route: RouteSpec) -> bool:
-    """Whether the route's messages depend on each other in a way that is unknown when they are accepted."""
+    """Whether all messages of a route must be in one store, because it keeps state or deduplicates the parts of a
+    split.
+
+    Its messages then depend on each other in a way that is unknown when they are accepted.
+    """
     return is_stateful(route) or part_once(route) is not None
 
 
 def _splits_files(route: RouteSpec) -> bool:
-    """Whether a file of the route can correct an earlier one, which only the store of that file knows."""
+    """Whether a route reads files and splits them. Such a file can correct an earlier one, which only the store of that
+    file knows.
+    """
     has_files = any("files" in source.traits for source in route.sources)
     return has_files and any(step.effect.body == "parts" for step in route.do)
 

@@ -40,7 +40,7 @@ class Rules(NamedTuple):
     """Returns the problems that count against a change although the second, earlier configuration has them too."""
 
     def check_change(self, config: Config, before: Config, now: float) -> list[Problem]:
-        """The problems that a change brings, or makes worse."""
+        """Returns the violations of these rules that are new in `config`, or worse than in `before`."""
         problems = self.check(config, now).problems
         if not problems:
             return []

@@ -38,7 +38,9 @@ class RecipientPath(NamedTuple):
 
 
 class NestedStep(Protocol):
-    """A step as it is configured, or as it is compiled."""
+    """The interface that configured and compiled steps have in common: their effect, and the lists of steps within
+    them.
+    """
 
     @property
     def inner(self) -> Sequence[Sequence[Self]]: ...
@@ -96,7 +98,9 @@ def _ways_from(
 
 
 def reads_before_sending(config: Config, route: RouteSpec, passed: tuple[str, ...] = ()) -> bool:
-    """Whether the route reads the body, or each of its ways and copies does, also in a later route."""
+    """Whether a read step parses the body before any target gets it: in the route's own steps, or on each path to a
+    recipient, including copies and later routes.
+    """
     if _has_read(route.do) or route.name in passed:
         return True
     for way in (*ways_of(route, config.targets), *ways_aside(route, config.targets)):

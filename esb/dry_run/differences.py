@@ -86,7 +86,7 @@ class TargetChange(Struct, frozen=True):
 
     @property
     def changed(self) -> list[tuple[Sent, Sent]]:
-        """The pairs with different content."""
+        """The pairs of an old and a new delivery whose bodies differ."""
         return [(old, new) for old, new in self.pairs if old.body != new.body]
 
 
@@ -100,7 +100,9 @@ class _Ends(NamedTuple):
     after: bool
 
     def limit(self, change: TargetChange) -> TargetChange:
-        """Returns the change without the added or removed deliveries that an incomplete plan may explain."""
+        """Returns the change without the added or removed deliveries that may only be due to a plan that has stopped at
+        an unknown reply.
+        """
         return replace(change, added=change.added * self.before, removed=change.removed * self.after)
 
     def shows(self, kind: DifferenceKind) -> bool:
@@ -275,8 +277,9 @@ _OUTPUT_WORDS: Final[Mapping[OutputKind, tuple[str, str]]] = {
 
 
 def _differ_in(what: str, addressed: TargetChange | None) -> PlanDifference:
-    """Returns a difference that is not in the body. Its details show the first changed address of the `addressed`
-    deliveries.
+    """Builds the difference for a changed property of a plan other than the body, which `what` names.
+
+    Its details show the first changed address of the `addressed` deliveries.
     """
     if addressed:
         for pair in addressed.pairs:
@@ -444,7 +447,7 @@ def _is_event(result: ReplanResult) -> bool:
 
 
 def _end_states(result: ReplanResult) -> list[tuple[str, str]]:
-    """State and reason of all messages without deliveries."""
+    """Returns the final state and the reason of each message in a plan that has no deliveries and is no event."""
     return [(item.state, item.reason) for item in result.with_inner() if not (item.deliveries or _is_event(item))]
 
 

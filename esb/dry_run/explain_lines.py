@@ -64,7 +64,7 @@ class ExplainWriter(PlanListener):
         self._after_map = False
 
     def _learn(self, *messages: Message) -> None:
-        """Adds the hidden values of these messages to the mask.
+        """Adds the values of these messages' hidden fields to the mask, so that later lines do not show them.
 
         Some values appear only after a read step or a lookup.
         """

@@ -168,7 +168,7 @@ class ImpactComparison:
         self.impact = Impact()
 
     def resume(self, impact: Impact) -> None:
-        """Continues from an earlier result."""
+        """Takes over the counts of an earlier comparison, so that further messages are added to them."""
         self.impact = impact
         self._groups = {(item.route, item.kind, item.what): item for item in impact.groups}
         self._targets = {item.name: item for item in impact.targets}
@@ -326,7 +326,7 @@ async def impact_on(
 async def _open_both(
     stack: AsyncExitStack, sides: Iterable[PlannedConfig], watchdog: Watchdog, routes: Collection[str]
 ) -> list[Replanner]:
-    """Opens these routes with each configuration. Raises ConfigError."""
+    """Opens a `Replanner` for these routes with each of the compared configurations. Raises ConfigError."""
     return [await stack.enter_async_context(open_replanner(*side, SystemClock(), watchdog, routes)) for side in sides]
 
 

@@ -54,7 +54,10 @@ class _Reduction:
         self.words = {"rows", "body"}
 
     def reduce(self, routes: Sequence[RouteSpec]) -> Config:
-        """Reduces the routes once. A round may add `words`, so the caller repeats it until they stay the same."""
+        """Runs one round of removing the steps and map fields that the targets' record keys do not need.
+
+        A round may add `words`, so the caller repeats it until they stay the same.
+        """
         config = self._config
         names = {to.name for route in routes for to in route.recipients} & config.targets.keys()
         targets = {name: self._reduce_target(config.targets[name]) for name in names}
@@ -106,7 +109,7 @@ class _Reduction:
         return reduced
 
     def _reduce_entries(self, entries: Sequence[MapEntry]) -> Iterator[MapEntry]:
-        """Yields the entries of a map that the keys need.
+        """Yields the entries of a map that are needed to compute the keys of the records that targets overwrite.
 
         If a key depends on the columns of a row, the other fields stay with a constant value. Only its own value shows
         whether an optional field is present. With `to_all` it counts as present.
@@ -122,7 +125,9 @@ class _Reduction:
         self.words.update(_split_words(" ".join(filter(None, texts))))
 
     def _is_named(self, path: str) -> bool:
-        """Whether the last name of a field path is among the `words` that the keys may need."""
+        """Whether a field may be needed to compute a record's key: the last name of its path is among the collected
+        `words`.
+        """
         return self.words.issuperset(_split_words(path.rpartition(".")[2]))
 
 

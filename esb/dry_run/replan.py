@@ -226,8 +226,9 @@ class _Continuation(Struct, frozen=True):
     to_compare: bool
 
     def result(self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None = None) -> ReplanResult:
-        """Continues the plan of a message to its end. For a comparison, the result also has its outputs, keys and
-        group.
+        """Runs the remaining steps of a message in a dry run, and returns the result.
+
+        For a comparison, the result also has its outputs, its keys and its aggregation group.
         """
         result = self._continue(new, key, data, row)
         if not self.to_compare:
@@ -293,14 +294,18 @@ class _Continuation(Struct, frozen=True):
         )
 
     def _made_results(self, made: Iterable[NewMessage]) -> list[ReplanResult]:
-        """Plans the messages that were made from this one. The listener gets no events of them."""
+        """Plans the messages that steps have made from the current one, such as parts or copies, without reporting to
+        the listener.
+        """
         quiet = replace(self, listener=None, each=None)
         return [quiet.result(item, item.once, item.body.data or b"") for item in made]
 
     def _continue_requests(
         self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None
     ) -> ReplanResult:
-        """Continues a message in front of a step with requests, with the recorded replies to the same requests."""
+        """Continues the dry run of a message that waits at a step with requests, using the recorded replies to the same
+        requests.
+        """
         inner: list[ReplanResult] = []
         replies = self._replies(inner)
         staged = as_stored(new, row)
@@ -313,7 +318,9 @@ class _Continuation(Struct, frozen=True):
         return replace(result, inner=(*inner, *result.inner), outputs=(*replies.requests, *result.outputs))
 
     def _replies(self, inner: list[ReplanResult]) -> RecordedReplies:
-        """The replies for one step. A comparison adds the plans of called routes and of copies to `inner`."""
+        """Returns the object that answers the requests of one step from recorded replies. In a comparison it adds the
+        plans of called routes and of copies to `inner`.
+        """
 
         def follow(made: NewMessage) -> Answer | None:
             [result] = self._made_results([made])
@@ -323,7 +330,7 @@ class _Continuation(Struct, frozen=True):
         return RecordedReplies(self.replies, follow if self.to_compare else None)
 
     def _aggregate_alone(self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None) -> ReplanResult:
-        """Continues a message in front of an aggregating step, as if no other message came."""
+        """Continues the dry run of a message that waits at an aggregating step, as if no other message joined it."""
         [progress], made = aggregate_alone(self.planners[new.route], [as_stored(new, row)], self.json, self.listener)
         inner = self._made_results((*progress.made, *made))
         outputs = output_of(replace(new, answer=progress.answer)) if self.to_compare else ()
@@ -352,7 +359,10 @@ class _Continuation(Struct, frozen=True):
         )
 
     def _after_requests(self, part: NewMessage) -> OpenMessage | None:
-        """Plans a part through its steps with requests, and returns it. Returns None when a reply is not known."""
+        """Runs a part of a split message through the steps that send requests, with recorded replies, and returns it.
+
+        Returns None when a reply is not known.
+        """
         row = as_stored(part, None)
         while Stage.parse(row.stage).kind == "remote":
             found = replay_requests(self.planners[row.route], row, self._replies([]), self.json, None)
@@ -395,7 +405,9 @@ def _reply_of(called: ReplanResult, route: RouteSpec) -> Answer | None:
 
 
 def with_successors(result: ReplanResult) -> Iterator[ReplanResult]:
-    """Yields a plan and the plans that were made from it, apart from those of called routes."""
+    """Yields the plan of a message, and those of all messages that were made from it, except for calls to other
+    routes.
+    """
     yield result
     for item in result.inner:
         if item.made != "call":

@@ -24,7 +24,9 @@ class SeenMessages(PlanListener):
         self._messages += [before, *after] if isinstance(after, Sequence) else [before]
 
     def add(self, messages: Iterable[Message]) -> None:
-        """Keeps messages of other routes, whose steps have no listener."""
+        """Adds messages of other routes to those that are searched for hidden values, since their steps have no
+        listener.
+        """
         self._messages += messages
 
     def hidden_by(self, mask: Mask) -> Mask:

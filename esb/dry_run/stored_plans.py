@@ -139,8 +139,8 @@ class StoredPlans:
         return self._planners[plan.route].route.rejoin_index() is not None
 
     def _complete(self, row: OpenMessage, sent: Sequence[Any], old: ReplanResult, new: ReplanResult | None) -> Pair:
-        """Completes both sides of a pair with their requests, their reply, and the messages that were made from
-        them.
+        """Adds to a message's stored result and to its new plan their requests, their reply and the messages that were
+        made from them, so that the two can be compared.
         """
         inner = list(self._pair_inner(row, new))
         old_outputs, new_outputs = self._pair_outputs(row, sent, new)
@@ -215,7 +215,9 @@ class StoredPlans:
                 yield None, plan
 
     def _at_stored_time(self, row: OpenMessage, new: ReplanResult | None) -> ReplanResult | None:
-        """Plans gathered parts again with the time at which they were really gathered, since `now` shows that time."""
+        """Plans an aggregated message again as of the time at which its parts were really gathered, since `now` in
+        expressions shows that time.
+        """
         if new is None or row.made != "gathered" or new.body != read_body(row):
             return new
         return _comparable(self._plan(messages_with_answers(self._db, [row.row], self._file)[0]))
@@ -324,7 +326,9 @@ def _distinct(requests: Iterable[SideOutput], with_headers: Collection[str]) -> 
 
 
 def _comparable(plan: ReplanResult) -> ReplanResult:
-    """The plan without its keys and times, which the store does not keep as they were planned."""
+    """Returns a plan that can be compared with a stored result: without its keys and times, which the store does not
+    keep as they were planned.
+    """
     deliveries = [
         replace(
             item,

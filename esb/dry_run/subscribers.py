@@ -49,7 +49,9 @@ def describe_subscribers(config: Config, parts: Collection[str]) -> Iterator[str
 
 
 def count_failures(replanner: Replanner, published: ReplanResult) -> Failures:
-    """Counts the failures that the events of a plan cause, also behind further topics."""
+    """Counts the failures in the routes that subscribe to the events which a plan publishes, also behind further
+    topics.
+    """
     failures: Failures = Counter()
     with previewing():
         for plan in _plan_subscribers(replanner, published, passed=()):

@@ -38,6 +38,7 @@ def read_successors(db: sqlite3.Connection, routes: Collection[str], after: int,
 
 
 def is_successor(row: OpenMessage) -> bool:
-    """Whether an aggregation, or a delivery of its parent, has made the message. The id of a delivery begins with that
-    of its message."""
+    """Whether a stored message is the result of an aggregation, or came from a delivery of its parent, as a response or
+    the copy of a dead letter does. The id of a delivery begins with that of its message.
+    """
     return row.made == "gathered" or str(row.source.get("delivery")).startswith(f"{row.parent}.")

@@ -235,7 +235,7 @@ def marks_of(result: ReplanResult, steps: Iterable[Place]) -> set[Place]:
 
 
 def _steps_of(route: RouteSpec) -> list[StepSpec]:
-    """The steps that are written in the route. Each target is a part of its own."""
+    """Returns the steps that are written in the route, without those of its targets, which are compared separately."""
     return steps_of(route, {})
 
 

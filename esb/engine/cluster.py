@@ -93,7 +93,7 @@ class ClusterNode(Protocol):
 
 
 class Placement(Protocol):
-    """Selects the process for work that only one may do."""
+    """Chooses the worker or node that runs a source, or another task that only one process of the bus may run."""
 
     def __call__(self, state: SourceState, /) -> AbstractAsyncContextManager[Share]:
         """Waits while another process runs the source, then yields this process's share of the source's work."""

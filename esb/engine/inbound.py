@@ -79,8 +79,11 @@ class Inbound:
         self._pauses = pauses
 
     def local_sources(self, config: Config) -> dict[str, tuple[RouteSpec, SourceSpec]]:
-        """The sources of a configuration that this node runs, by name. In a route with a home, the `node` of a
-        listener only chooses that home."""
+        """Returns the sources of a configuration that this node runs, by name.
+
+        In a route with a home node, the `node` of a listening source only chooses that home node, and does not limit
+        where the source runs.
+        """
         local = self._cluster.membership.local_name
         with_home = find_home_groups(config)
         names = (None, local, local.rpartition("/")[0])  # a worker has the name of its machine too

@@ -71,7 +71,9 @@ class Notices:
         self._collect(made)
 
     def _collect(self, made: MadeGuess) -> None:
-        """Has the event loop add or end the notice of a guess. A guess that was seen before is skipped."""
+        """Schedules on the event loop that the notice for a guess is added, or ended if the guess is over. A guess that
+        was seen before is skipped.
+        """
         guess = made.guess
         with suppress(RuntimeError):  # the bus has stopped
             if guess.is_over:

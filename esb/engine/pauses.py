@@ -227,7 +227,7 @@ class Pauses:
                 lane.flow.resume()
 
     def after_reload(self, route: RouteSpec, before: RouteSpec | None, state: SourceState | None) -> PauseState:
-        """The pause of a source under the new configuration."""
+        """Returns the reason and the end of the pause that a route's source has after a reload of the configuration."""
         if before is None or state is None:
             return self.for_source(route)
         old_reason = before.off or before.paused

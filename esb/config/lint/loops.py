@@ -74,7 +74,9 @@ class RouteLoops:
             yield from (name for pattern, name in self._subscriptions if topic_matches(pattern, to.topic))
 
     def _is_endless(self, loop: list[Handover]) -> bool:
-        """Whether one message can match all these cases, and matches them again after each loop."""
+        """Whether a message can circle through this loop of routes for ever: it can match all cases of the loop, and
+        matches them again in each round.
+        """
         cases = [(handover.route, handover.case) for handover in loop if handover.case is not None]
         if not cases:
             return True
@@ -90,7 +92,9 @@ class RouteLoops:
         return all(map(_is_repeatable, steps))
 
     def _only_compares_values(self, route: RouteSpec) -> bool:
-        """Whether the cases beside an otherwise only compare with values: then some message matches none of them."""
+        """Whether all conditions of a route's cases only compare with literals, so that some message matches none of
+        them and reaches `otherwise`.
+        """
         programs = [self._expressions.parse_expression(text) for text in route.conditions.values()]
         return all(program is not None and literal_comparison(program.tree) is not None for program in programs)
 
@@ -105,7 +109,9 @@ class RouteLoops:
 
 
 def _is_repeatable(step: StepSpec) -> bool:
-    """Whether a message matches the same cases again after the step, at once."""
+    """Whether a step leaves a message as it is and does not delay it, so that it matches the same cases again at once
+    in a loop of routes.
+    """
     effect = step.effect
     differs = effect.edits or effect.varies_by_id or effect.timing == "delays" or runs_from_store(step)
     return (effect.body == "same" or effect.has_codec) and not differs

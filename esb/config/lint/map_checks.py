@@ -136,6 +136,6 @@ class MapChecker:
 
 
 def _place_of(entry: MapEntry) -> Place:
-    """The place of the key of a named value."""
+    """Returns the place of the key `let NAME` of this map entry in the configuration."""
     place = entry.value.place
     return place if str(place[-1]).startswith("let ") else place[:-1]

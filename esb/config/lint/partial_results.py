@@ -40,7 +40,10 @@ def check_joined_parts(config: Config, route: RouteSpec, diagnostics: Diagnostic
 
 
 def _can_fail(route: RouteSpec, split: StepSpec, join: StepSpec) -> bool:
-    """Whether a part can be held. A streamed part may be unreadable, except in plain JSON."""
+    """Whether a part can fail and be held between the split and the step that joins the parts again.
+
+    A streamed part may be unreadable, except in plain JSON.
+    """
     steps = route.do
     start = steps.index(split)
     end = steps.index(join)

@@ -218,8 +218,10 @@ def _target_key(target: TargetSpec) -> str | None:
 def _ways(
     config: Config, route: RouteSpec, way: OrderedPath, seen: set[tuple[str, str, bool]]
 ) -> Iterator[tuple[str, OrderedPath]]:
-    """Yields each target that a route's messages reach, also through other routes, with the path to it. A route is
-    followed once for each guard, with and without a wait before it.
+    """Yields each target that a route's messages reach, also through other routes, with the path to it.
+
+    A route is followed once for each ordered route that protects the path (`guard`), both with and without an earlier
+    step at which messages can overtake each other (`wait`).
     """
     if not way.guard and way.wait is None and (has_order(route) or route.is_unordered):
         way = replace(way, guard=route.name)

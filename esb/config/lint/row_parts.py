@@ -63,7 +63,7 @@ def with_parts_for_lists(config: Config) -> Config:
 
 
 def _end_of(route: RouteSpec, split: StepSpec) -> int:
-    """The number of steps up to and with the split."""
+    """Returns the position of the split step in the route's `do`, counted from 1."""
     return next(number for number, step in enumerate(route.do, 1) if step is split)
 
 

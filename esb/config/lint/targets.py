@@ -40,7 +40,10 @@ def check_duplicate_targets(route: RouteSpec, diagnostics: Diagnostics) -> None:
 def _find_repeats(
     items: Sequence[RecipientSpec], always: Sequence[RecipientSpec]
 ) -> Iterator[tuple[RecipientSpec, str]]:
-    """Each item that repeats an earlier one or one of the whole route, and where the first one stands."""
+    """Yields each duplicate recipient in a `to`, with a text that says where the first one stands.
+
+    A recipient is a duplicate if it repeats an earlier one, or one of `always`, which get every message of the route.
+    """
     for index, to in enumerate(items):
         if any(_is_same(to, other) for other in items[:index]):
             yield to, "is here twice"
@@ -93,7 +96,7 @@ def check_send_times(config: Config, diagnostics: Diagnostics) -> None:
 def _check_each_way(
     config: Config, diagnostics: Diagnostics, check: Callable[[Config, RouteSpec, RecipientPath, Diagnostics], None]
 ) -> None:
-    """Runs a check for each item of a `to`, each copy and each request."""
+    """Calls `check` for every path from a route to a recipient: each item of a `to`, each copy and each request."""
     for route in config.routes.values():
         for way in ways_of(route, config.targets):
             check(config, route, way, diagnostics)
@@ -284,7 +287,9 @@ def _check_packed_body(config: Config, route: RouteSpec, way: RecipientPath, dia
 
 
 def _last_shaping(steps: Sequence[StepSpec]) -> Iterator[StepSpec]:
-    """The last step that gives the body its form; for a step with inner lists, that of each list."""
+    """Yields the last of these steps that replaces the body, such as a map or a write. If that step has inner lists of
+    steps, it also yields the last one of each list.
+    """
     for last in [step for step in steps if step.effect.body not in ("same", "parts")][-1:]:
         yield last
         for inner in last.inner:

@@ -53,7 +53,9 @@ async def try_open_steps(config: Config, opener: ComponentOpener) -> list[Proble
 
 
 def _doubts_about_template(config: Config, spec: StepSpec, programs: Sequence[ExpressionProgram]) -> Iterator[Problem]:
-    """The problems of expressions that are known only when their step is opened."""
+    """Yields the warnings and errors for the placeholders of a step's template, which are known only when the step is
+    opened.
+    """
     for program in programs:
         warnings = warnings_of_written(program, config, as_text=True)
         own = [Advice(found.code, found.message, found.hint) for found in warnings]

@@ -93,7 +93,9 @@ def _needs_of_store(config: Config, route: RouteSpec) -> Iterator[str]:
 
 
 def _outlasts_request(step: StepSpec) -> bool:
-    """Whether the step leaves work for later, or needs other messages."""
+    """Whether a step cannot finish within the caller's request, because it leaves work for later or needs other
+    messages.
+    """
     effect = step.effect
     is_later = effect.body in ("parts", "reference") or effect.after_commit or effect.timing == "delays"
     sends_copies = any(name not in step.callees for _, name in links_of_step(step))
@@ -101,9 +103,11 @@ def _outlasts_request(step: StepSpec) -> bool:
 
 
 def _shared_limits(config: Config, route: RouteSpec) -> Iterator[str]:
-    """The targets whose limit would apply at several nodes. The broker chooses the node for stored deliveries.
+    """Yields the route's targets whose rate limit or concurrency several nodes would have to share.
 
-    Only `to` counts: files with such a target behind another link are in use, and must not be refused."""
+    The broker chooses the node for stored deliveries. Only `to` counts: configurations with such a target behind
+    another link are in use, and must not be refused.
+    """
     if config.bus.broker == "embedded":
         return
     for target in targets_of(config, [route], without=OUTSIDE_TO):

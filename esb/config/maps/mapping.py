@@ -216,7 +216,9 @@ class CompiledMap:
         return all(not field.by and field.inner().can_inline(depth - 1) for field in self._fields if field.inner)
 
     def is_plain(self, within: frozenset[str] = frozenset()) -> bool:
-        """Whether the map certainly makes a plain tree of a plain body (see `Decoded`)."""
+        """Whether the map's result certainly has only JSON-like types if the body has only those (see
+        `Decoded.plain`).
+        """
         return self.name in within or all(field.is_plain(within | {self.name}) for field in self._fields)
 
     def apply(self, scope: Mapping[str, Any]) -> dict[str, Any]:
@@ -356,7 +358,9 @@ def _apply_to_item(mapping: CompiledMap, scope: ItemScope, items: ExpressionProg
 
 
 def _run_or_explain(run: EvaluateFunction, explain: EvaluateFunction, scope: Mapping[str, Any]) -> Any:
-    """The result of `run`. After an error `explain` takes over, which names the field that fails."""
+    """Evaluates a map with the fast function `run`. After an error it evaluates it again with `explain`, whose error
+    names the field that fails.
+    """
     try:
         return run(scope)
     except (StepTimeout, MemoryError):
@@ -397,7 +401,10 @@ def _write_value(field: MappedField, writer: ExpressionCompiler) -> str:
 
 
 def _write_items(program: ExpressionProgram, inner: CompiledMap, writer: ExpressionCompiler) -> str:
-    """Writes the lines that find the list of an `each`. Returns its name; it is None where `EachList` must decide."""
+    """Generates the Python lines that evaluate the list of an `each`, and returns the name of their variable.
+
+    At run time that variable is None where `EachList` must decide.
+    """
     items = writer.assign("None", None)
     use = writer.constant(each_use(program, inner.programs, known_origins(writer)))
     with writer.indented("try:", block=True), writer.skipped_if_absent():

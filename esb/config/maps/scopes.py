@@ -125,7 +125,9 @@ class EachList:
             yield inner
 
     def _inner_scope(self, scope: Scope) -> ItemScope:
-        """A scope with all that the items have in common."""
+        """Builds the scope in which the items are evaluated, with the variables that are the same for all of them, such
+        as `outer`.
+        """
         inner = ItemScope(scope, None, full_names(scope, self._item_origin))
         outer_names = getattr(scope, "item_names", None)
         inner["outer"] = scope.get("body") if outer_names is None else scope["item"]
@@ -294,7 +296,9 @@ def check_empty_list(program: ExpressionProgram, scope: Scope) -> None:
 
 
 def _owner_of_absent_list(tree: Any, error: LazyMissingField, scope: Scope) -> Names | None:
-    """The path of the value that lacks the list; None when something else is missing."""
+    """Returns the field path of the object that lacks the list of an `each`. Returns None if the error is about another
+    missing field.
+    """
     head = split_path(tree)[0]
     node = head if error.offset < head.end else tree
     if isinstance(node, Name):

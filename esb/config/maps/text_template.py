@@ -104,7 +104,9 @@ class TextTemplate:
         _add_reads(self._nodes, collector, BODY)
 
     def _compile(self, depth: int, *, has_item: bool) -> tuple[list[Node], Token | None]:
-        """The nodes up to the next `else` or `end`, and that tag."""
+        """Compiles the tokens up to the next `else` or `end`. Returns their nodes and that tag, or None at the end of
+        the template.
+        """
         nodes: list[Node] = []
         for token in self._tokens:
             if token.kind in ("else", "end"):

@@ -35,7 +35,9 @@ def _check_kind(kind: str, former: Mapping[str, str | None], diagnostics: Diagno
 
 
 def _find_fault(name: str, former: Mapping[str, str]) -> tuple[str, str] | None:
-    """The message and the hint for the `was` of this name; None if it is right."""
+    """Checks the former name (`was`) of a route or target. Returns the error message and the hint, or None if it is
+    valid.
+    """
     was = former[name]
     if was == name:
         return "was has the present name, not a former one", "write the name before the rename, or leave it out"

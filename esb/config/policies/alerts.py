@@ -89,7 +89,7 @@ class AlertSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class Alert(Struct, frozen=True):
-    """An alert with its `window` and `except` read."""
+    """A named alert with its settings, and the hours that its `window` and `except` give."""
 
     name: str
     spec: AlertSpec

@@ -58,7 +58,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
 
 
 def merge_evidence(parts: Iterable[Evidence]) -> Evidence:
-    """Adds up the evidence of several processes."""
+    """Adds up the measurements that several processes have taken in a canary trial."""
     items = list(parts)
     return Evidence(
         compared=sum(item.compared for item in items),

@@ -64,7 +64,7 @@ class UnknownPolicy(Struct, frozen=True, rename={"as_": "as"}, forbid_unknown_fi
 
 
 class FaultPolicy(Struct, frozen=True, forbid_unknown_fields=True):
-    """An unexpected exception in a plugin."""
+    """The retry policy for an unexpected exception in a plugin."""
 
     attempts: int = 3
     then: Literal["park", "dead"] = "park"

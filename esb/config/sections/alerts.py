@@ -116,9 +116,10 @@ def _check_called_routes(alert: Alert, config: Config, diagnostics: Diagnostics)
 
 
 def _key_for_failures(spec: AlertSpec, route: RouteSpec, config: Config) -> str:
-    """The condition that would report a failure of the route; "" for none.
+    """Returns the key of an alert, such as "held" or "dead", that would fire for a failure of this route; "" for none.
 
-    Only a target in `to` counts, because a call changes nothing for the failures of copies and requests."""
+    Only a target in `to` counts, because a call changes nothing for the failures of copies and requests.
+    """
     if (spec.held or spec.quarantined) and spec.covers_route(route.name):
         return "held" if spec.held else "quarantined"
     targets = {target.name for target in targets_of(config, [route], without=OUTSIDE_TO)}

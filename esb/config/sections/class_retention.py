@@ -51,7 +51,9 @@ def with_class_retention(config: Config, contracts: Path, diagnostics: Diagnosti
 
 
 def _classes_aside(config: Config, contracts: Path) -> Iterator[tuple[RouteSpec, str, str]]:
-    """The route, the contract and the class for each check among the steps of a tapped or asked target."""
+    """Yields the route, the contract and the data class, such as `pii`, for each contract check in a target that gets
+    copies or requests from a step.
+    """
     folder = ContractFolder(contracts, compiled=config.compiled_schemas)
     classes_of = cache(partial(_read_classes, folder))
     for route in config.routes.values():
@@ -115,9 +117,11 @@ def _find_heirs(config: Config) -> defaultdict[str, list[str]]:
 
 
 def _dead_letter_routes(config: Config, route: RouteSpec) -> list[str]:
-    """The routes for the dead letters of a route's messages, of their own copies, and of their shadows.
+    """Returns the routes that get the dead letters of a route's messages, of the copies that its own steps send, and of
+    its shadow targets.
 
-    A class behind any further link would shorten the retention of stored messages."""
+    Further links are not followed: a data class behind them would shorten the retention of stored messages.
+    """
     names = receivers_of(config, [route], without=OUTSIDE_TO)
     for step in steps_of(route, config.targets, without=BY_STEPS):
         names += step.target_names

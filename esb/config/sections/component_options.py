@@ -185,7 +185,9 @@ class ComponentReader:
         return self._parsed(component, converted, place)
 
     def _parsed(self, component: Component[Any], options: Any, place: Place) -> ParsedComponent | None:
-        """The component with its converted options; None without them, or after reporting a wrong declaration."""
+        """Builds and records the `ParsedComponent` for converted options. Returns None without options, or after
+        reporting that the plugin's declaration is wrong.
+        """
         if options is None:
             return None
         if fault := declaration_fault(component, options):

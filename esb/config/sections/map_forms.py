@@ -43,7 +43,9 @@ def may_be_copied(written: Any) -> bool:
 
 
 def _entries(table: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
-    """The keys and values at any depth, without fixed texts and the names of the maps that `each` uses."""
+    """Yields the keys and values of a map's TOML table at any depth, without fixed texts and the names of the maps that
+    `each` uses.
+    """
     for key, written in table.items():
         values = written if isinstance(written, list) else [written]
         for value in values:

@@ -120,7 +120,9 @@ class _MapReader:
             yield MapEntry("let", (name,), value)
 
     def _names(self, key: str, place: Place) -> list[str]:
-        """The names that one key of TOML stands for."""
+        """Splits a key of a map into the names of its field path. Reports a key whose dots can mean one name or nested
+        fields.
+        """
         if exact := _EXACT_NAME.fullmatch(key):
             return [exact[2] if exact[1] is None else exact[1]]
         names = key.split(".")

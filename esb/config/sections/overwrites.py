@@ -76,8 +76,10 @@ def takes_repeats(config: Config, target: TargetSpec) -> bool:
 
 
 def _own_key(target: TargetSpec) -> OverwrittenKey | None:
-    """Returns the key by which this target itself overwrites, or None. An address with the message's own id is none,
-    since no other message overwrites it.
+    """Returns the key of the record that a delivery to this target overwrites, or None. Members of a group are not
+    considered.
+
+    An address with the message's own id is no such key, since no other message overwrites it.
     """
     key = None if target.only_reads or not target.component.overwrites else target.component.overwrites(target.options)
     if not key or callable(key):

@@ -66,7 +66,9 @@ class ParseContext:
         return self.diagnostics.source_map.relative_folder(place)
 
     def mark_unavailable(self, owner: Place, place: Place) -> None:
-        """Marks a route or target as unavailable when something at `place` (in `[steps.NAME]`) is."""
+        """Marks a route or target as unable to run on this machine, if the machine lacks a component of the shared
+        steps (`[steps.NAME]`) at `place`.
+        """
         reason = self.diagnostics.unavailable_reason(place)
         if reason is not None:
             self.diagnostics.unavailable.setdefault(owner, reason)

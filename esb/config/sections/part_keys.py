@@ -24,26 +24,28 @@ _PART_VARIABLE = re.compile(r"""(?<![\w."'])(?:part|parent)[.\[]""")
 
 
 def part_once(route: RouteSpec) -> Template | None:
-    """The idempotency key of each part."""
+    """Returns the template of the idempotency key for the parts of the route's split, or None."""
     split = find_split(route)
     return None if split is None else split.options.once
 
 
 def part_keys(route: RouteSpec) -> Mapping[str, Template]:
-    """The business keys of each part."""
+    """Returns the templates of the business keys for the parts of the route's split, by name."""
     split = find_split(route)
     return {} if split is None else split.options.keys
 
 
 def part_order(route: RouteSpec) -> Template | None:
-    """The order key of each part. The split of another author may lack the option."""
+    """Returns the template of the order key for the parts of the route's split, or None. A split from another author's
+    plugin may lack the option.
+    """
     split = find_split(route)
     key: Template | None = None if split is None else getattr(split.options, "order_by", None)
     return None if key == "none" else key
 
 
 def part_size(route: RouteSpec) -> int:
-    """The most rows of one part."""
+    """Returns the maximum number of rows that the route's split puts into one message; 1 without a split."""
     split = find_split(route)
     return 1 if split is None else split.effect.rows
 
@@ -54,7 +56,9 @@ def has_order(route: RouteSpec) -> bool:
 
 
 def keeps_all_parts(route: RouteSpec) -> bool:
-    """Whether parts are stored also when they are delivered at once. Parts with keys always are."""
+    """Whether the parts of a route's split messages are stored even if they are delivered at once. Parts with keys
+    always are.
+    """
     split = find_split(route)
     if split is None or has_order(route):
         return True

@@ -13,7 +13,9 @@ from esb.config.ways import BY_TARGETS, targets_of
 
 
 def with_sole_readers(config: Config) -> Config:
-    """Returns the configuration in which each queue source whose messages lead to an order has `is_sole_reader`."""
+    """Returns the configuration in which a queue source is the only consumer (`is_sole_reader`) if its messages must
+    stay in order, in its own route or a later one.
+    """
     routes = dict(config.routes)
     graph = RouteGraph(config.routes)
     for name, route in config.routes.items():

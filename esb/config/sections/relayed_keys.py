@@ -46,15 +46,18 @@ def with_relayed_keys(config: Config, diagnostics: Diagnostics) -> Config:
 
 
 def _plain(expression: str) -> str:
-    """The field that a guarded expression reads, as a person would write it."""
+    """Simplifies an expression with an optional read, such as `source.?key`, to the field `source.key`, as a person
+    would write it.
+    """
     found = re.search(r"source\.\?(\w+)", expression)
     return expression if found is None else f"source.{found[1]}"
 
 
 def _routes_before(config: Config, name: str) -> list[RouteSpec]:
-    """The routes whose messages reach the target with their `source`.
+    """Returns the routes whose messages still have their original `source` fields when they reach this target.
 
-    A request has no key. A response and a dead letter have another `source`."""
+    A request has no message key. A response and a dead letter have another `source`.
+    """
     ends = [
         route.name
         for route in config.routes.values()

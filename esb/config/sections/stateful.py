@@ -20,12 +20,12 @@ _REPEATED_REQUESTS = (
 
 
 def runs_from_store(step: StepSpec) -> bool:
-    """Whether the message is committed before this step, and its sender answered."""
+    """Whether a step runs only after the message has been committed and its sender answered, as a split does."""
     return step.effect.body == "parts" or step.effect.after_commit or step.component.stateful or bool(step.callees)
 
 
 def first_stored_step(route: RouteSpec) -> int | None:
-    """The index of the first step that runs from the store; None when there is none."""
+    """Returns the index of the route's first step that runs only after the message is committed, or None."""
     return next((index for index, step in enumerate(route.do) if runs_from_store(step)), None)
 
 
@@ -73,7 +73,9 @@ def check_stateful(config: Config, route: RouteSpec, diagnostics: Diagnostics) -
 
 
 def _check_outside_do(route: RouteSpec, outside: Sequence[StepSpec], diagnostics: Diagnostics) -> None:
-    """Reports each step that runs from the store, among these steps that are not directly in the route's `do`."""
+    """Reports E340 for each of these steps that runs only after the commit, such as a split, and so must be directly in
+    the route's `do`. `outside` are the steps that are not there.
+    """
     for step in filter(runs_from_store, with_inner_steps(outside)):
         name = step.component.name
         message = f'route "{route.name}": {name} works only in the do of the route itself'

@@ -73,7 +73,9 @@ def _read_scenarios(
 
 
 def _check_stand_ins(probe: ProbeSpec, targets: Mapping[str, Any], diagnostics: Diagnostics) -> None:
-    """Checks the `to` of a probe: its targets exist, are of the same kind, and each stands in for one only."""
+    """Checks the substitute targets to which a probe's `to` redirects deliveries: they exist, are of the same kind as
+    the real ones, and each replaces only one.
+    """
     place = (*probe.place, "to")
     for name, to in probe.to.items():
         for known in (name, to):

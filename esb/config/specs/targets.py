@@ -107,7 +107,9 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
 
     @property
     def sends_all_ready(self) -> bool:
-        """Whether a worker takes all deliveries that are ready, so that `concurrency` counts workers."""
+        """Whether each worker of the lane sends all ready deliveries together, so that `concurrency` counts workers and
+        not deliveries.
+        """
         return "appends" in self.traits or ("confirms" in self.traits and self.has_default_concurrency)
 
     @property

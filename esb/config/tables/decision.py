@@ -150,7 +150,9 @@ class Condition(Struct, frozen=True):
         return _bound_covers(other.low, self.low, 1) and _bound_covers(other.high, self.high, -1)
 
     def _covers_by_prefixes(self, other: Condition) -> bool:
-        """Whether each item of the other cell begins with one of these prefixes, or is listed here."""
+        """Whether this `(starts with)` condition matches every value that the other one matches: each item of the other
+        begins with one of these prefixes, or is listed here.
+        """
         if other.is_range:
             return _are_codes_with_prefixes(other, self.prefixes)
         others = other.values.difference([other.prefix_text], self.values, *(item.values for item in other.ranges))

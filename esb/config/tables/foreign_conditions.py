@@ -54,7 +54,8 @@ _TO: Final = r" ?(?:--?>?|~|\.{2,3}) ?| (?i:to|bis|until|till|through|thru|tot|t
 
 
 class Respelling(Struct, frozen=True):
-    """The condition that a cell's text seems to mean: its kind in `sign`, and the valid `cell` for it.
+    """A suggested correction of a table cell: the kind of condition that its text seems to mean (`sign`), and the valid
+    `cell` for it.
 
     `cell` is empty if esb knows no such cell. `unit` is left out of the cell. A range that `may_be_code` counts only
     beside another range.
@@ -112,7 +113,10 @@ def read_number(text: str, parse_number: ParseNumber) -> Decimal | None:
 
 
 def _spell_end(text: str, parse_number: ParseNumber) -> tuple[str, str]:
-    """A limit as the table reads it, and its unit. The limit is empty if its value is not certain."""
+    """Rewrites one limit of a range, such as `30 kg` or `31.12.2026`, in the syntax of tables. Returns it and its unit.
+
+    The limit is empty if its value is not certain.
+    """
     if re.fullmatch(_CLOCK, text):
         return text if text[2] == ":" else f"0{text}", ""
     if re.fullmatch(_LOCAL_DATE, text):
@@ -130,7 +134,10 @@ def _spell_end(text: str, parse_number: ParseNumber) -> tuple[str, str]:
 
 
 def _with_ends(sign: Sign, form: str, texts: Sequence[str], parse_number: ParseNumber) -> Respelling:
-    """Fills the limits into a form such as `>= {} < {}`. Limits with different units give no cell."""
+    """Builds the suggested cell for a range, by filling its limits into a form such as `>= {} < {}`.
+
+    Limits with different units give no cell.
+    """
     ends = [_spell_end(text, parse_number) for text in texts]
     units = {unit for _, unit in ends if unit}
     if len({unit.lower() for unit in units}) > 1 or not all(end for end, _ in ends):

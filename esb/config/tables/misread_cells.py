@@ -127,7 +127,9 @@ class CellReader:
         return MisreadCell(problem, spellings, advice, ". ".join(filter(None, sentences)))
 
     def find_misread_key(self, cell: str) -> MisreadCell | None:
-        """Finds out whether a key of a table with `on` looks like a condition. A dash alone is no sign there."""
+        """Returns a finding if the key of a row looks like a condition, in a routing table with `on`, which compares
+        only exact values. A dash alone does not count as a range there.
+        """
         key = cell.strip()
         if key == "*":
             advice = "For all other messages, write otherwise in the route"
@@ -165,7 +167,9 @@ class CellReader:
         return bool(ranges) and all(item is not None and not condition.listed_ranges_with(item) for item in numbers)
 
     def _follow(self, cell: str) -> str:
-        """Respells a cell until it is valid and has no misread item. Returns "" if that does not succeed."""
+        """Applies the suggested corrections to a cell until it is valid and each item is read as it looks. Returns ""
+        if that does not succeed.
+        """
         for _ in range(MAX_RESPELLINGS + 1):
             items = self._read_items(cell)
             if not any(item.meant for item in items):
@@ -268,7 +272,7 @@ def _find_sign(text: str) -> Respelling | None:
 
 
 def _as_prefix(item: _Item) -> _Item:
-    """The item as it counts behind `(starts with)`, where `50-53` stands for four prefixes."""
+    """Interprets a list item that stands behind `(starts with)` as a prefix. There `50-53` stands for four prefixes."""
     if item.meant is None or item.meant.may_be_code:
         return _Item(STARTS_WITH + item.text)
     cell = item.meant.cell

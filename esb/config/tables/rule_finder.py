@@ -131,8 +131,8 @@ class ConditionColumn:
 
 
 def _by_readings(zone: tzinfo, value: Any, limit: Bound, name: str) -> Sequence[Any]:
-    """Converts a value and a range's limit so that they are ordered as `<` orders them in format 2. It is the
-    `OrderKeys` of that format.
+    """Returns comparison keys for a value and the limit of a range, which order them as the operator `<` does with `esb
+    = 2`. It is the `OrderKeys` of that format.
     """
     if isinstance(value, str) and is_limit_of_letters(limit.value):
         return value.strip(), limit.value

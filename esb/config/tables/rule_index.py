@@ -159,7 +159,9 @@ class ColumnIndex:
         self._prefix_lengths = {len(prefix) for cell in cells for prefix in cell.prefixes}
 
     def may_match(self, normalized: Any, value: Any, sent: Any, order_keys: OrderKeys) -> Rows:
-        """The rows that a value may meet, and those that cannot be compared with it."""
+        """Returns the candidate rows for a value: those whose condition in this column it may meet, and those that
+        cannot be compared with it.
+        """
         rows = self._empty | (self._negated ^ self._by_value.find(normalized))
         if self._prefix_lengths:
             rows |= self._beginning(characters_of(sent))

@@ -60,14 +60,15 @@ def routes_reaching(config: Config, target: str, *, without: tuple[Edge, ...] = 
 
 
 def routes_planning_for(config: Config, target: str) -> set[str]:
-    """Returns the routes whose messages reach a target without passing a topic or a dead copy. The routes before those
-    are left out, because their changes must end no notice.
+    """Returns the routes whose messages reach a target without passing a topic or the copy of a dead letter.
+
+    The routes before those are left out, because a change to them must not end a notice.
     """
     return routes_reaching(config, target, without=DETACHED_EDGES)
 
 
 def places_of_route(config: Config, name: str) -> set[Place]:
-    """The places that a route uses, also through other routes."""
+    """Returns the places of the configuration sections that a route uses, also through other routes."""
     return set(_reachable_places(config, name))
 
 

@@ -56,7 +56,7 @@ class System(Struct, frozen=True):
 
 
 class _End(Struct, frozen=True):
-    """A source, target, lookup or connection, with the system that its own address gives."""
+    """The external system that the address of a source, target, lookup or connection points to, with that address."""
 
     system: System
     address: str = ""
@@ -197,7 +197,9 @@ def _shorten(path: Path, config: Config) -> Path:
 
 
 def _top_folder(path: Path, config: Config) -> Path:
-    """The folder that stands for all below it: `out` for `out/orders`, and `/mnt/erp` for `/mnt/erp/in`."""
+    """Returns the top folder of a path, which names the system of all folders below it: `out` for `out/orders`, and
+    `/mnt/erp` for `/mnt/erp/in`.
+    """
     short = _shorten(path, config)
     return Path(*short.parts[: 3 if short.is_absolute() else 1])
 

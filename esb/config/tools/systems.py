@@ -213,7 +213,9 @@ def _list_lookups(route: RouteSpec, config: Config) -> set[str]:
 
 
 def _find_joins(config: Config, systems: Mapping[Place, System], routes: Sequence[RouteSystems]) -> list[Join]:
-    """One join for each location that a source reads and a target writes."""
+    """Finds the queues, topics, tables and folders that a target writes and a source reads, and that so connect
+    routes.
+    """
     sources = {
         f"{name} {position}": (name, position, source)
         for name, route in config.routes.items()
@@ -316,7 +318,9 @@ class _Network:
         return Arrow(start, end, role, routes=sorted(routes), last_routes=last_routes, targets=targets)
 
     def _outputs(self, name: str) -> list[SystemUse]:
-        """The uses of a route besides its sources. A route whose messages end in the bus has one without a system."""
+        """Returns a route's uses of systems, except those of its sources. A route whose messages end in the bus gets
+        one use without a system.
+        """
         route = self._routes[name]
         outputs = [use for use in route.uses if use.role != "from"]
         return outputs if outputs or route.onward else [SystemUse("", "to")]

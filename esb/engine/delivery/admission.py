@@ -151,10 +151,10 @@ class Admission:
         return True
 
     def _needs_attempt(self, row: StoredDelivery) -> bool:
-        """Whether a delivery must be tried although its target is unreachable.
+        """Whether a delivery must be tried although its target is unreachable, instead of being deferred.
 
         Somebody waits for the result, or a deferral would lose something: the count of crashes, the note of a release
-        or a question, or the id of a batch, which needs all its members due together.
+        or of an `ask_first` question, or the id of a batch, which needs all its members due together.
         """
         has_history = row.crashes or row.is_released or row.question or row.maybe_received or row.batch
         return bool(has_history) or self._context.is_awaited(row) or is_marked(row.headers)
@@ -176,7 +176,8 @@ class Admission:
             attempt.end()
 
     async def _send_watched(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
-        """Sends deliveries that another crash may park, and records in the in-flight journal whenever their code runs.
+        """Sends deliveries that are suspected of crashing the process, and records in the in-flight journal whenever
+        their code runs. Another crash may park them.
 
         A delivery from the broker has no row in this store, so the journal gets its id.
         """

@@ -214,7 +214,10 @@ class BatchDeliveries:
         write.add_done_callback(on_recorded)
 
     def _requeue_halves(self, halves: Sequence[Batch]) -> None:
-        """Requeues the halves in memory only. If the broker redelivers their frame, the same halves result."""
+        """Puts the halves of a divided batch back into the queue, without recording them in the store.
+
+        If the broker redelivers their frame, the same halves result.
+        """
         for half in reversed(halves):
             for row in reversed(half.rows):
                 row.batch = half.id

@@ -57,7 +57,7 @@ class ConnectionSwitch:
 
     @contextmanager
     def closed(self) -> Iterator[None]:
-        """Keeps the switch off in the block, even after the pause."""
+        """Keeps the target stopped during the block, even if the pause of its connection ends meanwhile."""
         self._is_closed = True
         try:
             yield

@@ -36,9 +36,10 @@ class DeliveryDoubts:
         """Finds the deliveries for which another worker has a newer value, also without `strict`."""
 
     def hold_of(self, row: StoredDelivery) -> Listener | None:
-        """Returns the listener to which an adapter reports its guesses before it sends (`Exchange.hold`).
+        """Returns the callback that parks a delivery when its adapter reports a doubtful guess before sending
+        (`Exchange.hold`).
 
-        The listener raises the error that parks the delivery, unless an operator has insisted. A route without `strict`
+        The callback raises the error that parks the delivery, unless an operator has insisted. A route without `strict`
         has none.
         """
         if not self.is_strict(row.route):

@@ -37,7 +37,7 @@ class Grouping(Protocol):
 
     @property
     def sender(self) -> Sender:
-        """The sender of a single delivery."""
+        """The `Sender` that passes a single delivery to the target."""
 
     @property
     def waiting(self) -> int:

@@ -211,7 +211,7 @@ def keeps_sent(config: Config, route: str) -> bool:
 
 
 class LaneSource(Struct, frozen=True, kw_only=True):
-    """The queue of a lane, and the parts that receive its outcomes."""
+    """The queue from which a lane takes its deliveries, and the objects to which it reports their outcomes."""
 
     queue: DeliveryQueue
     outcomes: Outcomes

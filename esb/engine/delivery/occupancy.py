@@ -44,7 +44,9 @@ class Occupancy:
         self.waits.pop(delivery_id, None)
 
     def wait_at(self, now: float) -> Wait | None:
-        """The wait that the status shows: an overdue one if there is any, and the same one each time."""
+        """Selects the waiting delivery whose reason the status shows: an overdue one if there is any, and the same one
+        each time.
+        """
         current = (wait for wait in list(self.waits.values()) if now - wait.seen_at < SHOWN_FOR_S)
         return max(current, key=lambda wait: (wait.is_overdue, wait.reason), default=None)
 

@@ -248,7 +248,9 @@ class OutageMonitor:
                 await self._clock.sleep(PROBE_INTERVAL_S)
 
     async def _restore(self) -> None:
-        """Opens the circuit if an earlier lane has left retries that it had put off."""
+        """Resumes an outage from before this lane started: opens the circuit breaker if the store has deferred retries
+        for the target.
+        """
         if not self._store.backlog.has_waiting(self._target):
             return
         now = self._clock.now()

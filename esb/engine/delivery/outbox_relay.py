@@ -252,7 +252,7 @@ class PrefetchWindow:
         self.release_all(rows)
 
     def end_skipping(self) -> None:
-        """Reads the skipped rows again."""
+        """Lets the rows that `skip` has left in the store be loaded into memory again."""
         if self._skipped:
             self._skipped.clear()
             self.refresh()

@@ -65,7 +65,9 @@ class OutcomeCommits:
             self._inflight_slots[rows[position].row] = slot
 
     def withdraw(self, rows: Sequence[StoredDelivery]) -> None:
-        """Takes `begin` back for deliveries that wait, and of which nothing was sent."""
+        """Removes the in-flight record that `begin` has made, for deliveries that must wait and of which nothing was
+        sent.
+        """
         self._context.outcomes.end([self._inflight_slots[row.row] for row in rows])
         for row in rows:
             self._inflight_slots[row.row] = 0

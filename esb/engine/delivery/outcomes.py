@@ -73,7 +73,9 @@ class OutcomeWriter:
     def answered(
         self, rows: Sequence[StoredDelivery], results: Sequence[Receipt | Exception | None], started: float
     ) -> None:
-        """Records results at once, without a search for the hidden values that errors may repeat."""
+        """Records the results of an attempt at once. Unlike `record`, it does not first look up the hidden values that
+        errors may quote.
+        """
         ended = self._context.clock.now()
         keys = list(map(_outcome_key, rows))  # all at once, because recording an outcome changes its row
         position = 0

@@ -143,7 +143,7 @@ class TargetGroup:
         return self._lanes[name].admit_for_group()
 
     async def _possible_holder(self, row: StoredDelivery, names: Sequence[str]) -> str | None:
-        """Finds the member that may have the delivery.
+        """Finds the member target that may already have received the delivery, in an attempt with an unknown outcome.
 
         Returns None when no member was asked, or when an operator has released the delivery although that member is
         unknown. Raises NeedsAttention when an operator has to decide.

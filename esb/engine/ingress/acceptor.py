@@ -92,7 +92,8 @@ class Acceptor:
     async def plan_ahead(
         self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]]
     ) -> Sequence[Accepted | Exception] | None:
-        """Prepares small messages, waits for `earlier`, and commits them.
+        """Plans a batch of small messages while the batch before is still being stored, and commits it when `earlier`
+        returns.
 
         Returns None, with nothing stored, if the plans are outdated after the wait.
         """

@@ -127,7 +127,9 @@ class Committer:
         return await asyncio.gather(*map(commit_alone, messages, prepared))
 
     def fit_one_commit(self, messages: Sequence[Incoming], prepared: Sequence[Prepared]) -> bool:
-        """Whether one commit of this store is all that the messages need."""
+        """Whether these messages can be stored together in one commit of this store: none has failed, needs a body
+        file, waits for a reply, or belongs to another worker.
+        """
         if self._reply_waiter is not None or self._wrapper.needs_single_messages:
             return False
         find_owner = self._context.forwarding.owner_after_planning
@@ -189,9 +191,11 @@ class Committer:
                 await asyncio.gather(*wrapped, return_exceptions=True)
 
     async def _make_ready(self, batch: _Batch, first: int) -> list[Acceptance]:
-        """Returns the acceptances from `first` up to the next error, and writes their large bodies to files.
+        """Prepares the messages of a batch for the commit, from `first` up to the next error, and returns their
+        acceptances.
 
-        An invalid message that cannot be rejected gets an acceptance for the quarantine.
+        It writes their large bodies to files. An invalid message that cannot be rejected gets an acceptance for the
+        quarantine.
         """
         acceptances: list[Acceptance] = []
         for index in range(first, len(batch.messages)):

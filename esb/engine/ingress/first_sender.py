@@ -39,7 +39,7 @@ class FirstSender:
         started: float,
         earlier: Callable[[], Awaitable[object]] | None = None,
     ) -> Sequence[Accepted | Exception] | None:
-        """Accepts messages by sending them first, where their source allows it.
+        """Accepts messages by delivering them before they are stored, where their source allows it.
 
         Returns None if nothing was done. The caller then commits them as usual.
         """

@@ -16,7 +16,7 @@ class Forwarding(Protocol):
     """Decides which worker must accept a message, and forwards it there."""
 
     def is_planned_first(self, route: str, /) -> bool:
-        """Whether the owner of a route's messages is known only after planning."""
+        """Whether a route's messages must be planned before it is known which worker has to store them."""
         ...
 
     def owner_before_planning(self, route: str, message: Incoming, /) -> int | None:

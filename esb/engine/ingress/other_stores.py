@@ -12,7 +12,7 @@ from esb.plugin.targets import Reply
 
 
 class OtherStores(Protocol):
-    """The other stores of this machine, for the worker that commits a message."""
+    """Finds the originals of duplicate messages in the stores of the other workers on this machine."""
 
     async def look_up(self, acceptances: Sequence[Acceptance], /) -> Sequence[Acceptance]:
         """Searches the stores of the other workers for originals of these messages, which are all from one source.
@@ -22,7 +22,9 @@ class OtherStores(Protocol):
         ...
 
     def outcome_of(self, first: FirstElsewhere, /) -> Callable[[], Awaitable[PlanResult]]:
-        """Returns the callback `Accepted.planned` for a repeat of this message."""
+        """Returns the callback `Accepted.planned` for a duplicate whose original, `first`, is in another worker's
+        store.
+        """
         ...
 
     async def wait_for_reply(self, route: str, first: FirstElsewhere, /) -> Reply:

@@ -102,7 +102,9 @@ class PlanRunner:
             self._leave(candidates)
 
     async def _finish_in_order(self, plannings: Sequence[Planning]) -> None:
-        """Gives a result to each message that stepwise planning has left out or given up."""
+        """Plans one by one the messages of a batch that `_plan_stepwise` has left out or given up, and sets their
+        `result`.
+        """
         pause_at = time.monotonic() + BUDGET_S
         for planning in plannings:
             if planning.result is not None and not isinstance(planning.result, (NotReady, GivenUp)):
@@ -120,14 +122,18 @@ class PlanRunner:
     # In the pool
 
     def _enter(self, plannings: Sequence[Planning]) -> list[Planning]:
-        """Returns the messages that are worth planning in the pool, and adds them to its demand until `_leave`."""
+        """Returns the messages that are worth planning in the process pool, and counts them as its load until
+        `_leave`.
+        """
         candidates = [one for one in plannings if self._pool.is_candidate(one.planner, one.body.size)]
         if candidates:
             self._pool.demand.enter(len(candidates), time.monotonic())
         return candidates
 
     def _leave(self, candidates: Sequence[Planning]) -> None:
-        """Takes planned messages out of the pool's demand, and records the processor time that they have used."""
+        """Stops counting planned messages as load of the process pool, and records the processor time that they have
+        used.
+        """
         if not candidates:
             return
         if any(planning.adopt for planning in candidates):
@@ -138,7 +144,9 @@ class PlanRunner:
         asyncio.get_running_loop().call_soon(demand.leave, len(candidates))
 
     async def _offer(self, plannings: Sequence[Planning], candidates: Sequence[Planning]) -> None:
-        """Offers the candidates to the pool. Returns when all earlier messages of the route are back from it."""
+        """Sends the `candidates` to the process pool for planning if the load needs it. Returns when all earlier
+        messages of the route are back from the pool.
+        """
         if self._order.in_flight or (candidates and self._pool.is_needed):
             await self._context.watchdog.wait_for(self._order.keep(self._ask_pool(candidates)))
             for planning in plannings:

@@ -84,7 +84,9 @@ class PollWatch:
             self.problem = ""
 
     async def _check(self, run: Run) -> None:
-        """Measures each standstill against a limit that follows from this poll and the one before."""
+        """Watches the source for polls that hang. The time limit follows from the longest standstill in this poll and
+        the one before.
+        """
         longest_by_poll: dict[int, float] = {}
         while True:
             poll = self.clock.pauses

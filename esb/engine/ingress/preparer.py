@@ -174,7 +174,9 @@ class Preparer:
         return min(MAX_TOGETHER, MAX_TOGETHER_BYTES // (largest + 1) + 1)
 
     def plans_at_once(self, messages: Sequence[Incoming]) -> bool:
-        """Whether the running configuration plans these messages without a thread and without a file."""
+        """Whether these messages can be planned directly on the event loop: their bodies are small and in memory, and
+        their route needs no thread.
+        """
         planner = self._find_planner(self._route)
         if planner is None or planner.placement.blocks:
             return False

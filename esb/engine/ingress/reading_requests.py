@@ -197,7 +197,9 @@ class ReadingRequests:
         return reason
 
     async def _read_stuck(self, message: NewMessage, reading: ReadingRoute) -> dict[int, str]:
-        """Reads the undelivered rows of a request, and returns the result of `find_stuck`."""
+        """Reads the undelivered deliveries of a request from the store, and returns their targets by row if the caller
+        would wait for all of them in vain (`find_stuck`).
+        """
         lanes = self._outbound.lanes
         if not any(lane.outcomes.outage.has_failed or self._is_down(name) for name, lane in lanes.items()):
             return {}  # a bus that is only slow needs no further reads
@@ -282,7 +284,9 @@ class ReadingRequests:
         return reply
 
     async def _end_held(self, message: NewMessage, reading: ReadingRoute, held: Sequence[Any]) -> None:
-        """Expires and reports a request whose work would else wait for an operator. Raises StoreError."""
+        """Expires and reports a request whose messages are held, and would otherwise wait for an operator. Raises
+        StoreError.
+        """
         try:
             rows = await self._store.read(stored_messages, [work.id for work in held], self._store.bodies.file)
             sent = await self._store.read(unfinished_work.read_targets, message.uid, reading.routes)
@@ -362,7 +366,10 @@ class ReadingRequests:
         self._forget_withdrawn(list(ended))
 
     def _take_back(self, target: str, row: int) -> bool:
-        """Takes a row out of its window. Returns False if a worker or the broker has it."""
+        """Removes a delivery from its target's queue in memory.
+
+        Returns False if a worker or the broker already has it.
+        """
         window = self._outbound.relay.windows.get(target)
         if window is None or row not in window.rows:
             return True

@@ -174,7 +174,9 @@ class RequestProblems:
         return not self._has_answered(backend) and (lane.outcomes.outage.has_failed or self._is_down(lane.name))
 
     def _is_silent(self, backend: Backend) -> bool:
-        """Whether a target still works on the observed deliveries, and has not responded since."""
+        """Whether a target seems to hang: it still works on deliveries that it had when a request ended, and has not
+        responded since.
+        """
         return backend.is_still_busy and not self._has_answered(backend)
 
 

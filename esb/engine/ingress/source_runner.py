@@ -188,7 +188,7 @@ class SourceState(msgspec.Struct):
 
 
 class SourceRunner(msgspec.Struct, frozen=True, kw_only=True):
-    """The dependencies of a running source."""
+    """The services and callbacks of the bus that `run_source` needs to run one source."""
 
     services: BusServices
     clock: Clock

@@ -66,7 +66,9 @@ def find_account(spec: SourceSpec | TargetSpec, config: Config, context: Context
 
 
 def _sends_only_keys(account: Account, address: str, options: object, auth: AuthSpec | None) -> bool:
-    """Whether each secret is sent in a header or in the address, or only serves to get a token."""
+    """Whether a component logs in only with keys or tokens, and with no user's password: each secret is sent in a
+    header or in the address, or only serves to get a token.
+    """
     if auth is not None and (auth.kind in ("basic", "ntlm") or auth.base is not None):
         return False
     headers = getattr(options, "headers", None)

@@ -62,7 +62,9 @@ def _with_connected(routes: set[str], graph: RouteGraph) -> set[str]:
 
 
 def _shared_facts(config: Config) -> tuple[object, ...]:
-    """The facts by which any route or target changes the planning of all others."""
+    """Returns the properties of a configuration that any one route or target can change for the planning of all others,
+    such as the hidden fields.
+    """
     return config.passes_headers, config.hidden_fields, respells_numbers(config)
 
 

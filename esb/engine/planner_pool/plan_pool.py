@@ -129,7 +129,7 @@ class PooledConfig:
         return route in self._tallies and (self._processes.is_forced or self._processes.is_ready(self._key))
 
     async def ask(self, requests: Sequence[Request]) -> Sequence[PooledPlan | Returned]:
-        """Shares messages out to the processes, and returns an answer for each."""
+        """Divides messages among the pool's processes for planning, and returns the answer for each."""
         if self._processes.is_forced:
             await self._processes.wait_until_ready(self._key)
         if len(requests) == 1:
@@ -168,7 +168,7 @@ class PooledConfig:
         return None
 
     def _is_valid(self, answer: PooledPlan, tallies: Mapping[str, Tally[Any]]) -> bool:
-        """Whether the bus would make the same plan in its present state."""
+        """Whether a plan from a pool process can be used: the bus would make the same plan in its present state."""
         if self._is_closed or answer.hidden_secrets != self.services.secrets.known_values():
             return False
         return all(name in tallies and tallies[name].can_add(counts) for name, counts in answer.counts.items())
@@ -202,8 +202,10 @@ class PlanPool:
         self._running = PooledConfig(planners, services, self)
 
     def reopen(self) -> None:
-        """Makes the processes load the running configuration anew, after the bus has left an answer unused. That
-        message may have used up a warning that a process gives only once.
+        """Makes the pool's processes load the running configuration anew, after the bus has discarded one of their
+        plans.
+
+        That message may have used up a warning that a process gives only once.
         """
         if self._running is not None:
             self.activate(self._running.planners, self._running.services)
@@ -216,7 +218,7 @@ class PlanPool:
 
     @property
     def is_needed(self) -> bool:
-        """Whether the load calls for processes now."""
+        """Whether the load is high enough now to plan messages in the pool's processes."""
         return self.processes.is_forced or (self.demand.is_crowded and self.demand.is_lasting(time.monotonic()))
 
     def find_ready(self, planner: Planner) -> PooledConfig | None:

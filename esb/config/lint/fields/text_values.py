@@ -54,7 +54,9 @@ class TextOrigin(Struct, frozen=True):
 
 
 class CopiedValue(NamedTuple):
-    """The expression that has copied a value. `path` is its text, if it is a path to one value."""
+    """The place of an expression that has copied an untyped string from a document. `path` is the text of that
+    expression, if it is a path to one value.
+    """
 
     place: Place
     path: str
@@ -79,7 +81,7 @@ class TextValue(Struct, frozen=True):
         return self.origin is not None and self.shape.type == "boolean" and TEXT_KEY not in self.fields
 
     def at(self, keys: Iterable[str]) -> TextValue:
-        """The value at a path of names."""
+        """Returns the description of the nested field at this path of names."""
         value = self
         for key in keys:
             value = value._field(_local_name(key))
@@ -194,7 +196,7 @@ class ValueTracer:
     def of_entry(
         self, value: Computed | Fixed | Each, variables: Variables, outer_maps: tuple[str, ...] = ()
     ) -> TextValue:
-        """The value of one line of a map."""
+        """Returns which parts of the value of one map entry are untyped strings from a document."""
         if isinstance(value, Fixed):
             return NO_TEXT
         if isinstance(value, Computed):

@@ -33,7 +33,9 @@ _PLACEHOLDERS: Final = re.compile(r"(?<=\{).*(?=\})", re.DOTALL)
 
 
 class _Way(Struct, frozen=True):
-    """The route that a message is in, the routes and targets that it has passed, and its fields at the entry."""
+    """The position of a message that the TLS check follows: its route, the routes and targets that it has passed, and
+    the classified fields with which it has entered the route.
+    """
 
     route: RouteSpec
     through: tuple[str, ...]

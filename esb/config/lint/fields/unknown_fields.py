@@ -130,7 +130,7 @@ class FieldAccessChecker:
 
     @cached_property
     def _formats(self) -> list[TreeRules]:
-        """The formats in use whose fields have names beside their numbers."""
+        """The naming rules of the data formats in use whose numbered fields can also be read by name."""
         steps = steps_of_routes(self._config)
         formats = map(TreeRules.of, {str(step.main_value) for step in steps if step.effect.has_codec})
         return [rules for rules in formats if rules.resolve is not None]

@@ -83,7 +83,11 @@ class UnsentValues:
         return self._check_steps(to.do, self._uses_by_target.get(to.name))
 
     def _check_steps(self, steps: Sequence[StepSpec], use: FieldUse | None) -> FieldUse | None:
-        """Checks the steps back to the last one that makes a new body. Returns the use of the body before them."""
+        """Reports the fields that these steps build and that no target sends.
+
+        It goes backwards, up to the last step that makes a new body. Returns which fields are used of the body before
+        the steps.
+        """
         for step in reversed(steps):
             if use is None or not _is_plain(step):
                 return None
@@ -143,8 +147,8 @@ class UnsentValues:
         return use
 
     def _use_by_target(self, target: TargetSpec) -> FieldUse | None:
-        """Returns the fields that a target, its members and its question use of the body after the target's steps; None
-        if any may be used.
+        """Returns the body fields that a target uses after its own steps, including those that its members and its
+        `ask_first` request use. Returns None if any field may be used.
         """
         config = self._config
         uses: list[FieldUse | None] = []
@@ -179,7 +183,9 @@ class UnsentValues:
         return FieldUse(frozenset(path[0] for path in paths))
 
     def _fields_of_map(self, name: str | None) -> list[str]:
-        """The fields of a map with a single use. A shared map may have fields for another target."""
+        """Returns the top fields that a map builds, if the map is used only once. A shared map may have fields for
+        another target.
+        """
         spec = self._config.maps.get(name or "")
         if spec is None or self._map_uses[spec.name] > 1:
             return []

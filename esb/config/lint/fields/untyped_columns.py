@@ -93,7 +93,9 @@ def _check_read(
 
 
 def _doubt_without_mark(read: StepSpec, writes: Sequence[StepSpec], has_table: bool) -> tuple[str, str] | None:
-    """The effect and the hint for a read without a decimal mark and without types, if a later number can be wrong."""
+    """Returns the effect and the hint for a warning that a read step, which declares neither a decimal mark nor types,
+    can lead to a wrong number later. Returns None if it cannot.
+    """
     respelling = [step.options for step in writes if "own numbers" in step.codec_traits]
     has_comma = any(one.codec_options.get("decimal") == "," and not one.text_columns for one in respelling)
     if read.main_value == "xlsx" and has_comma:

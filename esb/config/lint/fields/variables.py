@@ -127,7 +127,10 @@ class _Flow:
             self.readings.append(VariableUse(text, place, known, is_template, self._is_whole))
 
     def _follow(self, steps: Sequence[StepSpec], known: Names) -> Names:
-        """The variables after these steps. A step that asks or repeats may read what it sets itself."""
+        """Records which `local` variables each of these steps may read, and returns those that may be set afterwards.
+
+        A step that sends requests or repeats may read what it sets itself.
+        """
         for step in steps:
             after = known.union(*map(_names_set, with_inner_steps([step])))
             self._read(step.condition, (*step.place, "if"), known)
@@ -165,7 +168,9 @@ class _Flow:
                 self.handed_on.append((to.response, after))
 
     def _deliver(self, target: TargetSpec | None, known: Names) -> Names:
-        """The variables after the steps of a target."""
+        """Records which `local` variables the steps and expressions of a target may read, and returns those that may be
+        set after its steps.
+        """
         if target is None or target.name in self._entered:
             return known
         self._entered.append(target.name)  # a step of a target may send a copy to that target

@@ -197,7 +197,7 @@ def _local(keys: Keys) -> Keys:
 
 
 def _holding(path: Keys, value: Shape) -> Shape:
-    """An object with a value at this path, and any other fields."""
+    """Builds the shape of an object that has `value` at this path, and may have any other fields."""
     return Shape(fields=lambda: {path[0]: ShapeField(path[0], lambda: _holding(path[1:], value))}) if path else value
 
 

@@ -42,7 +42,7 @@ def check_idle_spellings(config: Config, diagnostics: Diagnostics, expressions: 
 
 
 def _may_read(kind: str, route: RouteSpec, steps: Sequence[StepSpec]) -> bool:
-    """Whether a read may give values of this type."""
+    """Whether a read step among these may parse values of the type `kind`, such as dates, and not only texts."""
     for read in (step for step in steps if step.effect.body == "read"):
         has_rows = any("times" in (source.source_fields or ()) for source in route.sources)
         lacks_days = kind == "date" and "no days" in read.codec_traits and not has_rows

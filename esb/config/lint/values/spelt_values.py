@@ -83,7 +83,9 @@ def doubts_about(program: ExpressionProgram, config: Config, bodies: Sequence[Bo
 
 
 def _calls(node: Any, *, is_list: bool = False) -> Iterator[Call]:
-    """The calls that read the message, without those whose result is used as a list."""
+    """Yields the operators and function calls of an expression that read the message, except those whose result is used
+    as a list.
+    """
     if isinstance(node, Call) and node.rules is not None and not is_list:
         yield node
     takes_list = (isinstance(node, Macro) and bool(node.variables) and node.name != "bind") or (
@@ -121,7 +123,7 @@ class Operators:
             yield Advice("E400", "+ of two fields has two meanings: 100 and 19 give 119 or 10019", hint, node.start)
 
     def _is_certain(self, node: Any) -> bool:
-        """Whether the configuration shows that a field is a number, or a text that is no number."""
+        """Whether the configuration settles the type of an operand: it is a number, or a text that is no number."""
         if isinstance(node, Call) and node.name == "+":
             return True  # the inner + is asked about
         if keys := path_of(node, {"": ("var",)}):
@@ -140,7 +142,9 @@ class Operators:
         return str(types.pop() if len(types) == 1 else node.type)
 
     def check_in_format_1(self, node: Call) -> Iterator[Advice]:
-        """Warns of a division, or a comparison, that gives a wrong value for some spelling."""
+        """Warns of a division or comparison that, under `esb = 1`, gives a wrong result for some ways in which a sender
+        may write a value.
+        """
         if node.name == "/":
             yield from self._check_division(node)
         elif node.name in ORDER_FUNCTIONS and self._has_texts:

@@ -119,7 +119,9 @@ class Connections:
         return own
 
     def _is_option(self, kind: Kind, value: Values) -> bool:
-        """Whether `connection` is a key of the plugin that these values name."""
+        """Whether the plugin that this section uses has its own key `connection`, which then names no
+        `[connection.NAME]`.
+        """
         named = [self._components[kind, key] for key in value if (kind, key) in self._components]
         return any(CONNECTION in {item.name, *_option_keys(item)} for item in named)
 
@@ -236,7 +238,7 @@ def _with_certificates(adapter: Component[Any], given: dict[str, Any]) -> dict[s
 
 
 def _for_lookup(given: Values, address: str, own: Values) -> dict[str, Any]:
-    """The keys of a database as a lookup writes them. Raises OptionError."""
+    """Converts the keys of a database connection to the options of an SQL lookup. Raises OptionError."""
     url = str(given.get(address)).replace(f"{SQLITE_PREFIX}///", SQLITE_PREFIX)
     if "url" in own:
         raise OptionError("url", "the connection gives the url", "change it there, or write connection = false")

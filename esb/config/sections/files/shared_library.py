@@ -96,7 +96,10 @@ class SharedLibrary:
 
 
 def _compare_copy(here: bytes | None, there: bytes | None, copied_hash: str | None) -> State:
-    """Compares the copy with the shared file and with the hash at the time of copying."""
+    """Returns the state of a shared file's local copy, such as "changed here".
+
+    It compares the copy with the shared file, and with the hash at the time of copying.
+    """
     if here is None:
         return "not taken" if there is not None else "gone there"
     if here == there:

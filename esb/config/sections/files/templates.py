@@ -203,7 +203,9 @@ def _placeholders(value: Any) -> Iterator[tuple[Place, str]]:
 
 
 def _written_places(value: Any, place: Place, location: Any) -> Iterator[tuple[Place, ValueLocation]]:
-    """The location of each value."""
+    """Yields the place of a value and of each value nested in it, with the location in the files at which it is
+    written.
+    """
     yield place, location(place)
     if isinstance(value, Mapping):
         for key, item in value.items():

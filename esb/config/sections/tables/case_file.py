@@ -98,7 +98,9 @@ class CaseFile(NamedTuple):
 
 
 def find_compared(cases: Mapping[str, Any]) -> Mapping[Place, str]:
-    """The expressions in the raw options of a routing table, by their place in them."""
+    """Returns the expressions of `on` and `when`, whose values a routing table compares with its rows, by their place
+    in its raw options.
+    """
     when = cases.get("when")
     columns = when.items() if isinstance(when, Mapping) else ()
     compared: dict[Place, str] = {("when", column): str(text) for column, text in columns}

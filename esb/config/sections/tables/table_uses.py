@@ -58,7 +58,7 @@ def find_table_uses(config: Config) -> Iterator[TableUse]:
 
 
 def _workdays(config: Config) -> Iterator[TableUse]:
-    """The files that `addWorkdays` names in the expressions of the configuration."""
+    """Yields each use of a holiday file by `addWorkdays` in the expressions of the configuration."""
     if not config.holiday_files:
         return
     for place, text in leaves(config.raw_values):
