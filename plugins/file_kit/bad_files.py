@@ -62,8 +62,10 @@ class BadFiles:
         exists: Callable[[str], Awaitable[bool]],
         is_corrected: Callable[[str, str], Awaitable[bool]] | None = None,
     ) -> None:
-        """Ends the problems of the files that are gone. `is_corrected` gets origin and path, and finds a correction
-        that another worker or node has accepted."""
+        """Clears the status entries of the rejected files that have left the folder `bad`, and notes corrected files.
+
+        `is_corrected` gets origin and path, and finds a correction that another worker or node has accepted.
+        """
         with suppress(StoreError):  # the status names a store that fails, and the next poll tries again
             await self._load()
             present = 0

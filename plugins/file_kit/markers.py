@@ -44,7 +44,7 @@ class Trigger:
         return name if self._placeholder else ""
 
     def marker_spellings(self, key: str) -> list[str]:
-        """The names that the marker of the files with this key may have."""
+        """Returns the possible names of the marker file that declares the data files with this `key` complete."""
         return [f"{begin}{key}{end}" for begin, end in self._spellings]
 
 

@@ -35,14 +35,17 @@ class _Search:
         self._free: int | None = None
 
     def questions(self) -> Iterator[int]:
-        """Yields the numbers to test. The caller must give each result to `answer`. Raises TooManyFiles."""
+        """Yields the numbers for which the caller must test whether a file exists, until a free one is found.
+
+        The caller must give each result to `answer`. Raises TooManyFiles.
+        """
         while self._free != self.used + 1:
             if self.used >= MAX_NUMBER:
                 raise TooManyFiles("the folder has too many files of this name")
             yield 2 * self.used if self._free is None else (self.used + self._free) // 2
 
     def answer(self, number: int, *, is_used: bool) -> None:
-        """Records whether a file with this number exists."""
+        """Narrows the search for a free file name by one result: whether a file with this number exists."""
         if is_used:
             self.used = number
         else:

@@ -40,9 +40,9 @@ _TRAILERS: Final = {
 
 
 class OpenLineWait:
-    """The time for which a source lets files wait that end within a line, and the report of these files.
+    """Delays text files that end in the middle of a line, because their upload may have stalled, and reports them.
 
-    `seconds` is 0 where the rule does not apply.
+    `seconds` is the delay, and 0 where the rule does not apply.
     """
 
     def __init__(self, context: Context, settled: float, *, has_marker: bool) -> None:
@@ -52,7 +52,10 @@ class OpenLineWait:
         self.seconds = 0.0
 
     def begin_poll(self) -> None:
-        """Sets `seconds` by the running configuration. A reload may change `strict` and leave the source open."""
+        """Sets the delay (`seconds`) for files that end in the middle of a line, by the running configuration.
+
+        A reload may change `strict` and leave the source open.
+        """
         self.seconds = self._strict_s if self._context.accepted_format().is_strict else 0.0
 
     async def report(self, names: Sequence[str]) -> None:

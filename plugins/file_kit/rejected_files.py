@@ -30,7 +30,7 @@ _FORMATS_WITH_CELLS: Final = ("", "csv", "fixed", "copybook", "xlsx")
 
 
 class Rejections(Protocol):
-    """The rejected parts of a file, as in `PlanResult`."""
+    """The rejected rows or other parts of a file, each as its line, its bytes and the reason, as in `PlanResult`."""
 
     @property
     def rejected(self) -> Sequence[tuple[int | None, bytes, str]]: ...

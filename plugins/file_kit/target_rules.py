@@ -89,7 +89,10 @@ def name_in_use(name: str, exists: str) -> Occupied | Rejected:
 
 
 class FilePaths:
-    """Names the files of a delivery, by paths below the fixed folder. `folder` is the text of the option `main`."""
+    """Builds the paths of the data file and the marker file that a target writes for a delivery.
+
+    They are relative to the part of the folder that has no placeholder. `folder` is the text of the option `main`.
+    """
 
     def __init__(self, main: str, folder: str, trigger: str | None = None) -> None:
         fixed = fixed_folder(folder)

@@ -216,7 +216,10 @@ class ConnectType(msgspec.Struct, frozen=True):
 
     @classmethod
     def of_ticks(cls, read: Callable[..., Any], write: Callable[..., Any], *settings: Any) -> ConnectType:
-        """Makes a type whose two functions get `settings`, such as the unit of a tick, as their first arguments."""
+        """Makes the converters for a time type of Kafka Connect that is sent as a count of units (ticks).
+
+        Both functions get `settings`, such as the unit of a tick, as their first arguments.
+        """
         return cls(partial(read, *settings), partial(write, *settings))
 
 

@@ -18,10 +18,10 @@ _EITHER_FIRST: Final = re.compile(r"\s*0?([1-9]|1[0-2])\.(?!0?\1\.)(0?[1-9]|1[0-
 
 
 class FoundValues:
-    """Reads the typed cells of one file that do not have the usual form, if they can be read in only one way.
+    """Reads the number and date cells of one file whose format no option declares, if they have only one reading.
 
-    `refusal` is the `Decoded.refusal` of the cells since it was reset. The reader sets `row` to the number of its
-    current row.
+    It gets the cells that do not have the usual form. `refusal` is the `Decoded.refusal` of the cells since it was
+    reset. The reader sets `row` to the number of its current row.
     """
 
     def __init__(self, *, has_decimal: bool, has_dates: bool) -> None:

@@ -33,7 +33,10 @@ _MINUS: Final = re.compile(r"[-\u2212](?:(?<!\w.)|(?!\w))")
 
 
 class FoundTitle(NamedTuple):
-    """A title that no option declares: the `width` of its table, and the option with the value that would skip it."""
+    """A title line that was detected above a table's header, and that no option declares.
+
+    It has the `width` of its table, and in `cure` the option with the value that would skip it.
+    """
 
     width: int
     cure: tuple[str, str | int]
@@ -78,7 +81,10 @@ class LineWatch:
         return all(name in text for name in self._names)
 
     def add_plain(self, rows: Sequence[Sequence[str]]) -> None:
-        """Records rows that need no check: none is a title, and their text `is_plain`."""
+        """Records rows that certainly are no totals, header or title, without checking each.
+
+        The caller has made sure that none is a title, and that their text `is_plain`.
+        """
         if rows:
             self._note_title()
             self._note_inner_totals()
@@ -152,7 +158,10 @@ class LineWatch:
             note_guess(meaning, remedy, is_notice=True, rows=GuessedRows((self._count,)))
 
     def _adds_up(self, cells: Sequence[str]) -> bool:
-        """Whether the row has a label of totals, and the sums of its group or of the subtotals above."""
+        """Whether a row has a label such as "Total", and the sums of the rows or of the subtotals above it.
+
+        The rows count from the last subtotal on.
+        """
         labels = [cell.strip() for cell in cells if _LABEL.search(cell)]
         if not labels:
             return False
@@ -166,8 +175,11 @@ class LineWatch:
 
 
 def _has_only_sums(cells: Sequence[str], group: Sequence[Sequence[str]], *, is_longer: bool) -> bool:
-    """Whether the row has a sum, and each other cell is empty, a label, or as in the row above. A firm can be called
-    Total too. With `is_longer` the first rows of the group are unknown."""
+    """Whether a row totals the rows of `group`: it has a sum, and each other cell is empty, a label, or as above.
+
+    The label alone is not enough: a firm can be called Total too. With `is_longer` the first rows of the group are
+    unknown.
+    """
     has_sum = False
     for at, cell in enumerate(cells):
         if not cell.strip() or _LABEL.search(cell):
@@ -206,8 +218,11 @@ def _is_code(label: str, above: Sequence[Sequence[str]]) -> bool:
 
 
 def _sums_up(column: Sequence[str], count: int, *, may_count: bool) -> bool:
-    """Whether the last number is the sum of `count` rows, or their count with or without header and foot. Of a long
-    table only the last rows are known, and a single row is seldom larger than their sum."""
+    """Whether the last number of a column looks like a total: the sum of the `count` rows above it, or their count.
+
+    The count may include header and foot. Of a long table only the last rows are known, and a single row is seldom
+    larger than their sum.
+    """
     if not may_count and _is_no_sum(column[-1], column[:-1]):
         return False
     *above, total = map(_number, column)

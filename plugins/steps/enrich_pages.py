@@ -183,7 +183,7 @@ class PagedEnrich:
         return found
 
     def _advance(self, course: _Course, answer: Answer) -> Sequence[Any]:
-        """Advances `course` by one response, and returns the new items of that page."""
+        """Processes the response for one page: updates the paging progress `course`, and returns the new items."""
         is_first = not course.count
         number = course.count + 1
         if not is_first and answer.status in (204, *self._end):

@@ -80,7 +80,7 @@ class LoopLimit(Struct, frozen=True):
 
 
 class Loop:
-    """Repeats steps while a condition is true. All rounds are planned at once."""
+    """Repeats steps while a condition is true. All rounds run in one call, and nothing is stored between them."""
 
     def __init__(self, limit: LoopLimit) -> None:
         self._limit = limit

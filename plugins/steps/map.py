@@ -61,8 +61,9 @@ class Map:
         return (self._mapped(message, made),)
 
     def for_rows(self, message: Message, own: Callable[[], Message]) -> tuple[Callable[[Any], Any], Message] | None:
-        """Returns a function that maps one row of a batch, and the message that stands for the mapped rows. None with
-        `into`, and for XML.
+        """The fast path for a batch of rows: returns a function that maps one row, and one message for all mapped rows.
+
+        Returns None with `into`, and for XML.
         """
         if self._into is not None or message.format == "xml":
             return None

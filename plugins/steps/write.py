@@ -158,8 +158,9 @@ class Write:
         )
 
     def for_rows(self, message: Message, own: Callable[[], Message]) -> tuple[Callable[[Any], Any], Message] | None:
-        """Returns a function that encodes one row of a batch, and the message that stands for the written rows. None if
-        `apply` needs more than the tree.
+        """The fast path for a batch of rows: returns a function that encodes one row, and one message for all rows.
+
+        Returns None if `apply` needs more than the tree.
         """
         has_rules = self._options.omit_empty or self._numbers or self._spells_days or not self._has_point
         if has_rules or self._header_codec or self._memory_of or message.format == self.format:

@@ -36,7 +36,7 @@ class Piece(Struct, frozen=True):
     scope: Sequence[str] = ()
 
     def with_only(self, places: Sequence[int]) -> Piece:
-        """Returns a piece with only the rows at these indexes."""
+        """Returns a copy of this batch with only the rows at these indexes."""
         lines = [self.lines[at] for at in places]
         return Piece(self.kind, lines, [self.rows[at] for at in places], [self.positions[at] for at in places])
 
@@ -84,7 +84,10 @@ class ListReader:
             self._count += len(rows)
 
     def end(self) -> Iterator[Piece]:
-        """Yields the pieces of the rest of the body: a last line without a line break, or a plain JSON list."""
+        """Parses the rest of the body after its last chunk, and yields its rows in batches.
+
+        The rest is a last line without a line break, or a plain JSON list.
+        """
         if self._rest.startswith(LINES_BEGIN):  # an editor may drop the last line break
             yield from self.add(b"\n")
         tree = self._decode(bytes(self._rest)) if self._rest else []

@@ -97,11 +97,11 @@ class ListTarget(TableTarget):
     async def _deliver_list(
         self, delivery: Delivery, waiting: WaitingGroups | None = None, *, singly: bool = False
     ) -> Receipt:
-        """Writes a whole list in one transaction on a new connection.
+        """Replaces the rows of the table by a delivered list, in one transaction on a new connection.
 
-        It tries again without the short groups, or with single deletions if the database refuses to delete all missing
-        rows at once. The end of the connection undoes a transaction that has failed. A repeat after the commit does no
-        harm.
+        It tries again without the groups that have suspiciously few rows, or with single deletions if the database
+        refuses to delete all missing rows at once. The end of the connection undoes a transaction that has failed. A
+        repeat after the commit does no harm.
         """
         options = self.options
         context = self.context
@@ -339,10 +339,10 @@ class ListWrite:
             await self._write(holder, waiting)
 
     async def _judge_deletions(self, writer: TableWriter, before: int, rows: str, missing: str) -> None:
-        """Raises ShortGroups or ShortList if the deletion would take too many rows from a scope.
+        """Guards against a mass deletion: raises ShortGroups or ShortList if a group would lose too many rows.
 
-        It tests the scopes that would lose the largest shares of their rows. `rows` and `missing` are SQL texts after
-        FROM.
+        A group is the rows with equal values in the columns of `replace`. It tests the groups that would lose the
+        largest shares of their rows. `rows` and `missing` are SQL texts after FROM.
         """
         scope = tuple(map(writer.column_name, scope_of(self._options)))
         names = self._database.dialect.names(scope)
@@ -390,7 +390,10 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         return waiting
 
     def _as_listed(self, finder: TableWriter, stored: BoundRow) -> BoundRow:
-        """Converts scope values that were read from the table to the form that they have when a list gives them."""
+        """Converts stored values of the columns of `replace`, so that they can be compared with those of a list.
+
+        They get the form that they have when a list gives them.
+        """
         names, values = stored
         (body,) = row_bodies(names, self._zones.read([values]))
         return finder.bind([self._context.codec("json").decode(body).tree], ())[0]
@@ -411,7 +414,7 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         return MissingRows(self._database, self._table, finder, self._context.codec("json"), self._renew_timeout)
 
     async def _delete_held(self, writer: TableWriter) -> Receipt:
-        """Deletes the row in this delivery, which an earlier list lacked but could not delete."""
+        """Retries the deletion of the row in this delivery, which an earlier list lacked but could not delete."""
         if not self._options.upsert:
             raise Rejected("this delivery deletes one row by its key, but the target has no upsert any more")
         rows = [row async for piece in self._pieces() for row in piece.rows]
@@ -430,8 +433,9 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         return ", ".join(dialect.name(name) + endings.get(name, "") for name in key)
 
     async def _pieces(self) -> AsyncGenerator[Piece, None]:
-        """Reads the pieces of the list from its start, and counts its rows. Raises Rejected for a held row without a
-        known key.
+        """Yields the rows of the delivered list in batches, from its start, and counts them.
+
+        Raises Rejected for a held row without a known key.
         """
         self._count = 0
         async for piece in read_pieces(self._delivery, self._context.codec("json")):
@@ -447,9 +451,10 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
             yield piece if self._waiting is None or self._options.upsert else self._waiting.divide(piece)[0]
 
     def _require_same_groups(self, head: Piece) -> None:
-        """Raises Rejected if the columns of `replace` have changed since this group of rows was taken out of its list.
+        """Raises Rejected if a group of rows that was held back from its list no longer fits the target's options.
 
-        It also refuses a group that an older node has taken for a missing row.
+        That is so if the columns of `replace` have changed since. It also refuses a group that an older node has taken
+        for a missing row.
         """
         if list(head.scope) != list(scope_of(self._options)) or self._delivery.values["list"] == "missing":
             raise Rejected("this group was taken out of a list under other settings. Send the whole list again")
@@ -460,9 +465,9 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         await self._write_bound(writer, piece, bound, is_first=self._count == len(bound))
 
     async def _write_bound(self, writer: TableWriter, piece: Piece, bound: list[BoundRow], *, is_first: bool) -> None:
-        """Writes the bound rows of a piece, and ends the savepoint that the caller has set.
+        """Writes a batch of converted rows to the table, and ends the savepoint that the caller has set.
 
-        A piece that the database refuses is written again row by row, to find the line.
+        A batch that the database refuses is written again row by row, to find the line.
         """
         try:
             refusal = await try_in_savepoint(self._database, lambda: writer.write(bound))
@@ -479,10 +484,10 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
                     raise bad_value(f"{piece.place(at)}: {error}") from error
 
     def _is_short(self, replaced: int, left: int) -> bool:
-        """Whether the list needs an operator's consent to leave `left` of `replaced` rows.
+        """Whether the list is suspiciously short, so that an operator must agree to leave `left` of `replaced` rows.
 
         That is so if the list is empty, leaves less than half, shrinks the table while it may be cut off, or is a group
-        that was taken out.
+        that was taken out of another list.
         """
         is_short = (self._may_be_cut and left < replaced) or not self._count or 2 * min(left, self._count) < replaced
         return (is_short or self._is_group) and self._delivery.values["list"] != "agreed"

@@ -30,7 +30,7 @@ class MissingRows(Struct, frozen=True):
     renew_timeout: Callable[[], None]
 
     async def require_exact_keys(self, bodies: Sequence[bytes], holder: TableWriter, missing: str) -> None:
-        """Raises Rejected unless each key in `bodies` names a row that is missing from the list.
+        """Guards against wrong deletions: raises Rejected unless each key in `bodies` names a row the list lacks.
 
         A key that a driver has rounded may name a row that must stay. A key that `holder` writes takes its row out of
         `missing`, the SQL text after FROM.

@@ -92,7 +92,10 @@ async def _serve(script: Script, reader: asyncio.StreamReader, writer: asyncio.S
 
 
 def _prepared(statement: bytes) -> list[bytes]:
-    """Returns the packets that answer the preparation of a statement with at least one parameter."""
+    """Returns the packets with which the mock MariaDB server answers the preparation of a statement.
+
+    The statement must have at least one parameter.
+    """
     count = statement.count(b"?")
     number = _SELECT_ID if statement.startswith(_PREPARE + b"SELECT") else _OTHER_ID
     return [struct.pack("<xIHHxH", number, 0, count, 0), *[b"\x03def"] * count, _EOF]

@@ -38,7 +38,10 @@ SMALL_POOL_SIZE: Final = 2
 
 
 class Session(Struct):
-    """A connection with its writer, the time at which that was opened, and the timeout of its transaction."""
+    """A database connection as a target uses it, with the `Writer` of its rows.
+
+    It also has the time at which the writer was opened, and the timeout of its transaction.
+    """
 
     database: Database
     writer: Writer

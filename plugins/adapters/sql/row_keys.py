@@ -55,7 +55,10 @@ class RowKey(Struct, frozen=True):
 
 
 class ListKey(RowKey, frozen=True):
-    """The `RowKey` of a target with `replace`, which also finds the scopes that a list changes."""
+    """Finds the rows that a delivery to a target with `replace` changes, so that such deliveries keep their order.
+
+    Besides the `RowKey` it finds the scopes that a list changes: its values in the columns of `replace`.
+    """
 
     scope: tuple[str, ...] = ()
 

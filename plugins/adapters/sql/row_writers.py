@@ -259,7 +259,10 @@ class TableWriter:
         return ""
 
     def of_columns(self, names: Sequence[str], table: str | None = None) -> TableWriter:
-        """A writer that takes only these columns of a row, and needs a value for each."""
+        """Returns a writer that inserts only these columns of a row, into `table` if given.
+
+        It needs a value for each.
+        """
         needed = tuple(dict.fromkeys(map(self.column_name, names)))
         options = replace(self._options, table=table or self.table, upsert=(), replace=needed, ignore=("*",))
         return TableWriter(options, self._database, [self._columns[name] for name in needed])

@@ -74,7 +74,7 @@ class SharedStatements:
         return [TableFact(*row) for row in found.values]
 
     async def write(self, rows: Sequence[BoundRow]) -> None:
-        """Writes heads with different keys, and their lines. Call it only if `is_safe`."""
+        """Writes parent rows with different keys, and their child rows, in batches. Call it only if `is_safe`."""
         heads, *lists = zip(*map(itemgetter(1), rows), strict=True)
         found = await (self._upsert_heads(heads) if self._head.key else self._insert_heads(heads))
         for place, table in enumerate(self._tables):
@@ -91,7 +91,7 @@ class SharedStatements:
         return [self._head.require_one([ids]) for ids in found]
 
     async def _upsert_heads(self, heads: Sequence[BoundRow]) -> list[Values]:
-        """Upserts the heads, locks them, and returns the ids of each.
+        """Upserts the parent rows (heads), locks them, and returns the ids of each.
 
         Heads with the same columns go together, unless the database numbers them in their order.
         """
@@ -141,7 +141,7 @@ class SharedStatements:
 
 
 def runs_of_distinct_heads(rows: Sequence[BoundRow], head: TableWriter) -> Iterator[Sequence[BoundRow]]:
-    """Splits the rows into consecutive runs in which no head has the same key as another.
+    """Splits the rows into consecutive batches in which no two parent rows (heads) have the same key.
 
     Keys that only the database takes for equal are missed here. The ids of the heads show them later.
     """

@@ -56,8 +56,9 @@ class Spellings(Struct, frozen=True):
     renew_timeout: Callable[[], None]
 
     async def find(self, group: Shrinkage) -> list[BoundRow]:
-        """Returns the scope values of the list that the database takes for this group, which must have rows in the
-        table.
+        """Returns each spelling, such as "a" and "A", that the list has for this group's values of `replace`.
+
+        The database decides which values are equal. The group must have rows in the table.
         """
         if self.counts.get(group.scope) == group.left:
             return [group.scope]
@@ -71,10 +72,10 @@ class Spellings(Struct, frozen=True):
 
 
 class WaitingGroups:
-    """Collects the rows of a list's short groups into lists of their own, which wait for an operator.
+    """Holds back the groups of a list that have suspiciously few rows, as lists of their own that wait for an operator.
 
-    Each group is given by all spellings of its scope values. With `are_written` their rows are in the table already,
-    and only their deletions wait.
+    Each group is given by all spellings of its values in the columns of `replace`. With `are_written` their rows are in
+    the table already, and only their deletions wait.
     """
 
     def __init__(self, groups: Sequence[Sequence[BoundRow]], finder: TableWriter, json: Codec, *, are_written: bool):
@@ -124,7 +125,7 @@ class WaitingGroups:
         return piece.with_only(others), piece.with_only(waiting)
 
     def bodies(self, scope: Sequence[str]) -> list[bytes]:
-        """Returns the body of each waiting list.
+        """Encodes each group of rows that waits for an operator as the body of a list of its own, in JSON Lines.
 
         The first line of each has no `rows`, so an older node refuses it, and does not delete its rows.
         """

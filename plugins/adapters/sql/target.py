@@ -148,9 +148,10 @@ def _reply(text: str) -> Reply:
 
 
 class RowsOfPart(Protocol):
-    """The rows of one part of a split, which the bus passes as a sequence of deliveries with these further members.
+    """A batch of rows from a split (one part), which a table target can write without a delivery for each row.
 
-    `trees` are known only at the first attempt.
+    The bus passes it as a sequence of deliveries with these further members. `trees` are known only at the first
+    attempt.
     """
 
     part: Delivery
@@ -238,8 +239,11 @@ class RowTarget:
         self._closing = error
 
     async def _deliver_waiting(self, items: Sequence[Item], *, is_probe: bool = False) -> None:
-        """Writes the items in their order, in as few transactions as the time allows. After a timeout one item goes
-        alone: if the table is locked, halving down to that item would hide the lock for many timeouts."""
+        """Writes the deliveries without a result, in their order and in as few transactions as the timeout allows.
+
+        After a timeout one item goes alone: if the table is locked, halving down to that item would hide the lock for
+        many timeouts.
+        """
         needs_timer = not self._is_plain_query or self.keeps_timeout(len(items))  # else that of the bus is enough
         try:
             while waiting := [item for item in items if item.result is None]:
@@ -293,7 +297,7 @@ class RowTarget:
         return Unavailable(f"not connected within {limit}; nothing was sent", code="D414")
 
     async def _read(self, batch: Sequence[Delivery], trees: Sequence[Fields] | None = None) -> list[Item]:
-        """Reads the body of each delivery into an `Item` with its rows, or with its refusal."""
+        """Decodes the JSON body of each delivery into an `Item` with its rows, or with its Rejected error."""
         for delivery in batch:
             delivery.exchange.address = self.address
             delivery.exchange.is_unsent = True
@@ -482,7 +486,7 @@ class TableTarget(RowTarget):
             items.clear()
 
     async def _try_whole(self, part: RowsOfPart, count: int) -> Result | None:
-        """Tries to write all rows of a part in one transaction, without a delivery for each row.
+        """Tries to write a whole batch of rows from a split in one transaction, without a delivery for each row.
 
         Returns None if this fast path does not apply. Nothing is written unless the result is a receipt.
         """
@@ -500,7 +504,10 @@ class TableTarget(RowTarget):
 
 
 async def _respond(responder: Responder, session: Session, item: Item, known: set[str]) -> Receipt:
-    """Runs the statement for one delivery. A repeat gets the saved rows."""
+    """Runs the statement for one delivery, and returns its receipt with the response, if one is wanted.
+
+    A delivery that the database has already (`known`) gets the saved rows.
+    """
     writer = session.writer
     name = item.delivery.id
     assert isinstance(writer, StatementWriter)
@@ -555,7 +562,10 @@ def _receipts(items: Sequence[Item], known: set[str], remark: str) -> list[Recei
 
 
 def _bind_all(writer: Writer, items: Sequence[Item]) -> bool:
-    """Binds the rows of each item, or gives it its refusal. Returns whether all fit."""
+    """Converts the rows of each delivery to SQL parameters, and returns whether all rows fit.
+
+    A delivery with a row that does not fit gets the Rejected error as its result.
+    """
     try:
         _bind(writer, items)
     except Rejected:
@@ -569,7 +579,7 @@ def _bind_all(writer: Writer, items: Sequence[Item]) -> bool:
 
 
 def _bind(writer: Writer, items: Sequence[Item]) -> None:
-    """Binds the rows of all items in one call of the writer, and stores each item's share in its `bound`."""
+    """Converts the rows of all deliveries to SQL parameters in one call, and stores them in each `bound`."""
     rows: list[Fields] = []
     ids: list[str] = []
     for item in items:

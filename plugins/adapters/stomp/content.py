@@ -51,7 +51,10 @@ def restore(frame: Frame, server: str, max_body_bytes: int) -> Frame:
 
 
 def lacks_body(frame: Frame) -> bool:
-    """Whether the broker may have left out the content. An empty text looks the same. esb sends no other kinds."""
+    """Whether a frame has no body, so that the broker may have left out the content of its JMS message.
+
+    An empty text looks the same. esb sends no other kinds.
+    """
     return not frame.body and not any(name in frame.headers for name in _SIGNS_OF_A_BODY)
 
 

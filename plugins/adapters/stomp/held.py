@@ -43,9 +43,9 @@ class Conversion:
         self._tried_at = 0.0
 
     def try_for(self, name: str, now: float) -> bool:
-        """Asks for a conversion on the next connection, for the message `name`.
+        """Makes the next connection ask the broker to convert JMS maps and objects, for the message `name`.
 
-        Returns False, and asks for none, when the try for this message has just failed.
+        Returns False, and asks for no conversion, when the try for this message has just failed.
         """
         self.is_wanted = name != self._tried_for or now - self._tried_at > FAILED_WITHIN_S
         self._tried_for = name

@@ -180,10 +180,10 @@ def connect_name_of(schema: Any) -> str:
 
 
 def mark_types(schema: Any, named: Mapping[str, Any], promoted: tuple[str, ...]) -> bool:
-    """Changes a parsed schema so that reading wraps values in `Marked`, and counts the fields of records.
+    """Changes a parsed Avro schema so that reading keeps the type details that fastavro would drop.
 
-    This concerns the branches of unions, the types of Kafka Connect and the types `promoted`. Returns whether a union
-    has several branches with values.
+    Values are then wrapped in `Marked`, and the fields of records are counted. This concerns the branches of unions,
+    the types of Kafka Connect and the types `promoted`. Returns whether a union has several branches with values.
     """
     has_branches = False
     waiting = [schema, *named.values()]
@@ -202,9 +202,9 @@ def mark_types(schema: Any, named: Mapping[str, Any], promoted: tuple[str, ...])
 
 
 def _mark_branches(union: list[Any], named: Mapping[str, Any], *, is_root: bool) -> bool:
-    """Marks the branches of a union at the root, or of one with several branches besides null.
+    """Annotates the branches of an Avro union, so that reading shows which branch a value came from.
 
-    Returns whether it did.
+    It does so for a union at the root, or one with several branches besides null. Returns whether it did.
     """
     if not is_root and sum(branch != "null" for branch in union) < 2:
         return False

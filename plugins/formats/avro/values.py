@@ -45,7 +45,10 @@ class ValueConverter:
         self._named_types = named_types(schema)
 
     def remembering(self, branches: Branches, root: str, *, is_mapped: bool) -> ValueConverter:
-        """A converter for the record at `root` that prefers the branches in which its values were read."""
+        """Returns a copy that writes each value of an Avro union in the branch in which it was read, where possible.
+
+        The copy serves the record at `root`.
+        """
         made = copy(self)
         made._branches = branches
         made._root = root

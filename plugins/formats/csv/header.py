@@ -157,7 +157,10 @@ def has_row_names(width: int, first: Sequence[CsvRecord]) -> bool:
 
 
 def _lacks_one_name(width: int, first: Sequence[CsvRecord]) -> bool:
-    """Returns whether each of the first records has a cell behind the last name, and one of them a value in it."""
+    """Returns whether the CSV header seems to lack the name of one last column.
+
+    It does if each of the first records has a cell behind the last name, and one of them a value in it.
+    """
     rows = [record for record in first if not record.fault]
     return all(len(row.cells) > width for row in rows) and any(row.named_width() == width + 1 for row in rows)
 

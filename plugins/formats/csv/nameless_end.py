@@ -21,10 +21,10 @@ _SPLIT_NUMBER: Final = re.compile(r".*\d,\d{1,3}(\.\d+)?")
 
 
 class NamelessEnd:
-    """Watches the nameless last columns of one file, which the route does not read.
+    """Detects CSV rows whose cells may have shifted into the nameless last columns, which the route does not read.
 
-    `names` are the columns up to the last named one, and `first` has the first records below the header. The width of a
-    row is its number of cells up to the last value.
+    It watches one file. `names` are the columns up to the last named one, and `first` has the first records below the
+    header. The width of a row is its number of cells up to the last value.
     """
 
     def __init__(self, names: Sequence[str], first: Sequence[CsvRecord], delimiter: str) -> None:
@@ -39,9 +39,9 @@ class NamelessEnd:
         self._split_counts: Counter[int] = Counter()
 
     def add(self, record: CsvRecord, number: int) -> bool:
-        """Records a valid row with its number.
+        """Records a valid CSV row with its number, and returns whether its cells may be shifted.
 
-        Returns whether it has a value in a watched column, so that its cells may be shifted.
+        They may be if it has a value in one of the watched nameless columns.
         """
         self._row_count += 1
         if not "".join(record.cells[self.regular_width :]).strip():
@@ -78,10 +78,10 @@ class NamelessEnd:
         note_guess(meaning, remedy, is_information="unless strict", rows=rows)
 
     def _find_doubtful_widths(self, row_count: int) -> list[int]:
-        """Returns the widths of the rows that reach beyond the last column of the export.
+        """Returns the cell counts that suggest a shifted row, because they reach beyond the file's real last column.
 
-        A column belongs to the export if all rows reach it. If only most rows do, it must also have a value that is not
-        the end of a number, because most prices of a list can have a decimal comma.
+        A column is a real one if all rows reach it. If only most rows do, it must also have a value that is not the end
+        of a number, because most prices of a list can have a decimal comma.
         """
         doubtful: list[int] = []
         reaching_count = 0

@@ -501,7 +501,7 @@ class RowReader:
 
 
 def _note_long_row_guess(numbers: Iterable[int], line: int, *, is_certain: bool) -> None:
-    """Notes the guess that the rows with these numbers are right, although they have extra empty cells."""
+    """Reports that the CSV rows with these numbers have extra empty cells, and are taken as right by a guess."""
     remedy = f'put quotes around the cell if line {line} has a delimiter in one, or else write short = "pad"'
     rows = GuessedRows(tuple(numbers), cure=("short", "pad"), is_misread=True)
     note_guess("a row that is too long only ends in empty cells", remedy, is_notice=is_certain, rows=rows)

@@ -69,7 +69,7 @@ def _replace_references(standard: Standard, body: bytes, choose: Callable[[Level
 
 
 def _missing_elements(item: Scanned, level: Level) -> int:
-    """The separators that a segment lacks when it ends before its reference."""
+    """Returns how many separators must be added to an envelope segment that ends before its control number."""
     position = _FOOT_REFERENCE if item.fields is None else level.positions["reference"][0]
     return max(0, position + 1 - len(item.segment))
 

@@ -239,9 +239,9 @@ class _Setter:
         return self._replaced
 
     def _places(self, within: Sequence[int], depth: int, item: Any) -> Iterator[tuple[int, Any]]:
-        """Yields the position of each segment that the path reaches, with the `item` for its expression.
+        """Finds the EDI segments that a path of `set` selects, and yields the position of each.
 
-        That item is the loop which the last brackets of the path have chosen.
+        With it comes the variable `item` for its expression: the loop which the last brackets of the path have chosen.
         """
         index = self._index
         selectors = self._edit.path.selectors

@@ -96,7 +96,7 @@ def _implied_parent(level: HierarchyLevel, previous: HierarchyLevel | None) -> H
 
 
 def refuse_lost_levels(index: SegmentIndex, starts: frozenset[int]) -> None:
-    """Raises ExpressionError for a level without its parent that could belong to one of the loops at `starts`."""
+    """Raises ExpressionError for an HL or CPS level without its parent that could belong to a loop at `starts`."""
     first = min(starts, default=len(index.segments))
     for at in index.cached(_orphans):
         if at > first and at not in starts:

@@ -18,7 +18,10 @@ from esb import EncodeError, shown
 
 @dataclass(eq=False, slots=True)
 class _Level:
-    """An HL or CPS that was met while flattening. `is_made` says that it has no number yet, and gets one."""
+    """A level of an EDI hierarchy (an HL or CPS segment), as it is noted while nested loops are flattened.
+
+    `is_made` says that it has no number yet, and gets one.
+    """
 
     position: int
     code: str

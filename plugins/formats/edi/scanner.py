@@ -32,7 +32,10 @@ _Problem = tuple[FaultKind, str]
 
 
 class Fault(NamedTuple):
-    """A fault at a segment. "end" is a group or an interchange without its foot, "cut" a message without its foot."""
+    """An error in an EDI body, with the segment and the line at which it was found.
+
+    The kind "end" is a group or an interchange without its trailer, "cut" a message without its trailer.
+    """
 
     kind: FaultKind
     text: str
@@ -133,7 +136,7 @@ class Scanner:
         return taken
 
     def _take_gap(self) -> str:
-        """Takes the blanks before a segment, and makes sure that the beginning of the segment is there."""
+        """Consumes and returns the white space before the next segment, and buffers the beginning of that segment."""
         while True:
             found = _GAP.match(self._text, self._at)
             assert found is not None
@@ -237,8 +240,10 @@ class Scanner:
         return found
 
     def _take_run(self) -> tuple[str, list[Segment]]:
-        """Takes the following segments that need no check, with two searches for all: one by one they take three times
-        as long."""
+        """The fast path: consumes the following segments that need no check, and returns their text and values.
+
+        It uses two searches for all: one by one they take three times as long.
+        """
         found = self._patterns.run.match(self._text, self._at, self._at + _RUN_BYTES)
         if found is None:
             return "", []
@@ -261,7 +266,10 @@ class Scanner:
 
 
 def head_separators(standard: Standard, separators: Separators) -> Separators:
-    """The separators within a head. No head has repetitions, and X12 heads have no components."""
+    """Returns the separators that apply within an envelope header.
+
+    No header has repetitions, and X12 headers have no components.
+    """
     return replace(separators, repetition="", component="" if standard is X12 else separators.component)
 
 
@@ -278,8 +286,10 @@ def _interchange_fields(standard: Standard, fields: dict[str, str], separators: 
 
 
 class _Patterns(NamedTuple):
-    """The regular expressions for one set of separators: for any `segment`, for a `run` of valid ASCII segments that
-    belong to no envelope, and for a run's `member`.
+    """The regular expressions that find EDI segments with one set of separators.
+
+    `segment` matches any segment, `run` consecutive valid ASCII segments that belong to no envelope, and `member` one
+    segment of such a run.
     """
 
     segment: re.Pattern[str]

@@ -148,9 +148,9 @@ def _content(line: Line) -> str:
 
 
 def _foot(read: str, now: str, signs: Separators) -> str:
-    """Returns the text of a trailer with the right count and reference, in the spelling of the one that was read.
+    """Updates the count and the control number of an original EDI trailer, and keeps the rest of its text.
 
-    It is right also where that one had a fault. Its count keeps its leading zeros.
+    The result is right also where the original had a fault. Its count keeps its leading zeros.
     """
     (_, stated, reference, *rest) = [*_split(read, signs.element, signs.release), "", ""]
     tag, count, new_reference = [*_split(now, signs.element, signs.release), ""][:3]

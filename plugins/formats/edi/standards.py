@@ -35,7 +35,10 @@ class Level(Struct, frozen=True):
     positions: Mapping[str, tuple[int, int]]
 
     def fields(self, segment: Segment) -> dict[str, str]:
-        """The values of a head by name. Each named field is there, also when it is empty."""
+        """Returns the values of an envelope header, such as UNB or GS, by name.
+
+        Each named field is there, also when it is empty.
+        """
         values = {
             (element, component): text
             for element, item in enumerate(segment[1:], 1)
@@ -57,7 +60,7 @@ def _level(name: str, head: str, foot: str, layout: str) -> Level:
 
 
 class Opening(Struct, frozen=True):
-    """The beginning of an interchange: its separators, and the length of the UNA before its head."""
+    """The separators that an EDI interchange declares at its start, and the length of the UNA before its header."""
 
     separators: Separators
     advice: int = 0

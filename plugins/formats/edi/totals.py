@@ -82,7 +82,7 @@ def _spelled_like(total: int | Decimal, stated: str) -> str | Decimal:
 
 
 def _totals_of(segment: Segment, message_type: str) -> dict[tuple[int, int], _Total]:
-    """The totals that esb knows for a segment, by their element and component."""
+    """Returns the known control totals of a CNT or CTT segment, by their element and component."""
     if segment[0] == "CNT":
         total = _CNT.get(component_at(segment, 1))
         return {} if total is None else {(1, 2): total}

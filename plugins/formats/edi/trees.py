@@ -120,7 +120,7 @@ def _until(segments: list[Segment], tags: frozenset[str]) -> list[Segment]:
 
 
 def _named_parts(index: SegmentIndex, start: int) -> _Parents:
-    """Returns the segments of a level under the names that its inner nodes use, such as `subscriber` or `payer`.
+    """Names the segments of an HL or CPS level, such as `subscriber` or `payer`, for the nodes of `ediTree` below it.
 
     The patient is the dependent, or else the subscriber.
     """
@@ -136,7 +136,10 @@ def _named_parts(index: SegmentIndex, start: int) -> _Parents:
 
 
 def _parties_of_claim(head: list[Segment]) -> tuple[list[Segment], _Parents]:
-    """Divides a level of an 837 at its names, so that the address of the payer is not taken for the subscriber's."""
+    """Splits an HL level of an X12 claim (837) into its own segments, and those of the payer and the pay-to party.
+
+    It divides at each further NM1, so that the address of the payer is not taken for the subscriber's.
+    """
     starts = [at for at, segment in enumerate(head) if segment[0] == "NM1"][1:]
     loops = [head[start:end] for start, end in zip(starts, [*starts[1:], len(head)], strict=False)]
     names = {"PR": "payer", "87": "pay_to"}

@@ -390,7 +390,7 @@ class _InterchangeWriter:
 
 @lru_cache(64)
 def _layout(positions: tuple[tuple[str, tuple[int, int]], ...], names: tuple[str, ...]) -> list[list[str]]:
-    """The names of the fields of a head, by element and component. A position without a field has ""."""
+    """Arranges the field names of an envelope header by element and component. A position without a field has ""."""
     unnamed = [(name, (int(found[1]), int(found[2]))) for name in names if (found := POSITION.fullmatch(name))]
     layout: list[list[str]] = []
     for name, (element, component) in (*positions, *unnamed):
@@ -401,6 +401,9 @@ def _layout(positions: tuple[tuple[str, tuple[int, int]], ...], names: tuple[str
 
 
 def envelope_writer(standard: Standard, style: Style) -> SegmentWriter:
-    """The writer of heads and feet. In X12 they have no components, so their values may contain that separator."""
+    """Returns the writer for the headers and trailers of EDI envelopes.
+
+    In X12 they have no components, so their values may contain that separator.
+    """
     signs = head_separators(standard, style.separators) if standard is X12 else style.separators
     return SegmentWriter(replace(style, separators=signs))

@@ -161,7 +161,10 @@ class FixedCodec:
             foot.check_count(self._row_count, message_for_totals(about, self), options.counted)
 
     def _read_foot(self, record: RawRecord, letters: LineEncoding) -> str | dict[str, str]:
-        """The text of a record, or its fields if the layout has kinds. They are strings: `source` keeps no types."""
+        """Reads one trailer record: as a text, or as its fields if the layout has several record types.
+
+        The fields are strings: `source` keeps no types.
+        """
         line, raw, has_end = record
         if "" in self._records:
             return self._form.from_units(self._form.decode(raw, line, letters)).rstrip("\r\n")

@@ -64,10 +64,9 @@ class Foot:
                 raise DecodeError(f"{message} If it is the foot, check it with row_count", code="M218", line=line)
 
     def _has_kind_of_row(self, record: RawRecord) -> bool:
-        """Returns whether a record that was cut off as the trailer has a record type of the layout that may be a data
-        row.
+        """Returns whether a record that was cut off as the trailer may be a data row, by its record type.
 
-        A file can end after its first row, so only the last of the unused types can be those of its trailer.
+        A file can end after its first row, so only the last of the layout's unused types can be those of its trailer.
         """
         unused = [kind for kind in self._layout if kind not in self._rows_by_kind]
         return self._kind_of(self._text_of(record)) not in unused[-self._size :]

@@ -338,8 +338,9 @@ class Hl7Codec:
         return Writer(charsets, self._options.newline, memory.lines_for(tree))
 
     def memory_of(self, origin: Decoded | Part) -> OriginalMessage:
-        """Returns the original text for writing a tree that a map has made of `origin`, which can have segments in any
-        format.
+        """Returns the original HL7 text of `origin`, so that the fields which a map copies from it keep their spelling.
+
+        `origin` can have segments in any format.
         """
         return OriginalMessage(origin.memory if isinstance(origin.memory, Original) else Original(origin.tree))
 

@@ -187,9 +187,11 @@ def split_name(path: str) -> str:
 
 
 def divided(tree: Any, name: str) -> Iterator[dict[str, Any]]:
-    """One message for each group of the segment `name`, with the segments of the groups around it, such as header,
-    patient and visit. A segment that leads no group counts as a group of its own. The messages are plain trees with the
-    positions of the whole. Raises MessageError."""
+    """Splits an HL7 message into one message for each group of the segment `name`, such as each OBR.
+
+    Each has the segments of the groups around it, such as header, patient and visit. A segment that leads no group
+    counts as a group of its own. The messages are plain trees with the positions of the whole. Raises MessageError.
+    """
     segments = ordered_segments(tree, "body")
     if all(other != name for other, _ in segments):
         hint = "Choose the messages with keep before the split"
@@ -226,7 +228,7 @@ def _divided_indexes(segments: Sequence[Segment], name: str) -> Iterator[list[in
 
 
 def _unit_of(at: int, segment: str, place: Place, name: str) -> Instance | int | None:
-    """Returns the piece of a split at the segment `name` to which a segment belongs, or None.
+    """Finds the part that a segment goes into when an HL7 message is split at the segment `name`, or None.
 
     That is the outermost group led by `name` that has the segment, else the index of a single segment of this name.
     """

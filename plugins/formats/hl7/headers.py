@@ -83,7 +83,7 @@ class Header:
         return Header(fields, self.separators)
 
     def line(self, *fields: str) -> bytes:
-        """A segment with the separators of this message, without empty fields at its end."""
+        """Joins fields to an HL7 segment with the separators of this message, without empty fields at its end."""
         return self.separators.field.join(fields).rstrip(self.separators.field).encode("latin-1") + b"\r"
 
     def __bytes__(self) -> bytes:

@@ -52,7 +52,7 @@ class Instance:
         self.seen: set[str] = set()
 
     def with_parents(self) -> Iterator[Instance]:
-        """This repetition and those around it, up to the message."""
+        """Yields this repetition of a segment group, and then each enclosing one, up to the message."""
         yield self
         if self.parent is not None:
             yield from self.parent.with_parents()
@@ -63,7 +63,7 @@ Place = tuple[Instance, Slot | None]
 
 
 class SegmentMove(NamedTuple):
-    """The transition from one segment's slot to that of the next segment.
+    """The transition from one segment to the next in the HL7 message structure: which groups end, and which begin.
 
     `up` groups end, the groups of `down` begin, and the segment takes `slot`. With `resumes` the last repetition of
     each of these groups continues instead. With `stays` the segment is out of place, and the next one is sought from
@@ -122,8 +122,9 @@ def match_segments(structure: Group, segments: Sequence[tuple[str, dict[str, Any
 
 
 def _begins_next(instance: Instance, slot: Slot, state: Slot, segments: Sequence[tuple[str, Any]], at: int) -> bool:
-    """Whether a leading segment, such as ORC, begins the next repetition of its group or is merely late in the open
-    one. The open repetition does not have that segment yet.
+    """Whether a segment such as ORC begins a new repetition of its HL7 group, and is not merely late in the open one.
+
+    The open repetition does not have that segment yet.
     """
     group = slot.group
     if state.group is group and state.index < slot.index:
@@ -138,7 +139,10 @@ def _begins_next(instance: Instance, slot: Slot, state: Slot, segments: Sequence
 
 
 def move_from(state: Slot, key: str) -> SegmentMove:
-    """Returns the move from the slot `state` to the place of the next segment, whose name is `key`, and caches it."""
+    """Finds where the next segment belongs in the HL7 message structure, and caches the transition.
+
+    `state` is the place of the segment before it, and `key` is the name of the next one.
+    """
     name = key[:3]
     levels = list(_open_slots(state))
     if name not in levels[-1].group.names:
@@ -166,9 +170,10 @@ def _move(levels: list[Slot], up: int, slot: Slot, **flags: bool) -> SegmentMove
 
 
 def _regular_move(levels: list[Slot], key: str) -> SegmentMove | None:
-    """Finds the place of the next segment if it comes in the standard's order, and returns the move there, or None.
+    """Finds the place in the HL7 structure for a segment that comes in the standard's order.
 
-    That is a later slot or another repetition, in the innermost group that allows one.
+    Returns the transition there, or None. The place is a later slot or another repetition, in the innermost group that
+    allows one.
     """
     name = key[:3]
     for up, level in enumerate(levels):
@@ -207,7 +212,7 @@ def _backward_move(levels: list[Slot], name: str) -> SegmentMove | None:
 
 
 def _resuming_move(levels: list[Slot], name: str) -> SegmentMove:
-    """Returns the move into the middle of a group, for a segment that cannot begin that group."""
+    """Finds the place in the HL7 structure for a segment that belongs in the middle of a group, and cannot begin it."""
     for up, level in enumerate(levels):
         if (found := level.group.find(name)) is not None:
             return _move(levels, up, found, resumes=True)

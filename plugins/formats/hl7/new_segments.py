@@ -34,8 +34,9 @@ class Row:
 
 
 class Column:
-    """All segments under one name in a tree, while they are ordered. Each of its `blocks` is a segment with its
-    members. `followers` are the blocks with `after`.
+    """All HL7 segments under one name in a tree, such as all OBX, while a message is put in order for writing.
+
+    Each of its `blocks` is a segment with its nested segments. `followers` are the blocks with `after`.
     """
 
     def __init__(self, name: str, value: Any, place: str) -> None:
@@ -49,9 +50,9 @@ class Column:
         self._by_leaf: list[list[Row]] = []
 
     def add(self, block: list[Row], after: Any, *, is_group: bool) -> None:
-        """Adds the next segment of this name, as a `block` of it and its nested segments.
+        """Adds the next HL7 segment of this name. `block` is that segment with the segments nested in it.
 
-        `after` names the segment to follow.
+        `after` names the segment that it must follow in the written message.
         """
         self._by_leaf.append(block if after is None else [])
         if after is not None:
@@ -68,8 +69,9 @@ class Column:
         return list(chain(*self.blocks))
 
     def keyed_rows(self, blocks: list[list[Row]] | None = None) -> list[Row]:
-        """Returns the segments of these blocks, or of all, and gives each new segment the sort key of the one before
-        it.
+        """Returns the segments of these blocks, or of all, each with a key to sort them into the message.
+
+        A new segment has no position, and gets the sort key of the segment before it.
         """
         rows = list(chain(*(self.blocks if blocks is None else blocks)))
         key = next(row.key for row in rows if row.key is not None)
@@ -78,9 +80,7 @@ class Column:
         return rows
 
     def shares(self, items: Iterable[Any]) -> list[list[Row]]:
-        """Divides the column's segments among `items`, which are consecutive parts of its value, and returns a list for
-        each.
-        """
+        """Returns the segments in each of `items`, which are consecutive parts of the tree's value for this name."""
         blocks = iter(self._by_leaf)
         return [[row for _ in leaves(item, self.place) for row in next(blocks)] for item in items]
 
@@ -97,7 +97,7 @@ def leaves(value: Any, place: str, depth: int = 0) -> Iterator[dict[str, Any]]:
 
 
 class _Span:
-    """The segments of one repetition of a group.
+    """The positions of the segments in one repetition of an HL7 group, such as one order.
 
     `marks` has the index of each, with the slot that it has or lies in.
     """
@@ -134,9 +134,10 @@ def insertion_index(marks: Sequence[tuple[int, Slot | None]], slot: Slot, end: i
 
 
 def add_to_list(rows: list[Row], column: Column, columns: Sequence[Column], structure: Group) -> list[Row]:
-    """Inserts new segments into the ordered `rows`, for a name whose other segments have positions. Raises EncodeError.
+    """Inserts the segments that a step has added to an existing list, such as a further OBX, into the ordered `rows`.
 
-    Each new one follows the item before it in its list, with that item's group, or precedes the first.
+    The other segments of that name have positions. Each new one follows the item before it in its list, with that
+    item's group, or precedes the first. Raises EncodeError.
     """
     places = match_segments(structure, [(row.name, row.fields) for row in rows])
     spans = _spans(places)
@@ -159,8 +160,9 @@ def add_to_list(rows: list[Row], column: Column, columns: Sequence[Column], stru
 
 
 def _extent(rows: list[Row], at: int, places: Sequence[Place], spans: dict[Instance, _Span]) -> tuple[int, int]:
-    """Returns the range of indexes that a segment covers, together with the group that it leads. The range of an OBX
-    leaves out Z segments, which may follow all OBX together.
+    """Returns the start and end index of an HL7 segment with the group that it begins, such as OBR with its OBX.
+
+    The range of an OBX leaves out Z segments, which may follow all OBX together.
     """
     instance = places[at][0]
     name = rows[at].name
@@ -209,7 +211,10 @@ def add_to_message(
 
 
 def _is_added_note(column: Column, originals: Sequence[str], *, is_read: bool) -> bool:
-    """Whether new NTE segments are meant for the segment before them. A list that replaces a message's notes is not."""
+    """Whether new NTE segments are notes on the segment before them, and not on the whole message.
+
+    A list that replaces a message's notes is not.
+    """
     is_new = is_read and not column.is_nested and not any(line.startswith("NTE") for line in originals)
     return is_new or type(column.value) is dict
 
@@ -228,8 +233,9 @@ def _waits_for_head(slot: Slot | None, pending: Collection[str]) -> bool:
 
 
 def _owners_of(slot: Slot, spans: list[_Span]) -> tuple[Slot, list[_Span]]:
-    """Finds the innermost group around a slot that can take a new segment. Returns the slot there, and the group's
-    repetitions.
+    """Finds the repetitions of an HL7 group into which a new segment can be inserted.
+
+    The group is the innermost one around `slot` that can take the segment. Returns the slot there, and the repetitions.
     """
     while True:
         group = slot.group
@@ -242,7 +248,7 @@ def _owners_of(slot: Slot, spans: list[_Span]) -> tuple[Slot, list[_Span]]:
 
 
 def _index_in(span: _Span, slot: Slot, *, is_read: bool) -> int:
-    """Returns the index at which a new segment is inserted into one repetition of a group.
+    """Returns the index at which to insert a new segment into one repetition of an HL7 group, such as one order.
 
     A message that was built, not read, keeps its own order among optional segments, which a receiver may ask for.
     """
@@ -254,7 +260,10 @@ def _index_in(span: _Span, slot: Slot, *, is_read: bool) -> int:
 def _shares(
     column: Column, slot: Slot, owners: list[_Span], columns: Sequence[Column], rows: list[Row]
 ) -> list[list[Row]]:
-    """Divides new segments among the repetitions of their group, `owners`. Raises EncodeError if that is ambiguous."""
+    """Decides which repetition of an HL7 group gets which new segments, such as which OBR gets which OBX.
+
+    Returns a list for each of the repetitions, `owners`. Raises EncodeError if that is ambiguous.
+    """
     group = slot.group
     first = owners[0]
     if len(owners) == 1:
@@ -273,8 +282,10 @@ def _shares(
 def _foreign_shares(
     column: Column, last: Instance | None, spans: list[_Span], columns: Sequence[Column], rows: list[Row]
 ) -> dict[int, list[Row]]:
-    """Returns the segments to insert at each index, for a list of lists whose name the structure lacks. The lists go to
-    the ends of the innermost groups that they fit. Raises EncodeError.
+    """Finds where to insert nested lists of segments that the HL7 structure does not define, such as Z segments.
+
+    Returns the segments to insert at each index. The lists go to the ends of the innermost groups that they fit. Raises
+    EncodeError.
     """
     while last is not None:
         owners = [span for span in spans if span.instance.group is last.group]
@@ -285,10 +296,10 @@ def _foreign_shares(
 
 
 def _divided(column: Column, owners: list[_Span], columns: Sequence[Column], rows: list[Row]) -> list[Any] | None:
-    """Divides the new segments of one name into one share for each repetition of their group (`owners`), or returns
-    None.
+    """Pairs the new segments of one name with the repetitions of their HL7 group (`owners`), or returns None.
 
-    It follows the nested lists that the owners are in, or else needs a list with as many items as owners.
+    The result has one item for each repetition. It follows the nested lists that the owners are in, or else needs a
+    list with as many items as owners.
     """
     value = listed(column.value)
     first = owners[0]

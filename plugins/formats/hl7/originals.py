@@ -110,8 +110,10 @@ class Original:
 
 
 class OriginalMessage(Struct, frozen=True):
-    """The original of a new message, which a map or a split has made. Its fields keep their text, but the message has
-    the line ends and the charset of a new one."""
+    """The original HL7 text, for writing a new message that a map or a split has made of it.
+
+    Its fields keep their text, but the message has the line ends and the charset of a new one.
+    """
 
     original: Original
     charsets: None = None

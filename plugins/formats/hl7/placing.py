@@ -59,8 +59,9 @@ def ordered_segments(tree: Any, place: str, originals: Sequence[str] = ()) -> li
 
 
 def simply_ordered(tree: Mapping[str, Any], place: str) -> list[Segment] | None:
-    """Returns the segments in their order if that needs no placing, and else None. That holds for a tree without groups
-    in which all segments have positions, or none has and their order is right.
+    """The fast path for ordering HL7 segments: returns them in their order if a plain sort is enough, and else None.
+
+    That holds for a tree without groups in which all segments have positions, or none has and their order is right.
     """
     segments = [(name, fields) for name, value in tree.items() for fields in listed(value)]
     for name in [name for name, _ in segments if name not in _USUAL_NAMES]:
@@ -97,8 +98,9 @@ def _is_in_order(structure: Group, shape: tuple[tuple[str, int], ...]) -> bool:
 
 
 class _Order:
-    """Orders the segments of one message for writing. Without `follows_positions` the members of a group are in the
-    order of the structure.
+    """Puts the segments of one HL7 message into the order in which they are written.
+
+    Without `follows_positions` the members of a group are in the order of the message structure.
     """
 
     def __init__(
@@ -142,7 +144,10 @@ class _Order:
     def _columns(
         self, tree: Mapping[str, Any], group: Group | None, owner: Row | None, place: str, depth: int
     ) -> list[Column]:
-        """Returns a `Column` for each name of a segment in a message, or among the members of a segment in `group`."""
+        """Collects the HL7 segments of a message by name, and returns a `Column` for each name.
+
+        With `group` it collects the segments that are nested in one segment of that group.
+        """
         columns = []
         for name, value in tree.items():
             if name == "MSH" and depth:
@@ -163,7 +168,7 @@ class _Order:
     def _block(
         self, name: str, value: Mapping[str, Any], outer: Group, owner: Row | None, place: str, depth: int
     ) -> list[Row]:
-        """Returns a segment and its members, in the order in which they are written."""
+        """Flattens an HL7 segment and the segments nested in it to a list, in the order in which they are written."""
         if depth > _MAX_DEPTH:
             raise EncodeError(f"groups are nested more than {_MAX_DEPTH} deep", code="M760", place=place)
         self.has_groups = True
@@ -185,7 +190,7 @@ class _Order:
         return _with_followers(rows, columns)
 
     def _add_member(self, rows: list[Row], column: Column, group: Group, owner: str, *, is_first: bool = False) -> None:
-        """Inserts the segments that a group has under one name."""
+        """Inserts the segments of one name into the `rows` of their HL7 group, where the message structure has them."""
         if owner == "MSH":
             for row, (instance, slot) in zip(rows, match_segments(group, _segments(rows)), strict=True):
                 while instance.parent is not None:
@@ -199,7 +204,10 @@ class _Order:
         rows[at:at] = column.rows
 
     def count_strays(self, rows: list[Row]) -> int:
-        """Counts the OBX and NTE that a reader of this order would put into another group than the tree has them in."""
+        """Counts the OBX and NTE that a receiver would attach to the wrong group with the segments in this order.
+
+        The right group is the one that the tree has them in.
+        """
         places = dict(zip(rows, match_segments(self.structure, _segments(rows)), strict=True))
         return sum(
             places[row.owner][0] not in (instance, instance.parent if row.fields is instance.head else None)
@@ -229,7 +237,7 @@ def _checked(fields: Any, place: str) -> dict[str, Any]:
 
 
 def _rank(column: Column, group: Group, owner: str) -> None:
-    """Sets `slot` on the segments under one name in a group: their place in the group's definition."""
+    """Notes in `slot` of each segment of one name where the definition of its HL7 group has it, to order by."""
     slot = group.member(column.name, owner)
     for row in column.rows:
         is_guest = slot is not None and slot.inner is None and row.name != column.name
@@ -237,8 +245,9 @@ def _rank(column: Column, group: Group, owner: str) -> None:
 
 
 def _positioned_rows(columns: list[Column]) -> Iterator[list[Row]]:
-    """Yields the segments of each column that has positions. Groups keep the order of their list. Single segments are
-    sorted, and the new ones among them are left out.
+    """Yields a list of HL7 segments for each name that has segments with a position, to be merged into one order.
+
+    Groups keep the order of their list. Single segments are sorted, and the new ones among them are left out.
     """
     for column in columns:
         if column.is_positioned and column.has_groups:
@@ -257,8 +266,9 @@ def _key(row: Row) -> float:
 
 
 def _proposed_index(rows: list[Row], column: Column, columns: list[Column]) -> int:
-    """Returns the index for new segments by the order of the tree's keys: before the next name that has positions, or
-    else at the end.
+    """Returns the index at which the order of the tree's keys would put new HL7 segments.
+
+    That is before the segments of the next name that has positions, or else at the end.
     """
     following = next((other for other in columns[columns.index(column) :] if other.is_positioned), None)
     return len(rows) if following is None else rows.index(following.rows[0])

@@ -200,7 +200,10 @@ class Separators:
         return mark.join(self.without_ends(part, level + 1) for part in field.split(mark)).rstrip(mark)
 
     def with_ends(self, field: str, outline: str, level: int = 0) -> str:
-        """Returns the field with the trailing separators that an `outline` has, as in `DOE^JANE^^`."""
+        """Restores the trailing separators of an HL7 field, as in `DOE^JANE^^`.
+
+        `outline` is the structure of the original field, such as `-^-^^`.
+        """
         if level == len(self._levels):
             return field
         parts = field.split(self._levels[level])
@@ -241,8 +244,10 @@ class Separators:
         return self._reserved.sub(lambda found: self.escape + self._names[found[0]] + self.escape, text)
 
     def _write_spelled(self, text: SpelledText) -> str | None:
-        """Writes a text with its original escapes. Returns None if the result would be read as another text, since runs
-        can come from any sender.
+        """Writes an HL7 text with the escape sequences that it came with.
+
+        Returns None if the result would be read as another text, since the notes of these escapes (`runs`) can come
+        from any sender.
         """
         written = []
         meant = []
@@ -277,7 +282,7 @@ def separators_of(field: str = "|", marks: str = STANDARD_MARKS, encoding: str =
 
 
 def _keys_up_to(number: int) -> tuple[str, ...]:
-    """The numbers from 0 on, as texts."""
+    """Returns the keys "0", "1" and so on, at least up to `number`, for the numbered parts of a segment or a field."""
     return _KEYS if number < len(_KEYS) else tuple(map(str, range(number + 1)))
 
 

@@ -97,8 +97,10 @@ def _with_texts(fields: Mapping[str, Any], change: Callable[[str, str, str], str
 
 
 def spelled_fields(fields: Mapping[str, Any]) -> tuple[dict[str, Any], dict[int, str]]:
-    """Applies a segment's key `spelling` for writing. Returns the fields without that key, with a `SpelledText` for
-    each text that has an entry, and the outlines of the fields by number.
+    """Prepares an HL7 segment for writing with the original escapes and separators that its key `spelling` records.
+
+    Returns the fields without that key, with a `SpelledText` for each text that has an entry, and the outlines of the
+    fields by number.
     """
     spelled = _with_texts(fields, lambda _, text, pattern: SpelledText.of(text, _runs(pattern)) if pattern else text)
     spelling = str(spelled.pop(SPELLING))

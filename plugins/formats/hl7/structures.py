@@ -48,8 +48,11 @@ Entry = Sequence[Any]
 
 
 class Slot:
-    """One place in a group, for a segment or for the group `inner`. `host` is the slot of the segment that this one
-    belongs to, where the group has the name in two meanings: the NTE of a patient beside the NTE of the message."""
+    """One place in the definition of an HL7 message or group, for a segment or for the nested group `inner`.
+
+    `host` is the slot of the segment that this one belongs to, where the group has the name in two meanings: the NTE of
+    a patient beside the NTE of the message.
+    """
 
     def __init__(self, name: str, group: Group, *, repeats: bool, required: bool, inner: Group | None = None) -> None:
         self.name = name
@@ -66,8 +69,9 @@ class Slot:
         group.slots.append(self)
 
     def entry(self, name: str) -> Slot | None:
-        """Returns the slot that a segment `name` takes if it fills this slot or begins its inner group, and else
-        None.
+        """Returns the place that a segment `name` takes if it enters the HL7 structure here, or None if it cannot.
+
+        It either fills this slot, or begins the slot's inner group.
         """
         if self.inner is None:
             return self if name == self.name else None
@@ -163,8 +167,9 @@ class Group:
         return next((slot for slot in found if self.is_prior or not slot.group.is_prior), None)
 
     def member(self, name: str, owner: str) -> Slot | None:
-        """Returns the slot of the direct member `name` of this group, where the tree has it as a key of the segment
-        `owner`.
+        """Finds the place in this HL7 group for a segment `name` that the tree nests in the segment `owner`.
+
+        Only the direct members of the group count.
         """
         slots = [slot for slot in self.slots if slot.name == name]
         hosted = [slot for slot in slots if slot.host is not None and slot.host.name == owner]

@@ -73,7 +73,7 @@ def is_member(key: Any) -> bool:
 
 
 def has_members(value: Any) -> bool:
-    """Whether a value is a group: a segment that can have other segments as keys."""
+    """Whether a value of an HL7 tree is a group: a segment that can have other segments nested in it as keys."""
     if type(value) is not dict or FIELD_KEYS.issuperset(value):
         return False
     return HEAD in value or any(map(is_member, value))

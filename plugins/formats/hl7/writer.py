@@ -49,9 +49,9 @@ class Writer:
         return b"".join([*map(_ended, blocks[:-1]), *blocks[-1:]])
 
     def write_among_unread(self, tree: dict[str, Any]) -> bytes | None:
-        """Writes a message of which only some segments were parsed (`Lines.built`), and copies the lines of the others.
+        """Writes an HL7 message of which only some segments were parsed (`Lines.built`), and copies the others.
 
-        Returns None if their fields are needed, for another spelling or for the place of a new segment. Raises
+        Returns None if the others must be parsed too, for another spelling or for the place of a new segment. Raises
         EncodeError.
         """
         old = self._originals["MSH"][0]
@@ -131,7 +131,10 @@ class Writer:
 
 
 def _copied_lines(old: Lines, indexes: range) -> Iterable[str]:
-    """The lines without the end of the last one. A large message's lines are not held at once."""
+    """Returns the original text of unchanged HL7 segments, with their line ends except the last.
+
+    A large message's lines are not held at once.
+    """
     lines = zip(["", *old.ends[indexes.start : indexes[-1]]], map(old.texts.__getitem__, indexes), strict=True)
     return ["".join(chain.from_iterable(lines))] if old.snapshot else chain.from_iterable(lines)
 
@@ -245,5 +248,5 @@ def _encode(lead: bytes, pieces: Iterable[str], encoding: str, place: str, *, is
 
 
 def _ended(block: bytes) -> bytes:
-    """The block with a line end, because another one follows."""
+    """Adds a carriage return to an HL7 message or envelope segment without a line end, because another follows."""
     return block if block.endswith((b"\r", b"\n", b"\x1c")) else block + b"\r"

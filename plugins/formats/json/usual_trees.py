@@ -31,7 +31,10 @@ class UsualTrees:
         self._member_types = _ENCODED_TYPES - {NoneType} if omit_nulls else _ENCODED_TYPES
 
     def convert(self, value: Any, depth: int) -> Any:
-        """Returns the value for the encoder. Raises TypeError for an unusual one, and for more than `depth` levels."""
+        """Converts a value of the common Python types to the form that the JSON encoder takes.
+
+        Raises TypeError for any other value, and for more than `depth` levels.
+        """
         if type(value) not in _CONTAINERS or depth <= 0:
             return _convert_single(value)
         if type(value) is list:

@@ -35,7 +35,10 @@ Attributes = dict[str, str]
 
 
 class Handler(Protocol):
-    """Receives the elements of an XML file. `count` grows with each item that it has finished."""
+    """The callbacks for the start and end tags while an XML file of a workbook is parsed as a stream.
+
+    `count` grows with each item that it has finished.
+    """
 
     count: int
     texts: list[str]

@@ -158,7 +158,7 @@ class XlsxCodec:
         return False
 
     def memory_of(self, origin: Any) -> Memory | None:
-        """Returns the memory for writing mapped rows, which has only the columns of the workbook that was read."""
+        """Returns what a write after a map keeps of the workbook that was read: only its columns."""
         return Memory(origin.memory.columns) if isinstance(origin.memory, Memory) else None
 
     def head(self, tree: Any, /) -> bytes:

@@ -287,8 +287,9 @@ class Table:
         return [cell_text(cells.get(column)) for column in self.names]
 
     def _texts_below_header(self, cells: Cells, named: list[str]) -> list[str]:
-        """Returns the texts of a row in the header's columns, followed by its other texts. `named` are its texts in the
-        columns that are read.
+        """Returns all cells of a sheet's row as texts: first those in the header's columns, then the others.
+
+        `named` are its texts in the columns that are read.
         """
         if len(self._header) == len(self.names) and cells.keys() <= self.names.keys():
             return named

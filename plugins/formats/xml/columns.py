@@ -111,7 +111,7 @@ class ColumnWriter(Struct, frozen=True):
 
 
 def _join_strings(pieces: _Pieces) -> _Pieces:
-    """Joins neighbouring strings, so that at most one is left between two columns."""
+    """Merges neighbouring constant XML fragments, so that at most one string is left between two columns of values."""
     joined: _Pieces = []
     for piece in pieces:
         if joined and isinstance(piece, str) and isinstance(joined[-1], str):

@@ -316,7 +316,7 @@ class ElementStream:
         return self._reader.elements[child.tag] in self._wanted_names
 
     def _collect_fields(self, children: list[Element]) -> None:
-        """Adds the wanted children of the owner to its fields.
+        """Collects the wanted fields of the XML element that encloses the streamed ones (the owner), from its children.
 
         Of the other children only the names and shapes are kept, because an expression that misses a field looks for
         similar ones.

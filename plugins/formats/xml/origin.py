@@ -32,7 +32,7 @@ class Namespace(NamedTuple):
 
 
 class Origin:
-    """The namespaces of one document by path.
+    """Records the namespace at each path of an original XML document, so that a write can restore it.
 
     `declared` are the prefixes that the root declares. `ambiguous`: one path has names in several namespaces.
     """

@@ -35,7 +35,10 @@ _ENTITIES: Final = (("&lt;", "<"), ("&gt;", ">"), ("&quot;", '"'), ("&apos;", "'
 
 
 class TooVaried(Exception):
-    """The shape would have too many names or levels, or its names have no fixed order."""
+    """The XML documents vary too much to be read by a regular expression.
+
+    Their shape would have too many names or levels, or its names have no fixed order.
+    """
 
 
 class Shape(Struct, frozen=True):
@@ -49,7 +52,7 @@ class Shape(Struct, frozen=True):
     """The pairs of keys that have followed each other."""
 
     def all_keys(self) -> Iterator[str]:
-        """Yields the keys of all levels."""
+        """Yields the keys of all elements and attributes within this XML element, at any depth."""
         for key, entry in self.entries.items():
             yield key
             yield from entry.all_keys()
@@ -90,7 +93,7 @@ def _form_of(value: Any) -> Form:
 
 
 def _sort_keys(keys: set[str], neighbours: frozenset[tuple[str, str]]) -> list[str]:
-    """Sorts the keys so that each pair of neighbours keeps its order. Raises TooVaried if no such order exists."""
+    """Finds one order of XML names that agrees with each pair of `neighbours`. Raises TooVaried if there is none."""
     if len(keys) > _MAX_NAMES:
         raise TooVaried
     sorter: TopologicalSorter[str] = TopologicalSorter(dict.fromkeys(sorted(keys), ()))
@@ -107,7 +110,7 @@ class OtherShape(Exception):
 
 
 class Spelling(msgspec.Struct, frozen=True):
-    """The quote of attributes, and whether white space stands between elements."""
+    """The formatting of an XML document: the quote of its attributes, and whether elements are indented."""
 
     quote: str
     is_indented: bool
@@ -233,7 +236,10 @@ class _ElementRun:
     def _add_conversion(
         self, make: Callable[..., Any], columns: list[int], make_column: Callable[..., Any] | None = None
     ) -> int:
-        """Adds a conversion that combines these columns by `make`, and returns the index of its result."""
+        """Registers how to build a value of the tree from regex groups: `make` combines the groups at `columns`.
+
+        Returns the index of its result.
+        """
         index = columns[0]
         pick = itemgetter(*columns) if len(columns) > 1 else itemgetter(slice(index, index + 1))
         self._conversions.append(
@@ -309,7 +315,10 @@ def _optional(source: str, shape: Shape) -> str:
 
 
 def _if_marked(marker: str | None, value: Any) -> Any:
-    """Returns the value if its alternative has matched, which the empty group `marker` shows."""
+    """Returns the value if its alternative of the regular expression has matched, and else None.
+
+    The empty group `marker` shows that.
+    """
     return None if marker is None else value
 
 

@@ -117,10 +117,10 @@ class NewNames:
         return key, "", self
 
     def _make_ready(self, prefix: str, key: str) -> None:
-        """Adds a key to `ready_keys`, and with the first key of a prefix all known keys of that prefix.
+        """Caches a key in `ready_keys`, as an XML name that can be written without a further check.
 
-        Within an element that declares namespaces only the key is added: every element may do so, and each would copy
-        all keys.
+        The first key of a prefix brings all known keys of that prefix. Within an element that declares namespaces only
+        the key is added: every element may do so, and each would copy all keys.
         """
         self.ready_keys.add(key)
         if not self.declared and prefix not in self._ready_prefixes:

@@ -105,7 +105,10 @@ def describe(rows: Iterable[Sequence[Any]]) -> list[Described]:
 
 
 def _level(rows: deque[_Row], depth: int) -> list[Described]:
-    """Takes the leading types of this depth, each with its nested parts, off the queue, and describes them."""
+    """Describes the PostgreSQL types at one depth of nesting, such as the fields of a record.
+
+    It takes their catalogue rows, and those of their nested parts, off the front of the queue.
+    """
     found = []
     while rows and rows[0].depth == depth:
         row = rows.popleft()

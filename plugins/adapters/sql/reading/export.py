@@ -159,7 +159,10 @@ class Export:
         return data.removeprefix(self._csv.encode([], names)) if count else data
 
     def _rows(self, page: Rows, count: int) -> list[dict[str, Any]]:
-        """The rows with the values that `read = "json"` gives for the messages of single rows."""
+        """Converts a page of the query's result to the rows for the CSV writer.
+
+        They have the values that `read = "json"` gives for the messages of single rows.
+        """
         values = self._zones.read(page.values)
         rows: list[dict[str, Any]] = self._json.decode(b"[%b]" % b",".join(row_bodies(page.names, values))).tree
         for name, column in zip(page.names, zip(*values, strict=True), strict=True):

@@ -162,8 +162,10 @@ class GrowingColumn:
         return self._position.is_doubtful
 
     async def read(self, database: Database, accept: Accept, *, is_poll: bool) -> str:
-        """Hands over all new rows; after a notification only the rows from the latest value on. Returns the description
-        of rows that need attention."""
+        """Submits all new rows as messages; after a notification only the rows from the highest value read so far on.
+
+        Returns the description of rows that need attention.
+        """
         if self._pages is None or self._pages[0].database is not database:
             self._pages = Pages(self._options, database), Pages(self._options, database, only_keys=True)
         pages, keys = self._pages

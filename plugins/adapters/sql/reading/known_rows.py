@@ -117,7 +117,10 @@ class KnownRows:
         return place in self._below
 
     def trust(self, places: Iterable[bytes]) -> None:
-        """Notes, by their key digests, the rows below the low watermark that were submitted before a restart."""
+        """Marks rows as submitted before a restart, so that they are not submitted again.
+
+        `places` are the key digests of these rows, which are below the low watermark.
+        """
         self._below = dict.fromkeys(places, _UNKNOWN) | self._below
 
     def keep_below(self, places: Sequence[bytes]) -> None:

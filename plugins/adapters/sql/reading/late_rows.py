@@ -104,10 +104,11 @@ class LateRows:
         return ledger
 
     async def _recall(self, keys: Pages, ledger: Ledger) -> None:
-        """After a restart, takes the newest rows below the watermark as submitted, if they match the saved checksum.
+        """Restores after a restart which of the newest rows below the watermark were submitted already.
 
-        Otherwise the store tells which are new. Rows that change leave all the time, and their ids change with each new
-        column, so a smaller number of them is trusted too.
+        They all count as submitted if they match the saved checksum. Otherwise the store tells which are new. Rows that
+        change leave all the time, and their ids change with each new column, so a smaller number of them is trusted
+        too.
         """
         if not self._is_restart or ledger.upper is None:
             return
@@ -154,14 +155,20 @@ class LateRows:
         return replace(ledger, missed=ledger.missed + max((count or 0) - ledger.watched, 0))
 
     async def _with_base(self, keys: Pages, ledger: Ledger, base: Edge) -> Ledger:
-        """Returns the ledger with a higher `base`, below which rows are only counted, and not compared key by key."""
+        """Narrows the range that is searched key by key for late commits: returns the ledger with a higher `base`.
+
+        The rows below `base` are only counted.
+        """
         added = None if ledger.older is None else await self._count(keys, ledger.base, base)
         older = None if added is None else (ledger.older or 0) + added
         tally = await _tallied(keys.scan(ledger.base, base), ledger.tally if ledger.older else EMPTY, older)
         return replace(ledger, base=base, older=older, tally=tally)
 
     async def _count_older(self, keys: Pages, ledger: Ledger) -> Ledger:
-        """Counts the rows that are too old to be compared key by key, and records each added one as missed."""
+        """Detects late commits among the rows that are too old to be compared key by key, by counting these rows.
+
+        Each added one is recorded as missed.
+        """
         assert ledger.base is not None
         count = await self._count(keys, ledger.first, ledger.base)
         added = 0 if count is None or ledger.older is None else max(count - ledger.older, 0)
@@ -179,9 +186,10 @@ class LateRows:
 
 
 async def _tallied(pages: AsyncIterator[Page], tally: Tally, total: int | None) -> Tally:
-    """Adds the row keys in the pages to a tally, which has a count and a checksum for each group of keys.
+    """Adds the row keys in the pages to a fingerprint of a table's keys, by which added rows are noticed later.
 
-    Returns () if the tally is unknown, or would stand for too many rows.
+    The fingerprint (`tally`) has a count and a checksum for each group of keys. Returns () if it is unknown, or would
+    stand for too many rows.
     """
     if not tally or total is None or total > MAX_TALLIED_ROWS:
         return ()

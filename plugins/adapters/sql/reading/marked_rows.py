@@ -78,10 +78,10 @@ class MarkedRows:
         return self._problem
 
     def _next_round(self) -> int:
-        """Returns the number of the next round. If the source also runs on other nodes, it is at least the current
-        time.
+        """Returns the number of the next pass over the table (a round), which becomes part of the source message ids.
 
-        A position from another node may be below the rounds that this store knows, and counting on would meet them.
+        If the source also runs on other nodes, it is at least the current time. A position from another node may be
+        below the rounds that this store knows, and counting on would meet them.
         """
         unused = int(self._context.clock.now() * 1e6) if self._context.runs_on_other_nodes else 0
         return max(self._round + 1, unused)

@@ -95,10 +95,11 @@ class Pages:
     async def scan(
         self, lower: Edge | None, upper: Edge | None = None, after: Row | None = None
     ) -> AsyncIterator[Page]:
-        """All rows between two edges of the growing column, or from a row on.
+        """Yields, page by page, all rows between two bounds of the growing column, or those behind the row `after`.
 
         A page is read again with twice the rows when the next one does not begin at its end. The cause is a change of
-        the table, or a key that sorts otherwise than it compares. Raises Unavailable when no size helps."""
+        the table, or a key that sorts otherwise than it compares. Raises Unavailable when no size helps.
+        """
         page = await self.read(after, self._size, lower=lower, upper=upper)
         while page.has_more:
             yield page
@@ -118,8 +119,10 @@ class Pages:
     async def read(
         self, after: Row | None, count: int, *, lower: Edge | None = None, upper: Edge | None = None, lock: bool = False
     ) -> Page:
-        """The rows that follow a row, or begin at `lower`. Raises Unavailable when two rows have the same key: one of
-        them could be left out."""
+        """Reads one page of up to `count` rows, which follow the row `after` or begin at the bound `lower`.
+
+        Raises Unavailable when two rows have the same key: one of them could be left out.
+        """
         ending = self._dialect.names(self.order) + self._limit(count + 1)
         locking = self._dialect.lock if lock else ""
         last = None
@@ -172,7 +175,7 @@ class Pages:
         ]
 
     async def _is_whole(self, page: Page, lower: Edge | None) -> bool:
-        """Whether the condition for the next page leaves out no other rows than those of this page."""
+        """Whether paging skips no row: the condition for the next page leaves out only the rows of this page."""
         last = page.rows[-1].compared
         if set(map(type, last)) == {int}:
             return True

@@ -43,7 +43,10 @@ _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d")
 
 
 def with_places(tally: Tally, places: Iterable[bytes]) -> Tally:
-    """Returns the tally, a count and a checksum for each group of keys, with these key digests added."""
+    """Adds the digests of row keys to a fingerprint of a table's keys, and returns the new fingerprint.
+
+    The fingerprint (`tally`) has a count and a checksum for each group of keys.
+    """
     groups = list(tally)
     for place in places:
         count, checksum = groups[index := place[0] % len(groups)]
@@ -79,7 +82,10 @@ class Watermark(Struct, frozen=True):
 
 
 class Edge(Struct, frozen=True):
-    """A boundary at a value of the growing column. With `is_closed` the rows with this value are below it."""
+    """A lower or upper bound for reading rows: a value of the growing column, by which the source polls.
+
+    With `is_closed` the rows with this value are below the bound.
+    """
 
     mark: Watermark
     is_closed: bool = False

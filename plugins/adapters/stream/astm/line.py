@@ -36,7 +36,10 @@ class Line:
 
     @asynccontextmanager
     async def for_source(self) -> AsyncIterator[None]:
-        """Gives the line to a source for the block. A target's own connection is closed after its present delivery."""
+        """Puts a source in charge of the connections to the analyser, for the duration of the block.
+
+        A target's own connection is closed after its present delivery.
+        """
         self.has_source = True
         try:
             async with self.own_turn:
@@ -47,7 +50,7 @@ class Line:
 
     @contextmanager
     def offering(self, link: Link) -> Iterator[None]:
-        """Lets targets use a connection of the source."""
+        """Lets targets send on a connection that the source has to the analyser, for the duration of the block."""
         self.links.append(link)
         self._connected.set()
         try:
@@ -72,7 +75,10 @@ class Line:
         return self.links[-1]
 
     async def own_link(self, peer: Peer, context: Context) -> Link:
-        """The connection of a target without a source. Hold `own_turn` while it is used. Raises Unavailable."""
+        """Returns the target's own connection to the analyser, for use while no source runs, and opens it if needed.
+
+        Hold `own_turn` while it is used. Raises Unavailable.
+        """
         if self._own is None or self._own[1].done():
             assert peer.dial is not None
             link = Link(await peer.dial(), _NoReception(context), REPLY_S)

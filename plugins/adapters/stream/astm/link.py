@@ -35,7 +35,7 @@ class Reception(Protocol):
     """The receiver of the sessions and frames that the analyser sends on one connection."""
 
     async def begin(self) -> bool:
-        """Whether a session can be taken now."""
+        """Whether the analyser may begin a transmission (an ASTM session) now."""
         ...
 
     async def take(self, frame: Frame, /) -> bytes:

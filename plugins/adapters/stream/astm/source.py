@@ -117,7 +117,10 @@ class Journal:
 
 @dataclass(eq=False, repr=False)
 class Slot:
-    """The unfinished message of one connection. `size` is the number of its bytes on disk."""
+    """The storage for the unfinished ASTM message of one connection, so that the message survives a crash.
+
+    `size` is the number of its bytes on disk.
+    """
 
     _journal: Journal
     number: int
@@ -375,7 +378,10 @@ class _Reception:
         return bool(offer.result()) if offer.done() else True
 
     async def _offer(self, transfer: Transfer, stored: asyncio.Future[None]) -> bool:
-        """Stores a message and passes on its reply. Returns False when the route waits for a delivery in vain."""
+        """Submits a received ASTM message to the bus, and relays the route's reply, if any, to the analyser.
+
+        Returns False when the route waits for a delivery in vain.
+        """
 
         def on_stored() -> None:
             if not stored.done():
