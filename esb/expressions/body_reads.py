@@ -266,7 +266,7 @@ class ReadCollector:
 
 
 def held_under(key: str, value: Value) -> Value:
-    """Returns the origins of a map that holds `value` under `key`."""
+    """Returns which fields of the body the map `{key: value}` contains, given those that `value` comes from."""
     return frozenset(BodyOrigin(path, (key, *within)) for path, within in value)
 
 

@@ -48,7 +48,9 @@ def index_findings(node: Macro, variables: Iterable[str]) -> Iterator[tuple[Any,
 
 
 def depends_on_variable_name(node: Macro, names: Names) -> bool:
-    """Whether only names show if a loop with two variables walks items or fields. `names` are those of its path."""
+    """Whether a loop with two variables is ambiguous: only the names of its variables show if it walks the items of a
+    list or the fields of a map. `names` are those of its path.
+    """
     use = loop_use(node)
     if use["kind"] != "pairs" or any(use[sign] for sign in ("fields", "as_key", "as_text", "as_number")):
         return False

@@ -78,7 +78,9 @@ class PoolServices(BusServices):
 
 
 class Effects(logging.Handler):
-    """Collects the guesses and the lines of the log that one message causes."""
+    """A log handler that collects the side effects of planning one message in a pool process: its log lines, and its
+    guesses about ambiguous data. With `is_unusual` the bus must plan the message itself.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -192,7 +194,9 @@ async def open_planners(encoded: bytes) -> AsyncIterator[Callable[[PlanQuestion]
 
 
 async def _compile(copy: ConfigCopy, services: BusServices, stack: AsyncExitStack) -> dict[str, Planner]:
-    """The planners of the wanted routes, as far as they can be opened here."""
+    """Compiles the wanted routes in a pool process, and returns their planners. A route that cannot be opened here is
+    left out.
+    """
     config = services.config
     compiler = RouteCompiler(config, services.environment, services.open, stack, services.numberings, services.secrets)
     warnings = DoubtWarnings(config, services.zone)
@@ -225,7 +229,9 @@ def _function_of_others(*arguments: object) -> NoReturn:
 
 
 def _give_up(number: int, innermost: FrameType | None) -> None:
-    """Signal handler. Ends a plan that has used its time, if the code that runs allows it."""
+    """A signal handler that aborts the planning of a message at its time limit by raising NeedsBus, if the running code
+    can be interrupted.
+    """
     frames = list_frames(innermost, within=[PoolPlanners.plan_briefly.__code__])
     if frames and IS_IN_POOL.get() and can_give_up(frames, plugin_packages=()):
         raise NeedsBus

@@ -45,7 +45,7 @@ Request = PlanRequest | PartRequest
 
 
 class PlanQuestion(Struct, frozen=True):
-    """Asks for the plans of some messages. The answer has a `PooledPlan` or a `Returned` for each."""
+    """A request to a pool process to plan some messages. The answer has a `PooledPlan` or a `Returned` for each."""
 
     requests: Sequence[Request]
     hidden_secrets: frozenset[str]

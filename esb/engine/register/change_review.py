@@ -133,8 +133,10 @@ class ChangeReview:
         await self.end_unused_pauses(register, config)
 
     async def _pause_changed(self, register: Register, own_last: Config | None, config: Config) -> None:
-        """Pauses the strict routes that would read again, judged by the store that has changed last, whose pauses it
-        also takes over. A new worker has no history of its own, and one that has rested has an old one.
+        """Pauses the strict routes that would read their input again after a change of the configuration.
+
+        It compares with the worker's store that has changed last, and also takes over its pauses. A new worker has no
+        history of its own, and one that has not run for a while has an old one.
         """
         last = own_last
         if own_last is None or len(self._find_folders()) > 1:
@@ -191,8 +193,10 @@ class ChangeReview:
         await self._pauses.pause_changed_route(route, reason, LEFT_BEHIND)
 
     def _find_accepted(self, register: Register, config: Config) -> set[str]:
-        """Returns the routes that an operator has resumed at a node that changed earlier, so that they need no new
-        pause. A route with a late `was` is left out, because its resume may be older.
+        """Returns the routes that need no pause for this change, because an operator has already resumed them at a node
+        that applied it earlier.
+
+        A route whose rename was declared late with `was` is left out, because its resume may be older.
         """
         with_late_was = {naming.displaced_by for naming in register.routes.values()}
         return {name for name in config.routes if self._pauses.is_resumed_in_group("route", name)} - with_late_was

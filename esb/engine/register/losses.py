@@ -113,8 +113,8 @@ def _list_of_route(before: Config, after: Config, route: str) -> Iterator[Orphan
 def _list_groups_without_target(
     before: Config, after: Config, route: str, moved: Collection[str]
 ) -> Iterator[OrphanedState]:
-    """Yields a loss for each removed target that messages in the route's open groups may still go to. A message leaves
-    its group with the configuration that accepted it.
+    """Yields an `OrphanedState` for each removed target that messages in the route's open aggregation groups may still
+    go to. A message leaves its group with the configuration that accepted it.
     """
     steps = set(_name_stateful_steps(before.routes[route]))
     if not steps:

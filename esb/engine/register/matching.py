@@ -46,8 +46,8 @@ Rule = Literal["settings", "options", "address", "place"]
 
 
 class Match(NamedTuple):
-    """The entry of the register that a source takes over, as it was before the change, and the rule that has matched
-    them.
+    """The result of recognising a configured source as one that has run before: its `entry` in the register, as it was
+    before the change, and the `rule` that has matched them.
     """
 
     entry: RegisteredSource
@@ -124,7 +124,9 @@ def merge(own: Register, group: Register) -> Register:
 
 
 def find_renumbered(own: Register, group: Register) -> set[str]:
-    """Returns the routes whose sources would have had other numbers, if the group's register had been known."""
+    """Returns the routes whose sources this node has numbered otherwise than it would have, had it known the register
+    of the other nodes.
+    """
     merged = merge(own, group).sources
     return {route for route, ours in own.sources.items() if _gives_other_numbers(merged[route], ours)}
 
@@ -218,8 +220,10 @@ def _edited_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) 
 
 
 def _moved_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[RegisteredSource]:
-    """Returns the known source at the same position in `from`, if only its address has changed and its other options
-    tell it from all other sources. It serves a list of another shape.
+    """Recognises a source whose address has changed: returns the known source at the same position in `from`, if its
+    other options are the same and tell it from all other sources.
+
+    This rule also works when sources were added to `from` or removed from it.
     """
     earlier = [entry.marks.other_options for entry in before.present]
     later = [marks.other_options for marks in wanted]

@@ -110,8 +110,8 @@ class _Search:
         self._renamed = {stored: naming for stored, naming in sorted(known.items()) if naming.former}
 
     def find_all(self) -> dict[str, str]:
-        """Returns the stored name for each written name that is not new. Each rule is tried for all names before the
-        next.
+        """Maps the name of each configured route or target to the name under which the store has it. New ones are left
+        out. Each rule is tried for all names before the next.
         """
         rules = (
             self._as_it_ran_unless_displaced,
@@ -136,16 +136,16 @@ class _Search:
         return [self._earlier[name]] if self._earlier.get(name) in self._known else []
 
     def _as_it_ran_unless_displaced(self, name: str) -> list[str]:
-        """Returns the stored name that this name had when this configuration last ran, unless another part has
-        displaced it since.
+        """Returns the stored name that this route or target had when the same configuration last ran, unless a rename
+        of another one has displaced it since.
 
         Removing a `was` that came late gives the file of the time before it. That must not undo the rename.
         """
         return [stored for stored in self._as_it_ran(name) if not self._known[stored].is_displaced]
 
     def _renamed_already(self, name: str) -> list[str]:
-        """Returns the part that already has this name, if its `was` has been applied before. So a `was` that stays in
-        the file takes nothing from a new part with the old name.
+        """Returns the stored name of the route or target that already has this name, if its rename with `was` has been
+        applied before. So a `was` that stays in the file takes nothing from a new one with the old name.
         """
         successor = self._successors.get(name)
         if successor and not self._renamed_already(successor):
@@ -166,8 +166,8 @@ class _Search:
         return [self._holders[name]] if name in self._holders else []
 
     def _with_former_name(self, name: str) -> list[str]:
-        """Returns the parts that had this name before a rename, as when the old file is back. A name that is in use
-        again leads only to a part that had to give it up.
+        """Returns the stored names of the routes or targets that had this name before a rename, as when the old file is
+        back. A name that is in use again leads only to one that had to give it up.
         """
         is_free = name not in self._holders
         return [
@@ -184,8 +184,8 @@ def _with_name(naming: Naming, name: str, was: str | None = None) -> Naming:
 
 
 def _set_aside(naming: Naming, known: Namings, displaced_by: str) -> Naming:
-    """Gives a part that has lost its name a generated one, such as `orders--2`, under which its messages can still be
-    found.
+    """Gives a generated name, such as `orders--2`, to a route or target that has lost its name to another one, so that
+    its messages can still be found.
     """
     others = {stored: other for stored, other in known.items() if other is not naming}
     renamed = _with_name(naming, _make_name(naming.name, others))

@@ -93,8 +93,10 @@ def _list_wanted(kind: PartKind, config: Config) -> Wanted:
 
 
 def _trust_was(known: Register, config: Config) -> Register:
-    """Adds to the register each unknown name that a new route or target gives in `was`. It is for a register that
-    cannot know all that have run.
+    """Accepts renames from names that the register has never seen: adds each unknown former name that a new route or
+    target gives in `was`.
+
+    It is for a register that cannot know all routes and targets that have run, such as those of other nodes.
     """
 
     def add_former(parts: Namings, wanted: Wanted) -> dict[str, Naming]:

@@ -124,9 +124,11 @@ class OwnIdsAccept:
             return [await self._with_own_id(message, taken, twins) for message in messages]
 
     async def _note_copies(self, messages: Sequence[Incoming], results: Sequence[Accepted | Exception]) -> None:
-        """Gives a notice if another source has brought a new message too.
+        """Gives a notice if a newly accepted message has also come from another source of the route, with the same
+        source message id and body.
 
-        It looks after the commit. So of two sources that commit at the same time, at least one sees the other."""
+        It looks after the commit. So of two sources that commit at the same time, at least one sees the other.
+        """
         route = self._running.config.routes.get(self._state.route.name)
         if route is None or len(route.sources) == 1 or route.once is not None or part_once(route) is not None:
             return

@@ -135,8 +135,8 @@ def derive_from_single_store(configs: Iterable[Config], earlier_routes: Iterable
 
 
 def derive_from_hashes(config: Config, count: int, *, has_mark: bool) -> Owners:
-    """Builds the record of owners for `count` workers that have run this configuration before 0.9, when each start
-    computed it from hashes.
+    """Reconstructs which worker's store has each route, for `count` workers that have run this configuration before
+    0.9. Each start then computed that from hashes.
     """
     places = dict.fromkeys(config.routes, OwningStores(count=count))
     resources: dict[str, int] = {}

@@ -210,8 +210,8 @@ class _Change:
         return Forecast(source, "continues" if is_at_start else outcome)
 
     def _list_predecessors(self, source: ConfiguredSource) -> Iterator[KnownSource]:
-        """Yields the other sources that have read the same input, and give it up or have given their route's name to
-        this one.
+        """Yields the earlier sources that this one replaces. They have read the same input, and either stop reading it
+        or have given their route's name to the route of this one.
 
         A source that continues under its own name has no successor: a second reader beside it is a new one.
         """
@@ -255,7 +255,7 @@ class _Change:
         return later.marks != other.marks and not self._inputs.is_same(other, later)
 
     def _has_passed_name(self, other: KnownSource, source: ConfiguredSource) -> bool:
-        """Whether the route of `source` has a name that the route of `other` had before a `was`."""
+        """Whether the route of `other` was renamed with `was`, and the route of `source` now uses its former name."""
         naming = self._register.routes.get(other.route)
         if naming is None or not naming.former or other.route == source.route:
             return False

@@ -146,8 +146,8 @@ class CompiledTarget(Struct, frozen=True, kw_only=True):
 
     @property
     def merges_rows(self) -> bool:
-        """Whether the target gets the rows of a split as parts, and the whole list only to delete the rows that are not
-        in it.
+        """Whether the target syncs a list by the keys of its rows. It then gets the rows of a split as parts, and the
+        whole list only to delete the rows that are not in it.
         """
         return self.list_key is not None and bool(self.list_key.fields)
 
@@ -167,7 +167,7 @@ class CompiledRecipients(Struct, frozen=True, kw_only=True):
 
 
 class CompiledChoice(Struct, frozen=True, kw_only=True):
-    """Items of `to` from which each message chooses."""
+    """A dynamic recipient list: the items of `to` from which an expression chooses for each message."""
 
     names: TemplateProgram
     """Evaluates to the chosen names."""

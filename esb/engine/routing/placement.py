@@ -126,7 +126,9 @@ class Placement:
         return f"route {self.route.spec.name}" if self.blocks else "planning"
 
     def note_slow(self, size: int) -> None:
-        """Notes that a body of this size has taken too long for the event loop."""
+        """Records that planning a body of this size has taken too long for the event loop, so that bodies from half
+        that size on no longer begin there.
+        """
         self._slow_from_bytes = min(self._slow_from_bytes, size // 2)
         self._quick_in_a_row = 0
 
@@ -219,7 +221,9 @@ class Placement:
 
 
 def follow_handovers(placements: Mapping[str, Placement], handovers: RouteGraph) -> None:
-    """Updates each route's placement with the steps of the routes that it hands messages to, such as blocking ones.
+    """Makes each route's choice between event loop and thread consider the steps of the routes that it hands messages
+    to, such as blocking ones.
+
     Those routes are planned in the same call. Any other following route is planned later.
     """
     steps = [(name, step) for name, placement in placements.items() for step in all_steps(placement.route)]
@@ -233,7 +237,9 @@ def follow_handovers(placements: Mapping[str, Placement], handovers: RouteGraph)
 
 
 def _fits_pool(route: CompiledRoute) -> bool:
-    """Whether the route only computes, and its plan ends with the deliveries to targets."""
+    """Whether a route's messages may be planned in the process pool: all steps are pure computation, all recipients are
+    targets, and it has no tap and no order.
+    """
     if route.taps or has_order(route.spec):
         return False
     has_only_targets = all(to.target is not None for to in all_recipients(route.cases, route.always))
@@ -241,8 +247,8 @@ def _fits_pool(route: CompiledRoute) -> bool:
 
 
 def _streams_documents(route: CompiledRoute) -> bool:
-    """Whether the only staged step is a streamed split whose parts can each be read alone. Delimited rows cannot,
-    because they take their form from their file.
+    """Whether the route's only staged step is a streamed split into self-contained documents, so that another process
+    can parse each part alone. Delimited rows are not self-contained, because they take their form from their file.
     """
     if not route.streaming or len(route.stops) != 1 or route.row_targets:
         return False

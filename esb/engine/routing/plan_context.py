@@ -84,8 +84,8 @@ def with_first_notes(trace: bytes, notes: Sequence[str]) -> bytes:
 
 
 def with_known_to(trace: bytes, steps: Sequence[str], held_in: str | None = None) -> bytes:
-    """Records in an encoded decision log that these steps remember the message (`known_to`), so that it is no duplicate
-    there after a release. It also sets `held_in` if that is given.
+    """Records in an encoded decision log that these stateful steps have already seen the message (`known_to`), so that
+    they do not take it for its own duplicate after a release. It also sets `held_in` if that is given.
     """
     decisions = decode_decisions(trace)
     decisions.known_to = tuple(dict.fromkeys((*decisions.known_to, *steps)))

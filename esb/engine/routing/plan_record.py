@@ -31,7 +31,9 @@ from esb.message.message import Message
 
 
 class Unplanned(Struct):
-    """A message on its way through the planner, until it has its `plan`."""
+    """The working state of one message while the planner runs its steps and chooses its targets. `plan` is set when
+    that is finished.
+    """
 
     message: Message
     """The message that is stored."""

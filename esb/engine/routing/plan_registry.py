@@ -111,7 +111,7 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
 
 
 def _add_keepers(planners: Mapping[str, Planner], handovers: RouteGraph, cache: KeptWork) -> None:
-    """Gives a WorkKeeper to each planner whose messages wait in the store, so that it can cache their work. Of the
+    """Sets up the caching of planning results (a `WorkKeeper`) for each route whose messages wait in the store. Of the
     following routes only handovers count, since only they are part of a plan.
     """
     outward = handovers.feeding(name for name, planner in planners.items() if _sees_outside(planner.route))
@@ -126,7 +126,9 @@ def _sees_outside(route: CompiledRoute) -> bool:
 
 
 def _can_keep_work(route: CompiledRoute) -> bool:
-    """Whether messages of the route wait in the store, for a turn or for responses."""
+    """Whether caching planning results can help this route: its messages wait in the store, for their turn in the order
+    or for responses.
+    """
     return has_order(route.spec) or (not route.is_unstored and any(step.kind == "remote" for step in route.steps))
 
 

@@ -63,8 +63,8 @@ logging.getLogger("esb.steps").addFilter(lambda record: PURPOSE.get().logs)
 
 @contextmanager
 def planning_with(**changes: Any) -> Iterator[None]:
-    """Changes these fields of the current `Purpose` within the block. The block must not await or start tasks, since
-    they may plan real messages.
+    """Overrides fields of the current `Purpose` within the block, and so which side effects steps have, such as logging
+    and counting. The block must not await or start tasks, since they may plan real messages.
     """
     token = PURPOSE.set(replace(PURPOSE.get(), **changes))
     try:

@@ -184,7 +184,9 @@ class RouteCompiler:
 
     @cached_property
     def _readings(self) -> dict[str, list[VariableUse]]:
-        """The expressions and steps that a message passes, by route."""
+        """All steps, expressions and templates that a message passes, by route. They are searched for uses of a
+        response.
+        """
         by_route = groupby(route_readings(self._config), key=lambda item: item[0].name)
         return {name: [reading for _, reading in items] for name, items in by_route}
 

@@ -85,7 +85,8 @@ class RouteKeys:
         return Turn(f"{line} of", key=parent_uid or "", mode=self._spec.when_stuck)
 
     def _turn_of_whole(self, message: Message, context: PlanContext, hint: str) -> Turn | None:
-        """Returns the position of a whole message in the order of its key, or None if it need not wait.
+        """Evaluates `order_by` for a message before any split, and returns its request for a place in that key's queue,
+        or None if it need not wait.
 
         Where only parts have keys, their messages must come to the split in order. Raises MessageError.
         """

@@ -46,7 +46,9 @@ class WorkKeeper:
         self._has_foreign_steps = any(step.foreign for step in all_steps(route))
 
     def with_work(self, pending: Unplanned, record: NewMessage) -> NewMessage:
-        """Returns the record with a cache entry for the work that its message needs again after the commit."""
+        """Returns the record of a message that will wait in the store, with a cache entry for its plan or its parsed
+        body. So its steps need not run again after the commit.
+        """
         if not PURPOSE.get().counts or (pending.key is not None and pending.context.decisions.doubts):
             return record  # a notice from before `once` gets the id of its message only when the steps run again
         if record.turn is not None and self._sees_outside:

@@ -172,7 +172,9 @@ def _list_copies(written: XmlDocument, sources: Sequence[XmlDocument], lossy: Co
 
 
 def _find_result(written: XmlDocument, message: Message, sent: bytes, values: Mapping[str, str]) -> Markup | None:
-    """The XML that the receiver gets of a written document; None if it gets none."""
+    """Returns an XML document that a step has written, in the form in which it reaches the receiver: in the `sent` body
+    or in the target's `values`. Returns None if it does not reach the receiver.
+    """
     tree = _tree_of(message)
     with suppress(DecodeError):
         if sent is written.raw or written.is_text_in([tree, values]):

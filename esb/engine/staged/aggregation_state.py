@@ -358,7 +358,9 @@ class AggregationBatch:
             self.close_group(self._groups[name], planner, stop)
 
     def end_unchanged(self, group: AggregationGroup, planner: Planner, stop: int) -> None:
-        """Ends a group that no configuration continues, with the items that it has."""
+        """Ends an aggregation group early, with the items that it has, because no running configuration continues
+        it.
+        """
         self._apply(group, planner, stop, Folded(ends="finished early"), None, {})
 
     def postpone_group(self, group: AggregationGroup, seconds: float) -> None:

@@ -406,8 +406,9 @@ class Aggregator:
         await self._commit(batch)
 
     async def _keep_or_drop(self, batch: AggregationBatch, group: AggregationGroup) -> bool:
-        """Keeps the parts of a split message that ended early while the message is quarantined, and deletes them after
-        it was discarded. Returns False for a group that can be ended."""
+        """Handles the aggregation group of a split that broke off: keeps its parts while the split message is
+        quarantined, and deletes them after it was discarded. Returns False for a group that can be ended as usual.
+        """
         whole = await self._store.read(message_state, split_uid(group.name))
         if whole is not None and whole.state in ("quarantined", "open"):
             batch.keep_incomplete(group, INCOMPLETE_RECHECK_S)

@@ -55,7 +55,9 @@ class AlikeRows:
         self.source: object = None
 
     def follow(self, model: PlannedRow, pattern: Message) -> None:
-        """Takes this row as the model, if others can share its plan. `pattern` has the values that all rows share."""
+        """Makes this fully planned row the model whose plan the next rows reuse, if that plan can be shared. `pattern`
+        has the values that all rows share.
+        """
         planner = self._planner
         message = pattern
         self.source = None
@@ -83,8 +85,12 @@ class AlikeRows:
         self.source = pattern.source
 
     def plan(self, items: list[PlannedRow | Unplanned], call: GuardedCall) -> None:
-        """Passes the rows through one step after the other, each row within a time limit. One that fails or has a
-        doubt is replaced by an `Unplanned`: its own plan names the cause. The caller restores `WORK`."""
+        """Computes the bodies of rows that reuse the model's plan, by passing them through one step after the other,
+        each row within a time limit.
+
+        A row that fails or causes a doubtful guess is replaced by an `Unplanned`: its own plan names the cause. The
+        caller restores `WORK`.
+        """
         if self.source is not None:
             self._run_steps(items, call)
         for row in items:
@@ -141,7 +147,9 @@ class AlikeRows:
         return bodies is not None
 
     def _keep_doubt(self, guess: Guess) -> None:
-        """Marks the current row for a plan of its own if this guess is an open doubt."""
+        """Takes the current row off the fast path if a step has made a probably wrong guess about it that still
+        applies. The row is then planned by itself.
+        """
         self._needs_own_plan |= self._planner.doubts.is_open(Doubt.of(guess), self._pattern)
 
     def _fill_keys(self, body: Any) -> Any:
@@ -158,7 +166,7 @@ class AlikeRows:
         return body
 
     def _begin_alone(self) -> Unplanned:
-        """Prepares the current row for a plan of its own."""
+        """Prepares the current row to be planned by itself, instead of reusing the plan of the model row."""
         assert self._row.part is not None
         return self._begin(self._row.part, self._row.place[2], self._row.place[0])
 

@@ -109,8 +109,10 @@ class Carry:
     def _trees_of_stream(
         self, first: Part, content: Callable[[], Iterable[bytes]], whole: Callable[[], Message]
     ) -> Trees:
-        """Returns the trees that the expressions see for each part of a stream, from the cheapest source that has their
-        fields: the part's `outer`, a second pass over the content, or the whole message.
+        """Returns the bodies on which the `carry` expressions are evaluated, for each part of a streamed split.
+
+        They come from the cheapest source that has their fields: the part's `outer`, a second pass over the content, or
+        the whole message.
         """
         paths = frozenset[Keys]().union(*self._paths)
         if all(self._level_of(path) < min(len(path), len(self._keys)) for path in paths):
@@ -136,7 +138,9 @@ class Carry:
         return len(list(shared))
 
     def _depth_of(self, paths: frozenset[Keys]) -> int:
-        """Returns down to which depth of the split's path an expression sees only the list item that contains the part.
+        """Computes how far the body is narrowed for one `carry` expression, such as to the order above a line.
+
+        Returns down to which depth of the split's path an expression sees only the list item that contains the part.
 
         `paths` are the paths that the expression reads. A list that it uses as a list stays one:
         `size(body.Orders.Order)`. At -1 that holds for the body too.
@@ -146,7 +150,9 @@ class Carry:
         return -1 if self._is_of_records else min(deepest, len(self._keys) - 1, *lists)
 
     def _trees_in(self, tree: Any) -> Trees:
-        """Yields for each part the view of the whole tree that each expression sees."""
+        """Yields, for each part of a body in memory, the tree on which each `carry` expression is evaluated: the body,
+        narrowed to the items that contain the part.
+        """
         if self._rules.envelopes is not None and self._keys == (self._rules.messages,):
             return ([one] * len(self._paths) for one in self._rules.envelopes(tree))
         return zip(*(self._own_branches(tree, self._depth_of(paths)) for paths in self._paths), strict=False)

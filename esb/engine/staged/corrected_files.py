@@ -64,9 +64,10 @@ class Correction(Struct, frozen=True):
         return {new.uid: self.ages[new.part or 0] for new in parts if new.part in self.ages} if self.ages else {}
 
     def hold_repeats(self, parts: Sequence[NewMessage], policy: DuplicatePolicy) -> Sequence[NewMessage]:
-        """Returns the parts, with those that came in the earlier file parked or dropped.
+        """Returns the parts of a corrected file, with those that already came in the earlier file parked or dropped as
+        duplicates.
 
-        With a doubt all are parked.
+        All are parked if it is uncertain how the two files relate (`doubt`).
         """
         if not (self.doubt or self.repeated):
             return parts
@@ -174,7 +175,9 @@ async def _examine(store: Store, uid: str, question: Callable[[FaultyFile], T]) 
 
 
 def _may_match(file: FaultyFile, sample: Rows, name: str) -> bool:
-    """Whether the first rows and the name of a file are worth a comparison of all rows."""
+    """A quick test whether a new file may be a correction of this faulty one, by its name or its first rows. Only then
+    are all rows compared.
+    """
     if file.digests.endswith(UNREAD_ROW):
         return faulty_files.is_same_name(file.name, name)
     wanted = set(as_numbers(sample.likenesses))
@@ -196,8 +199,10 @@ async def _choose(store: Store, uids: Sequence[str], rows: Rows, *, is_returned:
 
 
 def _guard_shared(file: FaultyFile, way: Callable[[FaultyFile], Correction | None]) -> Correction | None:
-    """Matches a faulty file with the function `way`, and makes the correction park its new rows if a row that one
-    target has refused has also gone to others.
+    """Keeps a corrected row from going twice to the targets that have accepted the original row.
+
+    It matches a faulty file with the function `way`. The correction parks its new rows if a row that one target has
+    refused has also gone to others.
     """
     found = way(file)
     if found is None or file.shared.isdisjoint(found.faults):
@@ -276,7 +281,9 @@ def _describe_doubt(file: FaultyFile) -> str:
 
 
 def _has_moved(file: FaultyFile, digests: bytes) -> bool:
-    """Whether a good part of the faulty file has another digest at its position now."""
+    """Whether an edit has changed or moved a good row of the faulty file: `digests` has another digest at its
+    position.
+    """
     pairs = zip(split_digests(file.digests), split_digests(digests), strict=False)
     return any(old not in (new, UNREAD_ROW) and part not in file.bad for part, (old, new) in enumerate(pairs, 1))
 
@@ -319,8 +326,11 @@ def compare(file: FaultyFile, rows: bytes, *, is_returned: bool, by_likeness: bo
 
 
 def _are_in_place(places: Sequence[int], bad: Sequence[int], length: int) -> bool:
-    """Whether the first new rows are where the bad parts were in a file of this length. Further rows must follow its
-    end, and a good row: beside a bad row, either could be the correction."""
+    """Whether the changed rows of a corrected file can be paired with the bad rows by position.
+
+    The first new rows must be where the bad parts were in a file of this length. Further rows must follow its end, and
+    a good row: beside a bad row, either could be the correction.
+    """
     numbers = [at + 1 for at in places[: len(bad)]]
     further = places[len(bad) :]
     return numbers == bad and (not further or (further[0] >= length and length not in bad))

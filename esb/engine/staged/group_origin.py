@@ -66,7 +66,9 @@ class GroupOrigin(Struct, frozen=True, array_like=True):
     def plan_reviewed(
         self, review: DoubtReview, items: Sequence[GroupItem], plan: Callable[[Sequence[GroupItem]], NewMessage]
     ) -> NewMessage:
-        """Plans the message of the group, and reports its doubtful items."""
+        """Plans the aggregated message of a group, and gives notices for the items that were read with a probably wrong
+        guess.
+        """
         new = plan(items)
         for doubt in self.doubts:
             assert doubt.rows is not None

@@ -48,8 +48,10 @@ class KeptPlans:
         return len(changes)
 
     def _find_simple(self, transaction: Transaction, rows: Sequence[int]) -> list[StageProgress]:
-        """Returns the progress of the messages whose cached plan is still valid and only adds deliveries. It moves the
-        cache entries of all rows into the transaction, whose commit puts back the unused ones.
+        """Finds the messages whose cached plan can be committed at once, because it is still valid and only adds
+        deliveries, and returns their progress.
+
+        It moves the cache entries of all rows into the transaction, whose commit puts back the unused ones.
         """
         store = self._context.store
         for number in rows:

@@ -45,8 +45,8 @@ class PartDoubts:
             self._signs.add(b"" if guess.rows is None else guess.rows.sign)
 
     def keep_early(self, guess: Guess) -> None:
-        """Records a guess from a pass over the body before the split, if it concerns the whole message. That is so if
-        it has a place and no rows.
+        """Records a guess about the data from a pass over the body before the split, if it concerns the whole message:
+        it names a place, and no rows.
         """
         if guess.place and guess.rows is None:
             self.keep(guess)
@@ -66,7 +66,9 @@ class PartDoubts:
         self._assign(number, is_end=True)
 
     def require_none(self) -> None:
-        """Raises MessageError if a guess that no part has taken must hold the whole message."""
+        """Checks the doubts that are left at the end of a split and belong to no part. Raises MessageError if one must
+        hold the whole message.
+        """
         self._assign(0, is_end=True)
 
     def add_differing(self, doubt: Doubt, list_items: Callable[[], Sequence[Any]]) -> None:
@@ -85,7 +87,9 @@ class PartDoubts:
         self._add_rows(doubt, numbers)
 
     def _read_ahead(self, read_ahead: ReadAhead, number: int) -> None:
-        """Reads the whole body to find all doubtful rows at once, and assigns their doubts."""
+        """Reads the whole body in advance to find all rows that were read with a probably wrong guess, and attaches
+        these doubts to their parts.
+        """
         has_read = read_ahead(b"|".join(self._signs))
         self._signs.clear()
         if not has_read:
@@ -120,7 +124,9 @@ class PartDoubts:
             raise error
 
     def _add_rows(self, doubt: Doubt, numbers: Sequence[int]) -> None:
-        """Adds a doubt, if it is still open, to each of the parts with these numbers."""
+        """Attaches a doubt about some rows of the input to the parts with these numbers, unless it is waived or
+        resolved.
+        """
         assert doubt.rows is not None
         if self._review.is_open(doubt, self._whole):
             for number in numbers:

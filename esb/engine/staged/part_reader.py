@@ -242,7 +242,9 @@ class PartReader:
             self._index += 1
 
     def _inherit_doubts(self) -> None:
-        """Passes the doubts that steps before the split had about rows on to the parts that are made of those rows."""
+        """Attaches the probably wrong guesses (doubts) that steps before the split have made about rows to the parts
+        that are made of those rows.
+        """
         for doubt in decisions_of(self._row).doubts:
             if doubt.rows is not None and not self._planner.route.streaming:
                 self._doubts.add_differing(doubt, self.body.list_items)

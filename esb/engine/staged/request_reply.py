@@ -85,8 +85,10 @@ class KnownSequences:
         return entry[1] if entry is not None and entry[0] == place else None
 
     def keep(self, place: StepPlace, found: StepState, turn: RequestTurn) -> None:
-        """Caches the replies that a message had before this round of planning, if they are many and the round does
-        nothing but send the only open request.
+        """Caches the replies that a message has had in a step with sequential requests, so that the next round need not
+        read them from the store.
+
+        It does so only if they are many, and this round does nothing but send the only open request.
         """
         self.forget(turn.progress.message.uid)
         state, release = found

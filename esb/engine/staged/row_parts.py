@@ -47,8 +47,8 @@ class PlannedRow(Struct):
 
     @property
     def is_usual(self) -> bool:
-        """Whether the row's own plan has only deliveries, and no decisions such as notes, so that others can share
-        it.
+        """Whether other rows can reuse this row's plan: it has only deliveries, and no recorded decisions such as
+        notes.
         """
         return self.kind is not None and self.plan.trace == _encode(DecisionLog(part=self.place))
 
@@ -134,7 +134,8 @@ def _with_line(part: NewMessage, place: str) -> NewMessage:
 
 
 def _group(route: CompiledRoute, rows: Sequence[PlannedRow]) -> list[list[PlannedRow]]:
-    """Divides rows into the groups that become parts: rows of one kind, at most `size` in each.
+    """Batches the rows of a split with `size` into the groups that become parts: rows with equivalent plans (one
+    `kind`), at most `size` in each.
 
     A row joins an earlier part only if it overtakes no row of its order key. A part has one value of a key that
     overwrites, so a refused row can be tried again behind its part.
@@ -174,8 +175,8 @@ def read_row(new: NewMessage, targets: Mapping[str, CompiledTarget] | None = Non
 
 
 def _way_of(new: NewMessage, targets: Mapping[str, CompiledTarget] | None) -> bytes | None:
-    """Returns a signature of a row's deliveries that leaves out their bodies and order keys. Returns None if the row
-    causes anything other than deliveries to these targets.
+    """Returns a signature that is equal for rows whose deliveries can be batched: it covers the deliveries without
+    their bodies and order keys. Returns None if the row causes anything other than deliveries to these targets.
     """
     if new.state != "open" or new.stage or new.made_messages or new.answer:
         return None
@@ -232,8 +233,8 @@ def _join(rows: Sequence[PlannedRow]) -> NewMessage:
 
 
 def _alone(row: PlannedRow) -> NewMessage:
-    """Returns the plan of a row that is a part by itself, as after a crash. It keeps the delivery id and the line that
-    it would have in a joined part.
+    """Returns the plan of a row that is stored as a part by itself instead of in a batch of rows, as after a crash. It
+    keeps the delivery id and the line number that it would have in a joined part.
     """
     plan = row.own_plan()
     if row.kind is None:
@@ -245,7 +246,7 @@ def _alone(row: PlannedRow) -> NewMessage:
 def _join_deliveries(
     first: NewMessage, rows: Sequence[PlannedRow], places: DeliveryRows, own: bytes
 ) -> Iterator[NewDelivery]:
-    """Yields the deliveries of a joined part, each with the joined bodies of its rows.
+    """Merges the deliveries of several rows into those of one part, each with the joined bodies of the rows.
 
     Equal bodies are stored once, also that of the part itself.
     """

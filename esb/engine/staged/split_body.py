@@ -162,8 +162,8 @@ class SplitBody:
         return typed_parts(self._closed_at_end(parts), self.part_types())
 
     def _parts_with_bytes(self, before: Message, items: Sequence[Any]) -> list[Part] | None:
-        """Returns the messages within a body as parts with bytes in their own format, or None if they are stored as
-        JSON.
+        """Splits a batch of messages so that each part keeps its original bytes. Returns None if the parts must be
+        stored as JSON instead.
 
         They keep their bytes when the route writes them in their format again, their trees hold no spelling, and the
         bytes give exactly these items.
@@ -300,8 +300,8 @@ class SplitBody:
         return any("elements" in step.codec_traits and step.step.format == self.message.format for step in steps)
 
     def learn_names(self) -> None:
-        """Lets the watch on lists learn the field names of a document that has parts, to judge later ones that have
-        none.
+        """Records the field names of a document that has parts in the route's `ListWatch`, so that it can tell whether
+        a later document without parts is suspicious.
 
         A stream has no tree, so a small document is read again. Of larger ones only the first is.
         """

@@ -85,8 +85,10 @@ async def read_lists(context: StageContext, planner: Planner, row: OpenMessage) 
 
 
 def beside_lists(route: CompiledRoute, plans: Sequence[NewMessage], *, is_list: bool) -> Sequence[NewMessage]:
-    """Removes from the plans of the parts the deliveries that a whole list replaces. The others get the order key of
-    the lists, so that no list deletes the rows of a later one.
+    """Adapts the plans of a split's parts to a route whose targets also get all rows as one whole list.
+
+    It removes the deliveries that a whole list replaces. The others get the order key of the lists, so that no list
+    deletes the rows of a later one.
     """
     taken = {name for name, target in route.list_targets.items() if target.takes_rows and not target.merges_rows}
     if taken and is_list:
@@ -95,8 +97,10 @@ def beside_lists(route: CompiledRoute, plans: Sequence[NewMessage], *, is_list: 
 
 
 class _ListWriter:
-    """Plans the rows of a message, and yields the lines of one target's list. `steps` are the differences between the
-    numbers of the rows that only the list delivers.
+    """Builds the body of the one delivery that brings all rows of a split message to a target as a whole list.
+
+    It plans the rows, and yields the lines of that body. `steps` are the differences between the numbers of the rows
+    that only the list delivers.
     """
 
     def __init__(self, context: StageContext, planner: Planner, row: OpenMessage, target: CompiledTarget) -> None:

@@ -23,6 +23,8 @@ def is_owner(db: sqlite3.Connection) -> bool:
 
 
 def cast_doubt(transaction: Transaction, reason: str) -> None:
-    """Stops all counters, also those that this store does not know, until an operator sets or confirms them."""
+    """Marks the values of all counters as uncertain, so that they give no numbers until an operator sets or confirms
+    them. That includes counters that this store does not know.
+    """
     cursor_table.save(transaction.db, *DOUBT_KEY, reason.encode())
     transaction.db.execute("UPDATE counter SET confirmed = 0")

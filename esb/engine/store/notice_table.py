@@ -61,7 +61,7 @@ class NoticeRow(Struct, frozen=True, kw_only=True):
 
     @property
     def is_information(self) -> bool:
-        """Whether it has never been a problem, and is stored only for the group of its messages."""
+        """Whether this notice only informs: it has never been a problem, and is stored only to group its messages."""
         return not self.settings
 
 

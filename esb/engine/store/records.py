@@ -175,7 +175,9 @@ class NewMessage(Struct, frozen=True, kw_only=True):
 
     @property
     def waits_with_plan(self) -> bool:
-        """Whether the plan is finished, and has effects that must wait for the message's turn."""
+        """Whether the message is fully planned, but its deliveries or other effects must wait for the earlier messages
+        of its `order_by` key.
+        """
         if self.turn is None or self.stage:
             return False
         return bool(self.deliveries or self.answer or any(made.made != "tap" for made in self.made_messages))
@@ -318,8 +320,11 @@ class StoredDelivery(Struct):
     deletion: tuple[int, Sequence[bytes]] | None = None  # of a whole list: the `Receipt.deletion`
 
     def doubt_if_before(self, until: float, wait_s: float, now: float) -> None:
-        """Marks the delivery as possibly sent if the store has lost the attempts before `until`. Its question waits
-        from that time, and not anew for each delivery of an order key."""
+        """Marks the delivery as possibly sent if it was accepted before `until`, up to which the store has lost its
+        attempts, as by a restore.
+
+        The wait before its `ask_first` question counts from that time, and not anew for each delivery of an order key.
+        """
         if self.accepted_at < until and not (self.maybe_sent or self.question):
             self.maybe_sent = True
             self.question = WAITS_TO_ASK if now >= until + wait_s else ""

@@ -164,7 +164,9 @@ class SpaceLimit:
         self.warning = ""
 
     async def enforce(self, run: SpaceRun, *, is_disk_full: bool) -> None:
-        """Prunes until the store fits. On a full disk bodies have no share: new messages come before old ones."""
+        """Prunes the oldest finished messages until the store fits into `retain.space`. On a full disk no space is
+        reserved for their bodies: new messages come before old ones.
+        """
         share = int(run.space * SHARE)
         used = await self._count_used(run)
         if used > run.space:
@@ -232,8 +234,11 @@ class SpaceLimit:
         return await self._prune_to_cutoff(share, run)
 
     async def _measure(self, share: _Share, state: _Measurement, run: SpaceRun) -> None:
-        """Moves the cutoff to the end of the newest message that does not fit into the share. A measurement for which
-        the run has no time changes nothing, and continues in the next run."""
+        """Finds the time up to which messages may be pruned (`share.cutoff`): the end of the newest message that does
+        not fit into the space of the share.
+
+        A measurement for which the run has no time changes nothing, and continues in the next run.
+        """
         loop = asyncio.get_running_loop()
         while state.room >= 0:
             if not run.has_time:
@@ -248,8 +253,8 @@ class SpaceLimit:
         share.measure_at = run.now + MEASURING_PAUSE_FACTOR * (state.seconds - QUICK_S)
 
     async def _prune_to_cutoff(self, share: _Share, run: SpaceRun) -> bool:
-        """Prunes the oldest messages of a share until the store fits. Returns True if the cutoff is reached, and the
-        store still does not fit.
+        """Prunes the oldest messages of one kind until the store fits, but none that ended after `share.cutoff`.
+        Returns True if that time is reached, and the store still does not fit.
         """
         routes = list(share.routes)
         while run.has_time and await self._count_used(run) > run.space:

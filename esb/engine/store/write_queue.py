@@ -210,7 +210,9 @@ class WriteQueue:
             self._end_hold()
 
     def note_turns(self) -> None:
-        """Stops holding outcomes for a while, because messages wait for their turns, and any outcome may end one."""
+        """Stops delaying the commits of delivery outcomes for a while, because messages wait in `order_by` queues, and
+        any outcome may let one go on.
+        """
         self._turns_until = self._loop.time() + FOLLOWERS_S
         self._end_hold()
 

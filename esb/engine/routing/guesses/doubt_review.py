@@ -31,8 +31,9 @@ class DoubtReview:
         self.warnings = warnings
 
     def review(self, pending: Unplanned, record: NewMessage, plan_again: Callable[[], NewMessage]) -> PlanEnded | None:
-        """Reviews the doubts of a plan, and reports those that hold nothing. Returns the hold or drop that replaces the
-        plan, or None if the plan stays.
+        """Decides whether the doubts of a plan, which are probably wrong guesses about the data, stop its message.
+
+        It reports those that hold nothing. Returns the hold or drop that replaces the plan, or None if the plan stays.
         """
         decisions = pending.context.decisions
         drop = self.find_drop(decisions.doubts)
@@ -71,8 +72,8 @@ class DoubtReview:
             raise ending
 
     def is_open(self, doubt: Doubt, message: Message) -> bool:
-        """Whether a doubt still applies: it is not waived, and the read's options have not resolved it since its file
-        was read.
+        """Whether a doubt (a probably wrong guess about the data) still applies. It does not if it is waived, or if an
+        option that settles it was added to the `read` step after its file was read.
         """
         cure = doubt.rows.cure if doubt.rows is not None and doubt.is_of_part else None
         if cure is not None and self._has_read_option(*cure):
@@ -92,7 +93,9 @@ class DoubtReview:
             self.report(doubt, pending.message.uid, is_harmless=doubt.rows is not None)
 
     def list_deferred(self, doubts: Iterable[Doubt], message: Message) -> list[Doubt]:
-        """Returns the open doubts about a row itself, which are reviewed later with its aggregation group."""
+        """Returns the unresolved doubts about a part's own row of the file. Their review is deferred until the part is
+        aggregated with its group.
+        """
         return [doubt for doubt in doubts if doubt.is_of_part and self.is_open(doubt, message)]
 
     def review_group(self, doubt: Doubt, record: NewMessage, plan_without: Callable[[], NewMessage] | None) -> None:
@@ -105,13 +108,17 @@ class DoubtReview:
         self.report(doubt, record.uid, is_harmless=is_unused and record.state not in HELD_STATES)
 
     def _defers_to_group(self, stop: int | None) -> bool:
-        """Whether the doubts of a row are reviewed with the group that this step puts it in.
+        """Whether the step at index `stop` aggregates, so that the review of a row's doubts waits for the aggregated
+        message.
 
-        With `strict` a row is held before its group, which would have to be held as a whole."""
+        With `strict` a row is held before its group, which would have to be held as a whole.
+        """
         return self._route.steps[stop or 0].kind == "fold" and not self._route.spec.strict
 
     def _find_hold(self, doubts: Iterable[Doubt], message: Message) -> PlanEnded | None:
-        """The hold that `strict` gives a message with these doubts; None if it may go on."""
+        """Returns the error that quarantines a message of a `strict` route because of these doubts, or None if the
+        message may go on.
+        """
         error = self.warnings.find_error(doubts, message) if self._route.spec.strict else None
         return None if error is None else PlanEnded("quarantined", str(error), error.errors)
 
@@ -132,16 +139,17 @@ class DoubtReview:
         return bool(0 < doubt.rows.foot <= self._read_options().get("foot", 0))
 
     def _sends_nothing_at(self, stop: int | None) -> bool:
-        """Whether a staged step only splits or looks something up."""
+        """Whether the step at index `stop` changes no other system: it is the split, or its requests only read."""
         step = self._route.steps[stop or 0]
         only_reads = step.kind == "remote" and not any(to.may_change for to in step.request_targets.values())
         return only_reads or stop == self._route.split_index
 
     def _reaches_target(self, doubt: Doubt, record: NewMessage, plan_again: Callable[[], NewMessage]) -> bool:
-        """Whether the doubtful rows change what a target gets.
+        """Whether the rows of a table that were probably misinterpreted affect what any target receives.
 
         The rows of a whole table reach a target if it would get something else without them. A route that fails without
-        them, and ignores a second one, uses them as totals."""
+        them, and ignores a second one, uses them as totals.
+        """
         sent = list(_list_sent(record))
         if doubt.is_of_part or record.stage or not sent:
             return bool(sent)
@@ -156,12 +164,14 @@ class DoubtReview:
         return other is None or list(_list_sent(other)) != sent
 
     def _list_steps(self) -> Iterator[CompiledStep]:
-        """The steps that shape the result of `_list_sent`, which has neither copies nor requests."""
+        """Yields the steps that shape the route's output, as `_list_sent` lists it. The steps of copies and of requests
+        are left out.
+        """
         return all_steps(self._route, without=BY_STEPS)
 
     def _is_copy(self, doubt: Doubt) -> bool:
-        """Whether the route only converts a table into another table, so that a doubtful line that is no record keeps
-        its position.
+        """Whether the route only converts a table from one format into another. A doubtful line that is no record, such
+        as a total, then keeps its position and does no harm.
         """
         if doubt.rows is None or doubt.rows.is_misread:
             return False
@@ -172,7 +182,9 @@ class DoubtReview:
 
 
 def call_with_rows(doubt: Doubt, plan: Callable[[], T], *, times: int) -> T | None:
-    """Calls `plan` as a preview in which the read gives the doubtful rows so many times. None if it fails then."""
+    """Tests the effect of a table's doubtful rows: calls `plan` as a preview in which the `read` step gives each of
+    them `times` times. Returns the result, or None if it fails then.
+    """
     try:
         with (
             previewing(),

@@ -54,11 +54,13 @@ class Doubt(Struct, frozen=True, omit_defaults=True):
 
     @property
     def is_of_shifted_part(self) -> bool:
-        """Whether the message is a row whose cells may be shifted."""
+        """Whether this doubt is about a single row of a split whose cells may be in the wrong columns."""
         return self.is_of_part and self.rows is not None and self.rows.is_shifted
 
     def stays_with_part(self, *, is_edited: bool) -> bool:
-        """Whether a stored part still has this doubt when it is planned again."""
+        """Whether this doubt still applies when a stored part of a split is planned again. A doubt about the part's own
+        row does, except that an operator's edit ends one about shifted cells.
+        """
         return self.is_of_part and not (is_edited and self.is_of_shifted_part)
 
     def with_numbers(self, numbers: Sequence[int]) -> Doubt:
@@ -96,7 +98,9 @@ def add_doubt(doubts: tuple[Doubt, ...], new: Doubt) -> tuple[Doubt, ...]:
 
 
 class DoubtWarnings:
-    """Turns doubts into warnings with their line of one configuration, and leaves out those that are waived."""
+    """Turns doubts, which are probably wrong guesses about data, into warnings that name the responsible line of one
+    configuration. It leaves out those that are waived.
+    """
 
     def __init__(self, config: Config, zone: tzinfo) -> None:
         self._zone = zone
@@ -108,9 +112,10 @@ class DoubtWarnings:
         return list_lines(self.config)
 
     def find(self, doubt: Doubt, route: str, at: float, source: Mapping[str, Any] = {}) -> Problem | None:
-        """Finds the warning for a doubt, with its line.
+        """Returns the warning for a probably wrong guess, with the line of the configuration that has caused it.
 
-        Returns None if a `[[waive]]` covers the doubt at this time, or an operator has waived it in this `source`."""
+        Returns None if a `[[waive]]` covers the doubt at this time, or an operator has waived it in this `source`.
+        """
         guess = MadeGuess(guess=doubt.to_guess(), text=doubt.text, within=doubt.within, route=route, uid="")
         problems = self._located.get(guess) or locate_guess(guess, self.config, self._lines).problems
         if len(self._located) < MAX_NOTES:

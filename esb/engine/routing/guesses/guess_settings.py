@@ -47,8 +47,8 @@ def hash_settings(notice: MadeGuess, config: Config) -> str:
 
 
 def _list_sections(notice: MadeGuess, config: Config) -> Iterator[Place]:
-    """Yields the section of the configuration in which a guess was made, and those of the routes that its messages have
-    passed.
+    """Yields the sections of the configuration in which a user could correct a guess about data: the one in which it
+    was made, and those of the routes that its messages have passed.
     """
     if notice.within:
         yield notice.within[:2]
@@ -75,8 +75,8 @@ def _read_section(config: Config, section: Place) -> Settings:
 
 
 def _with_stored_names(settings: Settings, config: Config) -> Settings:
-    """Replaces the names of renamed recipients in these settings by their stored names. A rename corrects nothing, so
-    it must not change the hash.
+    """Replaces the names of renamed recipients in these settings by their permanent (stored) names, before the settings
+    are hashed. A rename corrects no guess, so it must not change the hash.
     """
     naming = {spec.component.name for spec in (*steps_of_config(config), *config.targets.values()) if spec.names}
     result = dict(settings)
@@ -89,7 +89,9 @@ def _with_stored_names(settings: Settings, config: Config) -> Settings:
 
 
 def _choose_settings(notice: MadeGuess, section: Place, settings: Settings) -> Settings:
-    """Leaves out the settings of one section that cannot correct the guess."""
+    """Returns those settings of one section of the configuration whose change could correct the guess behind a
+    notice.
+    """
     is_in_steps = notice.within[:1] == ("route",) and notice.within[2:3] == ("do",)
     if section[0] == "map":
         own_lines = {place: value for place, value in settings.items() if value == notice.text}

@@ -53,8 +53,8 @@ class PointWatch:
         return bool(self.reads or self.typed) or any(run.is_awake for run in self.runs)
 
     def searches(self, ahead: int = 0) -> bool:
-        """Whether the message that was counted last is searched for absent fields, or the one `ahead` messages after
-        it.
+        """Whether the last counted message, or the one `ahead` messages after it, is in the sample that is inspected
+        for absent fields. The sample has the first messages, and then one at regular intervals.
         """
         number = self.messages + ahead
         return bool(self.reads or self.typed) and (number <= FIRST_MESSAGES or not number % FIRST_MESSAGES)
@@ -100,9 +100,10 @@ class AbsenceWatch:
         self._named = self._edited.union(*paths) if route.short_read is None else set()
 
     def names_only(self, name: str, other: str, *, is_removed: bool) -> bool:
-        """Whether the route names the field `name`, but not its `other` spelling.
+        """Whether the route mentions a field only in the spelling `name`, and never in the `other` spelling.
 
-        To read `IBAN` is no reason to pass it on, so for a field that `is_removed` only the paths of changes count."""
+        To read `IBAN` is no reason to pass it on, so for a field that `is_removed` only the paths of changes count.
+        """
         if is_removed:
             return other not in self._edited
         return name in self._named and other not in self._named

@@ -188,8 +188,11 @@ class NameRun:
 
 
 def runs_of(point: Point) -> list[NameRun]:
-    """Creates a NameRun for each list that a point reads, and for each field of a condition. Fields that the point
-    treats as optional get none.
+    """Creates the trackers (`NameRun`) that detect when senders stop sending a field which is read at this point of a
+    route.
+
+    Each list that is read there gets one, and so does each field of a condition. Fields that the point treats as
+    optional get none.
     """
     optional = {path for read in point.reads if read.is_guarded for path in read.paths}
     lists = {path for read in point.reads if read.use == "list" for path in read.paths}

@@ -48,8 +48,8 @@ def find_reads(
 
 
 def _until_removed(route: RouteSpec, index: int, into: Path, readings: Sequence[VariableUse]) -> Sequence[VariableUse]:
-    """Returns the expressions and steps that can see a response in the body, up to the step that removes it. There are
-    none if the body may leave the route before.
+    """Returns the expressions and steps that can read the response of the step at `index` in the body, up to the step
+    that removes it from there. There are none if the body may leave the route before.
     """
     if not route.do[index].effect.responses:  # a loop reads its response itself
         return ()

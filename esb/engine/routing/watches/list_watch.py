@@ -43,7 +43,9 @@ class ListWatch:
             self.partner(path).learn(find_list(tree, path))
 
     def check_empty(self, tree: Any, path: Keys, rules: TreeRules, *, is_record: bool) -> None:
-        """Notes a guess if a document without items is unexpected. In HL7 and EDI most segments are optional."""
+        """Reports a probably wrong result if a document has no items at `path`, and the route's earlier documents make
+        that unexpected. HL7 and EDI are not checked, since most of their segments are optional.
+        """
         partner = self.partner(path)
         if rules.numbered or not partner.has_list:
             return

@@ -79,7 +79,9 @@ class RouteReads:
         self.points[key] = Point(name, reads=reads, body=body, place=place, is_condition=is_condition)
 
     def _follow(self, steps: Sequence[CompiledStep], bodies: Bodies) -> Bodies:
-        """Adds the points of these steps, and returns the bodies that a message may have after them."""
+        """Records which fields the expressions of these steps read, as points of the route. Returns a `BodyUse` for
+        each body that a message may have after the steps.
+        """
         for step in steps:
             place = step.place
             if step.condition is not None:

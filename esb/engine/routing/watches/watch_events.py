@@ -32,7 +32,9 @@ class Reached(NamedTuple):
 
 
 class Missed(NamedTuple):
-    """The event that an expression has gone on without the field that a NameRun tracks."""
+    """An event from a pool process: a message lacked a field that a `NameRun` tracks, and the expression has gone on
+    without it.
+    """
 
     point: int
     run: int
@@ -89,7 +91,9 @@ class RecordingWatch(AbsenceWatch):
 
 
 class WatchTally:
-    """Moves the events of a route's AbsenceWatch from a pool process (`take`) to the bus (`add`). It is a `Tally`."""
+    """Transfers a route's observations of present and absent fields from a pool process (`take`) to the `AbsenceWatch`
+    of the bus (`add`). It is a `Tally`.
+    """
 
     def __init__(self, watch: AbsenceWatch) -> None:
         self._watch = watch

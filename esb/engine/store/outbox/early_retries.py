@@ -49,7 +49,7 @@ def next_deferred(db: sqlite3.Connection, target: str, now: float) -> int | None
 
 
 def release_probe(transaction: Transaction, target: str, probe_number: int) -> None:
-    """Makes one row due that the circuit breaker has put off.
+    """Makes one delivery due that the circuit breaker has deferred, to test whether its target works again.
 
     The probes rotate through three kinds: the next row, one of the newest, and one from anywhere between. So they find
     a tenant that works again behind the backlog of another.

@@ -48,12 +48,15 @@ class HomeClaim(Struct, frozen=True):
 
 
 def read_claims(db: sqlite3.Connection) -> dict[str, HomeClaim]:
-    """Returns this node's record of the home of each resource, by the name of the resource."""
+    """Returns this node's record of which node owns each resource, such as a target (its home), by the name of the
+    resource.
+    """
     return msgspec.json.decode(cursor_table.read(db, *_HOMES) or b"{}", type=dict[str, HomeClaim])
 
 
 def read_key_nodes(db: sqlite3.Connection) -> list[str]:
-    """Returns the other nodes whose idempotency keys from the time before homes count here.
+    """Returns the other nodes whose idempotency keys count here, because they accepted them before each resource had
+    one owning node (a home).
 
     Empty without homes.
     """
@@ -61,6 +64,6 @@ def read_key_nodes(db: sqlite3.Connection) -> list[str]:
 
 
 def save_homes(db: sqlite3.Connection, claims: dict[str, HomeClaim], key_nodes: Sequence[str]) -> None:
-    """Saves the records of all homes, and the nodes whose older idempotency keys count here."""
+    """Saves which node owns each resource (its home), and the other nodes whose older idempotency keys count here."""
     cursor_table.save(db, *_HOMES, msgspec.json.encode(claims))
     cursor_table.save(db, *_KEY_NODES, " ".join(key_nodes).encode())

@@ -42,8 +42,8 @@ def count_delivered(transaction: Transaction, row: StoredDelivery) -> None:
 
 
 def count_ended(transaction: Transaction, message: int, route: str, created: float, state: str, sign: int = 1) -> None:
-    """Counts the further rows of a joined part under the end state that its message has reached. The `sign` -1 takes
-    them out of that state again.
+    """Adds the rows of an ended multi-row part to the row counts of its end state, except the one that the accounting
+    counts as the message. The `sign` -1 takes them out of that state again.
     """
     stored = marking_damage(transaction.db.execute(_PARAMS, (message,)))
     of_deliveries = (DeliveryRows.of(read_params(params).values) for (params,) in stored)

@@ -31,7 +31,9 @@ class MissedCorrections:
         self._of_groups: dict[int, Any] = {}
 
     def find_caller(self, row: int) -> str:
-        """Returns the id of the caller whose correction this message lacks, or ""."""
+        """Returns the id of the calling message that was corrected after this message was made of it in a called route.
+        Returns "" if there is none, or if neither route is strict.
+        """
         message = self._read(row)
         caller = self._follow(message, passed_body=None)
         if caller is None:
@@ -40,8 +42,8 @@ class MissedCorrections:
         return str(caller.uid) if is_strict else ""
 
     def _follow(self, message: Any, passed_body: int | None) -> Any:
-        """Follows a message up through its origins, and returns the caller that was corrected after it passed on its
-        body, or None. `passed_body` is the row of that body.
+        """Walks up the ancestors of a message, and returns the calling message that was corrected after its old body
+        had been passed on, or None. `passed_body` is the row of that body.
         """
         if message is None:
             return None

@@ -19,6 +19,8 @@ def follow_move(db: sqlite3.Connection, config: Config, target: str) -> str:
 
 
 def with_moved(db: sqlite3.Connection, config: Config, targets: Collection[str]) -> list[str]:
-    """Returns these targets, and then the removed ones that were moved to them."""
+    """Returns these target names, followed by those of the removed targets whose deliveries were moved to them (`--move
+    OLD=NEW`).
+    """
     moved = [old for old, new in read_moved_targets(db).items() if new in targets and old not in config.targets]
     return [*targets, *sorted(moved)]

@@ -64,7 +64,9 @@ AND entry = '{PRUNED_PREFIX}delivered' LIMIT 1"""
 
 
 class Planned(NamedTuple):
-    """A delivery that a repair, such as a release or a replay, would make."""
+    """A delivery that a release, a replay or another repair would make, as it is checked beforehand for overwriting
+    newer values.
+    """
 
     target: str
     order_key: str | None
@@ -220,8 +222,9 @@ class NewerValues:
     def _clear_agreeing(
         self, db: sqlite3.Connection, writes: Sequence[Write], verdicts: Sequence[WriteVerdict]
     ) -> list[WriteVerdict]:
-        """Changes the verdict "unknown" to "newer" for each upsert whose columns have the same values in all later
-        writes.
+        """Lets upserts pass that would change no newer value.
+
+        Changes the verdict "unknown" to "newer" for each upsert whose columns have the same values in all later writes.
         """
         cleared = []
         for write, verdict in zip(writes, verdicts, strict=True):
@@ -252,7 +255,8 @@ class NewerValues:
         return found
 
     def _weigh(self, db: sqlite3.Connection, delivery: Any, finding: Outdated, *, is_new: bool) -> Outdated:
-        """Decides whether a finding only warns (`is_weak`) or holds its delivery, and returns it with that flag.
+        """Decides whether a delivery that may overwrite a newer value is held or only gets a warning, and returns the
+        finding with `is_weak` set for a warning.
 
         It warns where holding a right value would cost more: a held request fails its whole message, a dead letter
         blocks its line, and nobody attends to a subscriber.
@@ -301,7 +305,8 @@ class NewerValues:
     def _has_pruned_successor(
         self, db: sqlite3.Connection, original: int, age: Age, writes: Sequence[Write], ignored: Collection[int]
     ) -> bool:
-        """Whether the bad row that these writes correct is marked as outdated, and not by an earlier correction.
+        """Whether a corrected row may overwrite a newer value that is already pruned. The evidence is that its original
+        bad row is marked as outdated, and not by an earlier correction.
 
         The index lacks the values that an older release has pruned. While all later values are stored, the mark says
         nothing: the correction may have another key.

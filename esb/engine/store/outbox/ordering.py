@@ -103,8 +103,8 @@ def last_row(db: sqlite3.Connection) -> int:
 
 
 def has_open_up_to(db: sqlite3.Connection, targets: Sequence[str], last: int) -> bool:
-    """Whether an order key at these targets has a first delivery, with a row up to `last`, that is due or forwarded and
-    not stuck.
+    """Whether ordered deliveries to these targets, up to the row `last`, are still in progress: the first one of some
+    order key is due or forwarded, and not stuck.
     """
     return any(db.execute(_OPEN_HEAD, (target, last)).fetchone() for target in targets)
 
@@ -243,7 +243,8 @@ def park_line(transaction: Transaction, row: int, target: str, key: str) -> int:
 
 
 def apply_when_stuck(transaction: Transaction, target: str, when_stuck: str) -> int:
-    """Applies the target's current `when_stuck` to the lines with a stuck head, and returns how many there are.
+    """Applies the target's current `when_stuck` to each order key whose first delivery is dead or parked: the later
+    deliveries skip it, or are parked too. Returns the number of these keys.
 
     This is needed after a death or a new configuration.
     """

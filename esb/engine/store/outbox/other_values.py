@@ -47,8 +47,8 @@ class OtherValues:
     def judge(
         self, db: sqlite3.Connection, writes: Iterable[Write], known_until: float = 0.0
     ) -> dict[Write, WriteVerdict]:
-        """Returns a verdict for each write that another worker or node has, or may have, overtaken. Deliveries that
-        have ended by `known_until` do not count.
+        """Checks whether another worker or node has, or may have, sent newer values for the records of these writes,
+        and returns a verdict for each such write. Deliveries that have ended by `known_until` do not count.
         """
         keyed = list(filter(keys_of, writes))
         if not keyed:
@@ -70,8 +70,8 @@ class OtherValues:
 
     @cached_property
     def _with_home(self) -> set[str]:
-        """The resources that need a home in the present configuration. A stored claim does not show that, because it
-        outlasts the need for it, and the group.
+        """The resources, such as targets, that must be owned by one node (their home) in the present configuration. A
+        stored claim does not show that, because it outlasts the need for it, and the group.
         """
         return {resource for group in find_home_groups(self._records.config).values() for resource in group.resources}
 
@@ -162,8 +162,8 @@ def _find_pruned(other: sqlite3.Connection, config: Config, times: Mapping[Write
 
 
 def _doubt_without_time(db: sqlite3.Connection, write: Write, verdict: WriteVerdict) -> WriteVerdict:
-    """Weakens the verdict "outdated" to "unknown" if the write has the age of a pruned message, whose time is only
-    estimated.
+    """Weakens the verdict "outdated" to "unknown" if the write's place in the order of arrival (its age) is that of a
+    pruned message. The time of that message is only estimated, so its order with another store's values is uncertain.
     """
     if LateArrival.of(write.age):
         return verdict

@@ -195,8 +195,8 @@ class TargetRecords:
         return repr(written)
 
     def widen(self, writes: list[Write]) -> list[Write]:
-        """Returns the writes of a held item without the columns of a PATCH, so that it conflicts with any later write
-        to its record.
+        """Makes the writes of a held PATCH request cover their whole records, by dropping their columns, so that they
+        conflict with any later write to those records.
 
         An API can have several fields for one value, such as a net and a gross price.
         """
@@ -365,7 +365,8 @@ def _read_body(db: sqlite3.Connection, delivery: StoredDelivery) -> Iterable[byt
 
 
 def _read_left_out(db: sqlite3.Connection, whole: StoredDelivery, key: ListKey | None) -> set[str]:
-    """Returns the keys of the short groups that a delivered list has not written: each has a delivery of its own.
+    """Returns the keys of the groups that a delivered whole list has not written because they had too few rows: each
+    has a delivery of its own.
 
     A list whose rows have keys writes them all.
     """

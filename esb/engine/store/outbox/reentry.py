@@ -334,7 +334,9 @@ def _release(transaction: Transaction, delivery: FoundDelivery, due: float, act:
 
 
 def _replay(transaction: Transaction, delivery: FoundDelivery, replay: Replay, due: float, act: OperatorAction) -> str:
-    """Sends a delivery once more: to other targets, in a new round, or by its release."""
+    """Applies a replay to one delivery: redirects a held one to other targets, repeats a delivered one under a new id
+    (a round), or releases a held one.
+    """
     outputs = replay.outputs
     if _moves(outputs):
         if not delivery.is_held:

@@ -97,8 +97,8 @@ def advance(transaction: Transaction) -> None:
 
 
 def advance_behind(transaction: Transaction, rows: Sequence[int]) -> None:
-    """Lets the next messages of the same `order_by` keys begin, if the cached plans of these messages have left nothing
-    to wait for.
+    """Advances the `order_by` queues of these messages after their cached plans were saved: the next message of a key
+    begins if nothing is left to wait for.
     """
     lines = _lines_of(transaction.db, rows)
     begun = _advance_lines(transaction, lines)
@@ -106,7 +106,9 @@ def advance_behind(transaction: Transaction, rows: Sequence[int]) -> None:
 
 
 class Sweep:
-    """A periodic transaction that checks the next few order keys for turns that have ended unnoticed, as by pruning."""
+    """A periodic transaction that unblocks `order_by` queues whose first message has ended unnoticed, as by pruning.
+    Each call checks the next few keys.
+    """
 
     def __init__(self) -> None:
         self._after = 0
@@ -191,7 +193,8 @@ def is_unfinished(db: sqlite3.Connection, row: int, *, blocks: bool) -> bool:
 
 
 def find_busy(db: sqlite3.Connection, row: int, *, blocks: bool) -> int | None:
-    """Returns the row of a message that keeps the turn of this one: itself, or one that was made of it.
+    """Returns the row of an unfinished message that keeps the `order_by` queue of this one from advancing: itself, or
+    one that was made of it.
 
     With `blocks` a message or a delivery that needs attention counts too.
     """
@@ -200,6 +203,8 @@ def find_busy(db: sqlite3.Connection, row: int, *, blocks: bool) -> int | None:
 
 
 def has_running_up_to(db: sqlite3.Connection, route: str, accepted_at: float) -> bool:
-    """Whether a line of the route begins with a message up to this time that is on its way, and not stuck."""
+    """Whether an `order_by` queue of the route begins with a message that was accepted by this time and is still in
+    progress, not stuck.
+    """
     heads: Iterable[tuple[int, str]] = db.execute(_HEADS, (route, accepted_at)).fetchall()
     return any(is_unfinished(db, row, blocks=False) for row, _ in heads)

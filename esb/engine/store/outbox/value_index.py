@@ -388,7 +388,9 @@ class _TargetValues:
             self._stored.setdefault(by_digest[key], []).append(IndexedWrite(*cells))
 
     def _read_key(self, db: sqlite3.Connection, key: str, rows: set[int], since: int) -> None:
-        """Reads the last of these deliveries, which have one order key."""
+        """Loads into the cache the writes of the newest of these deliveries, which share one order key and are not
+        indexed yet.
+        """
         if not rows:
             return
         found = db.execute(_LAST_AMONG, {**self._parameters, "rows": json.dumps(list(rows)), "since": since}).fetchall()

@@ -226,7 +226,8 @@ class IndexPruning:
         self._oldest_held: dict[str, Age] = {}
 
     def save_values(self, db: sqlite3.Connection, messages: Sequence[int], *, has_room: bool) -> set[int]:
-        """Adds the writes of messages that are about to be pruned to the index, if an older item stays.
+        """Saves the writes of messages that are about to be pruned in the index of newest values, if an older item
+        stays that could overwrite them when it is sent again.
 
         Returns the messages whose bodies must stay, because they are too many for one transaction. Without room on the
         disk, one entry without a key stands for all writes to a target.
@@ -258,7 +259,9 @@ class IndexPruning:
         return unsaved
 
     async def trim(self, query: Query, write: RunTransaction, space: int) -> None:
-        """Deletes the entries of pruned deliveries that no item is older than, and then those beyond the space."""
+        """Shrinks the index of newest values. It deletes the entries of pruned deliveries that no older item could
+        overwrite, and then those that exceed `space`.
+        """
         for find, delete in ((self._find_needless, _delete), (partial(_find_surplus, space=space), _blur)):
             rows = await query(find)
             for at in range(0, len(rows), PAGE_ROWS):
@@ -319,7 +322,9 @@ def erase_values(transaction: Transaction, messages: Collection[int], own: Colle
 
 
 def erase_key_parts(transaction: Transaction, spellings: Collection[str]) -> None:
-    """Deletes the entries that have a person's value in a part of their key, in their query or in their line."""
+    """Erases a person's value from the index of newest values: deletes the entries that have it in a part of their key,
+    in their query or in their order key.
+    """
     for words in filter(None, map(digest_words, spellings)):
         entries = transaction.db.execute("SELECT id, key, detail, line FROM newest_value")
         _blur(transaction, f"id IN {_ROWS}", [row for row, *digests in entries if words in "|".join(digests)])

@@ -273,7 +273,7 @@ def read_group_keys(db: sqlite3.Connection) -> list[GroupKey]:
 
 
 def has_awaited(db: sqlite3.Connection) -> bool:
-    """Whether messages from other nodes are still to enter their groups."""
+    """Whether messages that other nodes have forwarded here still wait to enter their aggregation groups."""
     query = f"SELECT 1 FROM message WHERE stage <> '' AND {is_at_step('stage', 'fold-here')} LIMIT 1"
     return db.execute(query).fetchone() is not None
 

@@ -43,7 +43,9 @@ def wake_group(transaction: Transaction, row: int) -> None:
 
 
 def make_due(transaction: Transaction, route: str, key: str) -> None:
-    """Makes the group of parts with this key due."""
+    """Sets the due time of the aggregation group of a split's parts to now, so that the aggregator checks whether it
+    can end.
+    """
     query = "UPDATE state SET due = ? WHERE route = ? AND key = ? AND version = 0"
     if transaction.db.execute(query, (transaction.now, route, index_of(transaction.db, key))).rowcount:
         transaction.begun_stages.add("parts")

@@ -76,8 +76,8 @@ class Parent(NamedTuple):
 
 
 class Chunk(NamedTuple):
-    """The new rows that one message's progress adds. `left` counts its unfinished work, and `worst` is the highest
-    END_SEVERITY of its ended deliveries.
+    """The database rows to insert for one piece of a stored message's planning, such as new parts and deliveries.
+    `left` counts its unfinished work, and `worst` is the highest END_SEVERITY of its ended deliveries.
     """
 
     progress: StageProgress
@@ -291,8 +291,10 @@ def _skip_planned(db: sqlite3.Connection, progress: StageProgress) -> tuple[Stag
 
 
 def _unless_made(db: sqlite3.Connection, new: NewMessage, maker: OpenMessage) -> NewMessage | None:
-    """Returns the new message, or None if `maker` has made it before. Its id comes from an idempotency key, so another
-    message with that key may have used it. It then gets another id.
+    """Keeps a message that is planned again from making the same child twice: returns `new`, or None if `maker` has
+    made it before.
+
+    Its id comes from an idempotency key, so another message with that key may have used it. It then gets another id.
     """
     found = db.execute(f"SELECT parent FROM message WHERE id = {ROW_OF_UID}", (new.uid,)).fetchone()
     if found is None:

@@ -55,5 +55,7 @@ def save_pruned_writes(transaction: Transaction, rows: str | bytes) -> None:
 
 
 def mark_pruned_writes(transaction: Transaction, name: str, uid: str) -> None:
-    """Notes that a correction of the part `uid` cannot inherit its writes. `name` is its row or its uid."""
+    """Records that the failed part `uid` has made writes to other systems whose records are pruned, so that its
+    correction cannot inherit them. `name` is its row or its uid.
+    """
     save_key(transaction, (_PRUNED_SCOPE, name), b"", uid, SOURCE_ID_LIFETIME_S)

@@ -57,8 +57,11 @@ def save(
 def _add_follow_ups(
     transaction: Transaction, whole: StoredDelivery, made: Sequence[NewDelivery]
 ) -> list[StoredDelivery]:
-    """Adds deliveries for the rows that a whole list has left undone at its target. They get the age of the list and
-    its place in the queue of its order key, so that none deletes a row of a later list.
+    """Inserts follow-up deliveries for the rows that the sync of a whole list could not delete or has left out at its
+    target.
+
+    They get the age of the list and its place in the queue of its order key, so that none deletes a row of a later
+    list.
     """
     db = transaction.db
     now = transaction.now
@@ -74,7 +77,8 @@ def _add_follow_ups(
 
 
 def _follow_up(whole: StoredDelivery, nr: int, body: bytes, indexes: Sequence[int]) -> NewDelivery:
-    """Builds the delivery for one row that a list could not delete, or for one group that it has left out.
+    """Builds the follow-up delivery for one row that the sync of a whole list could not delete, or for one group of
+    rows that it has left out.
 
     `indexes` are the numbers that the rows of the list have in their file. A group names its own in that file's
     account.

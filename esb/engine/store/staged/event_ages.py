@@ -133,8 +133,8 @@ def _read_event_age(db: sqlite3.Connection, source: Mapping[str, object]) -> Age
 
 
 def _replace_due(pending_writes: Sequence[PendingWrite], due: dict[int, StoredDelivery]) -> None:
-    """Replaces the deliveries that the pending writes pass to their lanes by those that are still `due`. The last
-    pending write gets those that a held one had blocked.
+    """Updates the deliveries that the pending writes pass to their lanes, after outdated ones were held back: only
+    those in `due` remain. The last pending write gets those that a held one had blocked.
     """
     for pending_write in pending_writes:
         pending_write.rows[:] = [due.pop(delivery.row) for delivery in pending_write.rows if delivery.row in due]

@@ -388,8 +388,12 @@ def _join_pieces(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
 
 
 def is_settled(db: sqlite3.Connection, uid: str) -> bool:
-    """Whether the only faults of a file were refusals after its split, and none of these rows waits any more. The next
-    file is a new list then, however alike. A row that has made writes waits for the correction that inherits them."""
+    """Whether a faulty file no longer awaits a corrected copy: its only faults were rows refused after its split, and
+    none of them waits any more.
+
+    The next file is a new list then, however alike. A row that has made writes waits for the correction that inherits
+    them.
+    """
     file = _join_pieces(db, uid)
     if file is None or file.is_cut_off or file.late < len(file.bad):
         return False
@@ -422,7 +426,9 @@ def _file_of(db: sqlite3.Connection, rows: Sequence[int]) -> FaultyFile | None:
 
 
 def _save_handled(db: sqlite3.Connection, rows: Sequence[int]) -> None:
-    """Saves that a file has corrected these rows, so that this is still known when they are discarded."""
+    """Marks these bad rows as corrected by a later file, in the record of their faulty file, so that this is still
+    known when they are discarded.
+    """
     while (file := _file_of(db, rows)) is not None:
         _update(db, msgspec.structs.replace(file, handled=file.handled.union(rows)))
         rows = [file.earlier[row] for row in rows if row in file.earlier]

@@ -152,8 +152,8 @@ def read_inherited(db: sqlite3.Connection, original: int) -> list[EarlierRequest
 def _made(
     db: sqlite3.Connection, row: AnswerRow, sent: Mapping[tuple[int, str], RequestRow | None]
 ) -> EarlierRequest | None:
-    """Builds the `EarlierRequest` for an answer row of the last run. Returns None if the request only reads, undoes
-    another one, or was never sent.
+    """Builds the record (`EarlierRequest`) of a write that a message has sent before its release, from an answer row of
+    that last run. Returns None if the request only reads, undoes another one, or was never sent.
     """
     found = replace(_stored(row), about=row.about)
     delivery = sent.get((row.step, row.target))

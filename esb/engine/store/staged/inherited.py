@@ -50,10 +50,11 @@ def mark_inherited(db: sqlite3.Connection, parent: int, chunk: PendingWrite) -> 
 
 
 def _shorten_source(whole: bytes | None, own: bytes | None) -> bytes | None:
-    """Shortens the packed source fields of a part to those that it adds to its parent's, such as `head`.
+    """Saves space in the stored source fields of a part, by keeping only those that it adds to its parent's, such as
+    `head`.
 
-    The result is the mark, the byte that counts the fields, and the added fields. A source with variables stays whole,
-    because pruning removes them from each row.
+    The result is the mark for "inherited", the byte that counts the fields, and the added fields. A source with
+    variables stays whole, because pruning removes them from each row.
     """
     if not whole or not own or not own.startswith(whole[1:], 1) or VARIABLES_KEY.encode() in own:
         return own

@@ -25,7 +25,9 @@ def forwarded_id(delivery: str) -> str:
 
 
 def replan_waiting(transaction: Transaction, target: str, limit: int) -> int:
-    """Plans messages anew that were on their way to a removed step; returns how many, `limit` at most."""
+    """Cancels the forwarding of messages to the node that owns their key in a removed stateful step, and has them
+    planned anew. Returns how many, `limit` at most.
+    """
     found = transaction.db.execute(_WAITING, (target, limit)).fetchall()
     for row, message in found:
         transitions.end_delivery(transaction, row, "superseded", recounts=False)

@@ -29,11 +29,15 @@ def has_joined_group(db: sqlite3.Connection, row: int) -> bool:
 
 
 def has_unfinished_successor(db: sqlite3.Connection, row: int) -> bool:
-    """Whether a message that goes on in the place of this one waits or is held."""
+    """Whether a message that continues the work of this one, such as a part, an aggregated message or one in another
+    route, still waits or is held.
+    """
     return db.execute(_UNFINISHED, {"top": row}).fetchone() is not None
 
 
 def is_spent(db: sqlite3.Connection, row: int) -> bool:
-    """Whether the message has passed all its work on, and that work has ended. A new plan would not repeat it."""
+    """Whether the message has passed all its work on to its parts, its group or another route, and that work has ended.
+    A new plan would not repeat it.
+    """
     has_passed_on = db.execute(_PASSED_ON, (row,)).fetchone() is not None
     return has_passed_on and not has_unfinished_successor(db, row)

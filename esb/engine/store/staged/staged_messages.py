@@ -215,7 +215,9 @@ class StagedMessages:
         )
 
     async def is_passed(self, message: OpenMessage) -> bool:
-        """Whether this is a released message, and later values have gone to a target that overwrites."""
+        """Whether this is a released message that may be outdated, because later messages have sent values to a target
+        that overwrites.
+        """
         found = await self._open_guard([(message.row, message.source)])
         return found is not None and found[1]
 
@@ -230,8 +232,8 @@ class StagedMessages:
         )
 
     async def _open_guard(self, origins: Sequence[Origin]) -> tuple[NewerValues, bool] | None:
-        """Returns the guard for newer values for the released ones among these messages, and whether later values
-        exist. Returns None if none is released.
+        """Returns the checker (`NewerValues`) that keeps the released ones among these messages from overwriting newer
+        values, and whether later values exist. Returns None if none is released.
 
         The messages of one release share a guard, because its first reading is long. A later release gets a new one,
         since it may have revived a newer value.
@@ -265,7 +267,9 @@ def _contents_of_files(made: Sequence[NewMessage], written: Sequence[NewMessage]
 
 
 def supersede_failures(transaction: Transaction, progress: StageProgress) -> list[StoredDelivery]:
-    """Ends the called messages and dead letters whose failure has become the reason of their held caller. Returns the
+    """Keeps a failure in a called route from being listed twice for the operator.
+
+    Ends the called messages and dead letters whose failure has become the reason of their held caller. Returns the
     deliveries that these had blocked.
 
     The texts are compared as a whole, and no word is read. A called message can fail in several places, and the caller

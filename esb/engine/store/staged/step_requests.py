@@ -306,8 +306,10 @@ def commit_turns(transaction: Transaction, turns: Sequence[RequestTurn]) -> list
 
 
 def _resume_calls(transaction: Transaction, turn: RequestTurn, promoted: list[StoredDelivery]) -> StageProgress:
-    """Resumes the earlier calls of routes that this turn names, and returns its progress without the new messages that
-    they replace. Appends the deliveries that become due to `promoted`.
+    """Lets a released message continue its earlier calls of other routes (`turn.calls`) instead of calling them again.
+
+    Returns the turn's progress without the new messages that these calls replace. Appends the deliveries that become
+    due to `promoted`.
     """
     caller = turn.progress.message.row
     made = []

@@ -56,5 +56,7 @@ def find_file(db: sqlite3.Connection, source: str, now: float) -> RefusedRows | 
 
 
 def remove(db: sqlite3.Connection, file: RefusedRows) -> None:
-    """Removes the rows that are returned. Rows that were refused meanwhile stay."""
+    """Forgets the refused rows that the source has now written into its file of bad rows. Rows that were refused
+    meanwhile stay.
+    """
     db.execute(_REMOVE, (_PREFIX + file.message, msgspec.json.encode(file.refused).decode()))

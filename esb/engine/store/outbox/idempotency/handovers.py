@@ -39,7 +39,9 @@ def register_handovers(transaction: Transaction, pending_writes: Sequence[Pendin
 def _register_handover(
     transaction: Transaction, pending_write: PendingWrite, handover: HandoverKey, notes: dict[int, str]
 ) -> None:
-    """Saves the key of one handed message. If the key is known, removes or ends that message instead."""
+    """Saves the idempotency key of a message that is handed to another route. If the key is known, removes that message
+    or ends it as a duplicate or conflict instead.
+    """
     position = find_message(pending_write, UID_CELL, handover.uid)
     if position is None:
         return  # it was removed with the message that would have handed it on
@@ -71,7 +73,9 @@ def _register_handover(
 
 
 def _handover_name(transaction: Transaction, handover: HandoverKey) -> ScopedKey:
-    """Returns the key of a handed message, in its former spelling where the store has it so."""
+    """Returns the scope and the idempotency key of a message that is handed to another route. The key has its former
+    spelling where the store has it so.
+    """
     scope = key_scope(handover.route, handover.caller)
     if handover.former_key is not None:
         payload = stored_payload(transaction, (scope, handover.former_key))

@@ -55,14 +55,16 @@ def sender_key_scope(route: str, caller: str) -> str:
 
 
 def find_key_nodes(db: sqlite3.Connection) -> Sequence[str]:
-    """Returns the other nodes whose idempotency keys from the time before homes `adopt_key` must copy. There are none
-    once the keys of the group have expired.
+    """Returns the other nodes whose older idempotency keys `adopt_key` must copy: those from before each route had one
+    owning node (a home). There are none once the keys of the group have expired.
     """
     return read_key_nodes(db) if select_value(db, "SELECT 1 FROM keyring LIMIT 1") else ()
 
 
 def adopt_key(transaction: Transaction, name: ScopedKey, uid: str, nodes: Sequence[str]) -> None:
-    """Copies a key that one of these nodes has accepted before the group had homes, so that the home knows it too."""
+    """Copies into this node's ledger an idempotency key that one of these other nodes has accepted before the route had
+    one owning node (a home). So the owner recognises its duplicates too.
+    """
     db = transaction.db
     for node, payload, expires in db.execute(_GROUP_KEY, stored_name(db, name, "keyring")).fetchall():
         if node in nodes and find_entry(transaction, name) is None:

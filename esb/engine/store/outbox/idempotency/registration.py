@@ -83,7 +83,9 @@ def _needs_id_row(acceptance: Acceptance) -> bool:
 
 
 def behind_refused() -> Busy:
-    """Returns the refusal of a message that must not overtake an earlier one."""
+    """Returns the Busy error for a message whose predecessor in its batch was not stored, and which must not overtake
+    it.
+    """
     return Busy("an earlier message of its batch is not stored", retry_after=1.0)
 
 
@@ -239,8 +241,8 @@ def _find_at_twins(
 
 
 def _refuse_unless_repeated(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> list[PendingWrite]:
-    """Refuses each pending write that may only be a repeat, and has no key that is on disk. Returns the other pending
-    writes.
+    """Refuses with OverLimit each message that is admitted only as a duplicate (`only_repeat`), but has no key that is
+    on disk. Returns the other pending writes.
 
     A known key is refused too where the route would store its duplicate.
     """
