@@ -123,6 +123,6 @@ class WaitingPlugin:
 
 async def test_an_async_step_is_refused_before_anything_runs() -> None:
     text = with_three_targets("[route.r]\nfrom = { memory = 'r' }\ndo = [{ waits = 'x' }]\nto = ['x']\n")
-    with pytest.raises(ConfigError, match="E150 step waits waits"):
+    with pytest.raises(ConfigError, match="E150 step waits has an async apply"):
         async with open_harness(text, plugins=[WaitingPlugin()]):
             pass

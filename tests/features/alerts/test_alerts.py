@@ -497,7 +497,7 @@ async def test_a_notification_has_the_reason_of_a_refused_request_but_not_of_bad
             await bus.send(body='{"n": "private"}')
             await bus.send(Rejected("the period is closed"), body='{"n": 1}')
             (sent,) = await bus.check()
-            assert sent["reasons"] == ["0 of 1 answered; erp: the period is closed"]
+            assert sent["reasons"] == ["0 of 1 answered (erp: the period is closed)"]
 
 
 PRICES = """

@@ -163,7 +163,7 @@ async def test_problems_show_cause_start_owner_and_advice_with_the_worst_first(t
     for words in ("Target erp fails", "status 500", "since 2025-06-15 23:50:00 CEST", "1 delivery waits", "orders"):
         assert words in failing
     assert failing.endswith("Open the target esb waiting --target erp")
-    assert dead.startswith("Target erp has 2 held items status 422")
+    assert dead.startswith("Target erp has 2 held items The target has refused it: status 422")
     assert "returns" in dead
     assert "orders" not in dead
     assert quarantined.startswith("Route orders has 1 held item not JSON")
