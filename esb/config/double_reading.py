@@ -32,8 +32,8 @@ class DoubleReading(Struct, frozen=True):
 
 
 def find_double_readings(config: Config) -> Iterator[DoubleReading]:
-    """Yields each source that two nodes may read at once and that leads to a target which forbids duplicates. It does
-    not matter whether its route has a home node.
+    """Yields each source that two cluster nodes may read at once and that leads to a target which forbids duplicates.
+    It does not matter whether its route is bound to one node.
     """
     graph = RouteGraph(config.routes)
     for name, route in config.routes.items():

@@ -1,5 +1,5 @@
-"""Groups related routes exactly as the versions 0.7 and 0.8 do. Their stores and nodes rely on these results: never
-change one.
+"""Computes which routes share a worker process or a cluster node, exactly as the versions 0.7 and 0.8 do. Their stores
+and nodes rely on these results: never change one.
 """
 
 from __future__ import annotations
@@ -13,28 +13,33 @@ from esb.config.route_groups import RouteGroup, find_related, find_worker_groups
 def earlier_worker_groups(config: Config, has_mark: bool) -> Mapping[str, RouteGroup]:
     """Returns which routes had to share a worker process, for workers that have not recorded which routes they own.
 
-    Without the mark `workers/joined`, only strict routes had side resources: those behind copies, requests and events.
+    `has_mark` says that the marker `workers/joined` exists. Without it, copies, requests and events joined only strict
+    routes.
     """
     only_main = () if has_mark else _list_lenient_routes(config)
     return find_home_groups(config) or find_worker_groups(config, only_main)
 
 
 def find_grouped_by_main_resources(config: Config) -> set[str]:
-    """Returns the routes that are bound to one worker by the main resources alone: those reached through `to`. The
-    default order of targets does not count.
+    """Returns the routes that are bound to one worker process even when their copies, requests and events are ignored.
+
+    The default order of targets does not count.
     """
     return set(find_worker_groups(config, only_main=config.routes, by_overwrites=False))
 
 
 def find_home_groups(config: Config) -> Mapping[str, RouteGroup]:
-    """The group of each route that has a home node."""
+    """Returns, by route, the group of routes with which it is bound to one cluster node (its home). Empty for a bus
+    without homes.
+    """
     return find_remembering(config) if config.bus.has_homes else {}
 
 
 def find_remembering(config: Config) -> Mapping[str, RouteGroup]:
-    """Returns the group of each route that needs a home node. These are the groups of `find_related`, except that side
-    resources (those behind copies, requests and events) move a home only for a strict route.
+    """Groups the routes that depend on earlier messages, and so must be bound to one cluster node (their home). Returns
+    each route's group.
 
+    These are the groups of `find_related`, except that copies, requests and events move a home only for a strict route.
     Nodes of different versions must agree on each home and on the name of its inbox, so this result must not change.
     """
     joined = find_related(config)

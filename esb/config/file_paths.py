@@ -68,7 +68,7 @@ def suggest_environment(name: str) -> str:
 
 
 def overlay_path(file: Path, environment: str) -> Path:
-    """The file with the values of an environment."""
+    """Returns the path of the file that overrides a configuration in one environment, such as `routes.prod.toml`."""
     return file.parent / f"{file.stem}.{environment}{file.suffix}"
 
 
@@ -93,8 +93,10 @@ def companion_files(folder: Path) -> Iterator[Path]:
 
 
 def included_companions(names: Iterable[str], folder: Path, snapshot_folder: Path) -> dict[str, Path]:
-    """The companion files beside the included files with these names. A snapshot of an earlier version lacks them, and
-    then they come from `folder`."""
+    """Returns the contracts, stylesheets and lookups in the folders of these included files, by their names.
+
+    A snapshot of an earlier version lacks them, and then they come from `folder`.
+    """
     found: dict[str, Path] = {}
     for place in sorted({Path(name).parent for name in names} - {Path()}):
         base = (snapshot_folder if any(companion_files(snapshot_folder / place)) else folder) / place
@@ -141,7 +143,9 @@ def read_bus_section(file: Path, text: str | None = None) -> Mapping[str, Any]:
 
 
 def read_head(file: Path, text: str | None = None) -> Mapping[str, Any]:
-    """The keys `esb`, `bus`, `include` and `secrets`; {} when the file cannot be read."""
+    """Reads only the top-level keys `esb`, `bus`, `include` and `secrets` of a configuration file. Returns {} if it
+    cannot be read.
+    """
     try:
         return _parse_head(syntax.decode(file.read_bytes(), str(file)) if text is None else text)
     except (OSError, ConfigError):

@@ -38,7 +38,7 @@ def check_key_files(config: Config) -> Iterator[Problem]:
 
 
 def read_key_lines(text: str, file: str) -> tuple[list[ApiKey], list[Problem]]:
-    """The keys in a file's text, and the faults of its lines."""
+    """Parses a file of API keys, and returns the keys and the problems of its lines."""
     keys = []
     problems = []
     line_of_id: dict[str, int] = {}

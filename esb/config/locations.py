@@ -121,8 +121,10 @@ def read_disk_texts(file: Path) -> dict[str, str]:
 
 
 def read_replaced_tables(config: Config) -> dict[str, bytes]:
-    """Returns the tables that a start would read from the data folder instead of the files on disk, by name. Raises
-    ConfigError.
+    """Returns the edited tables, such as lookups, that a start would read from the data folder instead of their files,
+    by name.
+
+    Raises ConfigError.
     """
     data = bus_data_folder(config.data_folder)
     return read_stored_tables(config.folder, data) | read_kept_tables(config, data)
@@ -158,8 +160,11 @@ class FilesNotice(Struct, frozen=True):
 
 
 def reject_files(config: Config, reason: str) -> None:
-    """Keeps the next start from loading the files on disk as they are now; the start reports `reason`. An empty
-    reason accepts them again."""
+    """Keeps the next start from loading the configuration files as they are now, as after a rollback. That start
+    reports `reason`.
+
+    An empty reason accepts them again.
+    """
     place = config.data_folder / _REJECTED_FILE
     if reason:
         write_whole(place, f"{hash_files(config.file)}\n{reason}", is_shared=True)  # each worker writes it
@@ -312,7 +317,9 @@ def decode_names(content: bytes) -> Names:
 
 
 def lacks_included_companions(content: bytes, config: Config) -> bool:
-    """Whether an earlier version has stored this configuration without the files beside its included files."""
+    """Whether an earlier version has stored this configuration without the contracts, stylesheets and lookups that lie
+    beside its included files.
+    """
     names = _read_included_companions(config).keys()
     return bool(names) and names.isdisjoint(decode_companion_files(content))
 
@@ -329,8 +336,11 @@ def restore_config(content: bytes, folder: Path) -> ConfigSnapshot:
 
 
 def delete_older_snapshots(newest: Path, running: Config, in_use: Collection[Path] = ()) -> None:
-    """Deletes the oldest folders whose names have the same ending as `newest`, such as "-again", or have none. The
-    folder of the running configuration stays, and so do those that are `in_use`."""
+    """Deletes the oldest saved copies of configurations. It takes only folders whose names have the same ending as
+    `newest`, such as "-again", or like it have none.
+
+    The folder of the running configuration stays, and so do those that are `in_use`.
+    """
     kind = newest.name.partition("-")[2]
     kept = {newest, running.snapshot_folder, *in_use}
     others = [folder for folder in newest.parent.glob("*") if folder.name.partition("-")[2] == kind]

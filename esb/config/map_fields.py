@@ -92,5 +92,5 @@ def expressions_of(value: Computed | Fixed | Each | None) -> tuple[Computed, ...
 
 
 def item_variables(*, is_grouped: bool) -> dict[str, str]:
-    """The variables that `each` gives beside `item`, with their types."""
+    """Returns the variables that a map's expressions can use within an `each` loop besides `item`, with their types."""
     return {"index": "int", "outer": "dyn", **({"group": "list"} if is_grouped else {})}

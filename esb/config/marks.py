@@ -40,7 +40,10 @@ class MapMark(Struct, frozen=True):
 
 
 def read_marks(text: str) -> list[MapMark]:
-    """The marks in the comments of a TOML text, which need not be valid. Words in a string are no mark."""
+    """Returns the `# GUESS` and `# GAP` comments of a TOML text, which need not be valid.
+
+    Words in a string are no mark.
+    """
     marks = []
     line = 1
     counted_to = 0

@@ -115,7 +115,9 @@ class Config(Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def written(self) -> Config:
-        """The configuration with the names that its files have."""
+        """The configuration with the route and target names of its files, where a renamed one otherwise has its name in
+        the store.
+        """
         if self.unbound is None:
             return self
         values = {key: getattr(self.unbound, key) for key in _BOUND_FIELDS}

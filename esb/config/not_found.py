@@ -8,7 +8,9 @@ from esb.config.ways import requests_of
 
 
 def targets_with_own_rule(config: Config, route: RouteSpec) -> frozenset[str]:
-    """The targets that the route asks, and whose 404 may not mean that the key is unknown."""
+    """Returns the targets of a route's requests for which the configuration has its own handling of HTTP 404, so that a
+    404 must not be taken for "no such record".
+    """
     return frozenset(name for _, name in requests_of(route) if _has_own_rule(config, route, name))
 
 

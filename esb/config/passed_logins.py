@@ -29,7 +29,7 @@ def used_targets(config: Config, route: RouteSpec) -> list[TargetSpec]:
 
 
 def named_logins(config: Config, route: RouteSpec) -> frozenset[str]:
-    """The headers with a login that the targets of a route have in `pass_headers`."""
+    """Returns the credential headers, such as `authorization`, that the targets of a route list in `pass_headers`."""
     return _LOGINS & {name for target in used_targets(config, route) for name in listed_headers(target)}
 
 
@@ -58,8 +58,10 @@ def passed_logins(config: Config, route: RouteSpec) -> frozenset[str]:
 
 
 def find_login_owner(config: Config, route: str, name: str) -> LoginOwner:
-    """Returns whose login a target's refusal concerns: the caller's, the bus's, or "" if it gets none. A target that
-    gets both logins is taken to refuse the caller's, so that no caller can pause it.
+    """Returns whose credentials a target has rejected when authentication fails: "caller", "bus", or "" if it gets
+    none.
+
+    A target that gets both logins is taken to refuse the caller's, so that no caller can pause it.
     """
     targets = config.find_targets(with_linked_targets([name], config.targets, without=("question",)))
     passed = passed_logins(config, config.routes[route]) if route in config.routes else frozenset[str]()

@@ -1,4 +1,4 @@
-"""Finds where `strict` forbids the repeat of a request that is passed on (RFC 9110, 9.2.2)."""
+"""Finds the forwarded HTTP requests that `strict` forbids to retry after an unknown outcome (RFC 9110, 9.2.2)."""
 
 from __future__ import annotations
 

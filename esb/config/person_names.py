@@ -21,7 +21,9 @@ def is_among(name: str, others: Iterable[str]) -> bool:
 
 
 def has_typed_names(config: Config, provider: str) -> bool:
-    """Whether a provider names people by a name that they type. In the id `sub`, capitals count."""
+    """Whether an identity provider identifies people by a name that they type, such as a login or a mail address. The
+    claim `sub` is no such name: its capitals count.
+    """
     spec = config.auth.get(provider)
     if spec is None or spec.check.caller_claim == "sub":
         return False
@@ -34,7 +36,9 @@ def ignores_capitals(config: Config, provider: str) -> bool:
 
 
 def listed_names(config: Config, names: Iterable[str]) -> list[str]:
-    """The names of `editors` or `approvers`, spelled as these people are called when they have signed in."""
+    """Normalises the names in `editors` or `approvers` to the spelling that these people have after signing in, and
+    sorts them.
+    """
     return sorted(
         {comparable_person(name) if ignores_capitals(config, name.rpartition("@")[2]) else name for name in names}
     )

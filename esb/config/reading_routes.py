@@ -1,5 +1,7 @@
-"""Finds the requests that belong to their caller: those that only read, and those that are passed on. Such a request is
-worth nothing once its caller has gone."""
+"""Finds the requests that only read data, or that are only forwarded to a target as by a proxy.
+
+Such a request is worth nothing once its caller has gone.
+"""
 
 from __future__ import annotations
 

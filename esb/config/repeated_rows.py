@@ -48,7 +48,9 @@ def _stops_repeat(route: RouteSpec, age_s: float) -> bool:
 
 
 def find_doubling_targets(config: Config, route: RouteSpec, age_s: float = 0.0) -> list[TargetSpec]:
-    """The targets behind this route at which a row that is repeated after `age_s` has a second effect."""
+    """Returns the targets downstream of a route that would process a row twice if a file repeats it after `age_s`
+    seconds.
+    """
     if part_once(route) and _stops_repeat(route, age_s):
         return []
     graph = graph_without_once(config, age_s)
@@ -59,7 +61,9 @@ def find_doubling_targets(config: Config, route: RouteSpec, age_s: float = 0.0) 
 
 
 def find_doubling_age(config: Config, route: RouteSpec) -> float:
-    """The age in seconds above which a repeated row has a second effect. It is infinite if there never is one."""
+    """Returns the seconds after which a row that a later file repeats is no longer deduplicated, and takes effect twice
+    at a target. Infinite if that never happens.
+    """
     limits = sorted({-math.inf, *(float(other.once_for) for other in config.routes.values())})
     doubling = (limit for limit in limits if find_doubling_targets(config, route, math.nextafter(limit, math.inf)))
     return next(doubling, math.inf)

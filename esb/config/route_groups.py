@@ -1,7 +1,11 @@
-"""Finds the routes whose messages depend on each other, because they lead to one order, line or state.
+"""Finds the routes that must run in the same worker process or on the same cluster node.
 
-There is one rule: routes with a common resource are in one group. The **main** resources are found through `to`, and
-name the group. The **side** resources are behind copies, requests and events.
+There is one rule: routes with a common *resource* are in one group. A resource is something that only one process can
+keep: the sequence of messages at a target, route or topic, a shared connection, or state such as idempotency keys. Its
+name is a text such as `target erp`.
+
+The *main* resources of a route are those that its messages reach through `to`, and they name the group. The *side*
+resources are behind copies, requests and events. The *home* of a group is the one node that stores all its messages.
 
 Only `earlier_groups.py` leaves resources out: `only_main` names routes without side resources, and without
 `by_overwrites` targets have no default order.
@@ -32,8 +36,8 @@ Resources = Mapping[str, set[str]]
 
 
 class RouteGroup(Struct, frozen=True):
-    """Routes that share an order, a connection (the trait `line`) or state, and so must run in the same worker or on
-    the same node.
+    """Routes that must run in the same worker process or on the same cluster node, because they share a sequence of
+    messages, a connection (the trait `line`) or state.
     """
 
     routes: tuple[str, ...]
@@ -48,17 +52,18 @@ def find_worker_groups(
 ) -> Mapping[str, RouteGroup]:
     """Groups the routes whose messages must be stored by the same worker process, and returns each route's group.
 
-    It applies to a bus without home nodes.
+    It applies to a bus that does not bind its routes to cluster nodes (homes).
     """
     main = _main_resources(config, by_overwrites=by_overwrites, with_state=_keeps_state_in_store(config))
     return _join(config, main, _without(_side_resources(config), only_main))
 
 
 def find_related(config: Config, only_main: Collection[str] = ()) -> Mapping[str, RouteGroup]:
-    """Groups the routes whose results depend on earlier messages in their store, and returns each route's group.
+    """Groups the routes that must run on the same cluster node, because their results depend on earlier messages.
+    Returns each route's group.
 
-    Side resources (behind copies, requests and events) do not join routes whose sources name different nodes, because
-    one source would have to stop.
+    A dependency that exists only through copies, requests or events does not join routes whose sources name different
+    nodes, because one source would have to stop.
     """
     main = _main_memory(config)
     side = _side_memory(config, only_main)
@@ -67,22 +72,23 @@ def find_related(config: Config, only_main: Collection[str] = ()) -> Mapping[str
 
 
 def find_groups_of_several_nodes(config: Config) -> list[RouteGroup]:
-    """Returns the groups of routes that need a common home node, but whose sources name different nodes."""
+    """Returns the conflicts of placement: groups of routes that must run on one cluster node, but whose sources name
+    different ones.
+    """
     if len(set(_chosen_nodes(config, config.routes))) < 2:
         return []
     return _find_divided(config, _main_memory(config), _side_memory(config))
 
 
 def chosen_node(source: SourceSpec) -> str | None:
-    """Returns the machine that a source names in `node`, which becomes the home node of its route; None if it chooses
-    none.
-    """
+    """Returns the cluster node to which a source pins its route with the option `node`, or None if it chooses none."""
     return None if source.node is None or source.placement == "every node" else source.node.partition("/")[0]
 
 
 def is_read_at_home(source: SourceSpec) -> bool:
-    """Whether a source runs only on its route's home node. It does if it fetches its messages, since these can wait for
-    that node. Other sources forward their messages there.
+    """Whether a source runs only on the cluster node that stores the messages of its route (the home).
+
+    It does if it fetches its messages, since these can wait for that node. Other sources forward their messages there.
     """
     if "subscription" in source.traits:
         return source.options.bus is not None
@@ -90,12 +96,12 @@ def is_read_at_home(source: SourceSpec) -> bool:
 
 
 def _without(side: Resources, routes: Collection[str]) -> Resources:
-    """Returns the side resources (behind copies, requests and events) by route, with none for these routes."""
+    """Returns a copy of a mapping from route names to sets, in which the sets of these routes are empty."""
     return {name: set() if name in routes else own for name, own in side.items()}
 
 
 def _find_divided(config: Config, main: Resources, side: Resources) -> list[RouteGroup]:
-    """Returns the groups of related routes whose sources name more than one home node."""
+    """Groups the routes by what they share, and returns the groups whose sources name more than one cluster node."""
     groups = dict.fromkeys(_join(config, main, side).values())
     return [group for group in groups if len(set(_chosen_nodes(config, group.routes))) > 1]
 
@@ -105,9 +111,10 @@ def _chosen_nodes(config: Config, routes: Iterable[str]) -> Iterator[str]:
 
 
 def _join(config: Config, main: Resources, side: Resources) -> Mapping[str, RouteGroup]:
-    """Groups the routes that have a common resource (an order, a connection or state), and returns each route's group.
+    """Groups the routes that share something, directly or through other routes, and returns each route's group.
 
-    A route without a resource has no group.
+    `main` and `side` have the names of what each route uses, such as `target erp`. A name in `main` is preferred as the
+    name of the group. A route that uses nothing has no group.
     """
     all_main = set[str]().union(*main.values())
     resources = {name: main[name].union(side.get(name, ())) for name in config.routes}
@@ -130,16 +137,17 @@ def _join(config: Config, main: Resources, side: Resources) -> Mapping[str, Rout
 
 
 def _collect(graph: RouteGraph, resources_of: Callable[[RouteSpec], Iterable[str]]) -> Resources:
-    """Returns for each route the resources (orders, connections, state) of all routes that its messages reach."""
+    """Returns for each route the union of `resources_of` over that route and all routes that its messages can reach."""
     own = {name: set(resources_of(route)) for name, route in graph.routes.items()}
     return {name: {resource for other in graph.paths([name]) for resource in own[other]} for name in own}
 
 
 def _main_resources(config: Config, *, by_overwrites: bool, with_state: bool) -> Resources:
-    """Returns each route's main resources for grouping by worker: the orders and shared connections that its messages
-    may reach, and the routes with idempotency keys that they may enter.
+    """Names for each route what binds it to one worker process on the direct path of its messages.
 
-    `with_state` adds the routes with state, which in a group without homes has an owner for each key.
+    These are the ordered targets, routes and topics and the shared connections that its messages may reach, and the
+    deduplicating routes that they may enter. `with_state` adds the stateful routes, whose state in a cluster without
+    homes has an owner for each key.
     """
     graph = RouteGraph(config.routes, without=DETACHED_EDGES)  # these lead to side resources
 
@@ -158,8 +166,10 @@ def _main_resources(config: Config, *, by_overwrites: bool, with_state: bool) ->
 
 
 def _side_resources(config: Config) -> Resources:
-    """Returns each route's side resources for grouping by worker: the orders, shared connections and routes with state
-    that it reaches in any way, also by copies, requests and events.
+    """Names for each route what binds it to one worker process when its copies, requests and events count too.
+
+    These are the ordered targets, routes and topics, the shared connections and the stateful routes that it reaches in
+    any way.
 
     A subscriber passes each event to its own worker, in the order of the publisher's store. So the publishers need one
     worker, but not that of the subscriber, and the groups of subscribers stay apart.
@@ -182,8 +192,10 @@ def _side_resources(config: Config) -> Resources:
 
 
 def _main_memory(config: Config) -> Resources:
-    """Returns each route's main resources for grouping by home node: the orders, shared connections and state that it
-    reaches through `to`. Topics count, because a subscriber reads an event at the node of its publisher.
+    """Names for each route what binds it to one cluster node on the direct path of its messages, through `to`.
+
+    That is everything that depends on earlier messages, such as an ordered target or a deduplicating route, and the
+    shared connections. Topics count, because a subscriber reads an event at the node of its publisher.
     """
     shared = _main_resources(config, by_overwrites=True, with_state=True)
 
@@ -194,8 +206,10 @@ def _main_memory(config: Config) -> Resources:
 
 
 def _side_memory(config: Config, only_main: Collection[str] = ()) -> Resources:
-    """Returns each route's side resources for grouping by home node: the orders, shared connections and state that it
-    reaches in any way, and the sources that `strict` keeps from a second reader.
+    """Names for each route what binds it to one cluster node when its copies, requests and events count too.
+
+    That is everything that depends on earlier messages, such as an ordered target or a deduplicating route, and the
+    shared connections. A route is also bound if `strict` must keep a second node from reading its source.
     """
     graph = RouteGraph(config.routes)
 
@@ -223,8 +237,8 @@ def find_changed_targets(config: Config, route: RouteSpec) -> list[TargetSpec]:
 
 
 def _orders(config: Config, route: RouteSpec, targets: Iterable[TargetSpec]) -> Iterator[str]:
-    """Yields a resource name for the route, for each of its topics and for each of these targets, if it keeps messages
-    in order.
+    """Yields `route NAME`, `topic NAME` or `target NAME` for each that must keep messages in sequence: the route, the
+    topics to which it publishes, and these targets.
     """
     if has_order(route):
         yield f"route {route.name}"
@@ -235,8 +249,8 @@ def _orders(config: Config, route: RouteSpec, targets: Iterable[TargetSpec]) -> 
 
 
 def _memory(config: Config, route: RouteSpec, targets: Iterable[TargetSpec]) -> Iterator[str]:
-    """Yields a resource name for the route if it remembers idempotency keys, and for each of these targets whose newest
-    values are remembered.
+    """Yields the names of what needs the history of earlier messages: `route NAME` if the route deduplicates, and
+    `target NAME` for each target at which old data must not overwrite newer data.
     """
     if route.once is not None or any(source.once is not None for source in route.sources):
         yield f"route {route.name}"
@@ -246,14 +260,15 @@ def _memory(config: Config, route: RouteSpec, targets: Iterable[TargetSpec]) -> 
 
 
 def _lines(adapters: Iterable[SourceSpec | TargetSpec]) -> Iterator[str]:
-    """Yields a resource name for each adapter with the trait `line`: it shares one connection with those of its
-    address.
+    """Yields `line ADDRESS` for each source or target that shares one connection with all others of its address (the
+    trait `line`).
     """
     return (f"line {adapter.main_value}" for adapter in adapters if "line" in adapter.traits)
 
 
 def _entered_routes(config: Config, graph: RouteGraph, route: RouteSpec, *, with_state: bool) -> Iterator[str]:
-    """Yields a resource name for each next route that needs all its messages in one store, as for `once`.
+    """Yields `route NAME` for each route that gets messages from this one and needs all its messages in one store, as
+    for deduplication.
 
     It also yields the routes whose messages complete the replies of the next routes.
     """

@@ -1,4 +1,6 @@
-"""The small files of the data folder that `[bus] encrypt` covers. Each is one sealed value."""
+"""Encrypts and decrypts the small files of the data folder that `[bus] encrypt` covers, such as tokens. Each is
+encrypted as one value.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
-"""Tables that were changed while the configuration's folder was read-only, and edits that `strict` keeps in force.
-The loader reads them from the data folder, because it runs before the store is open."""
+"""Reads the edits of tables, such as lookups, that override their files: those made while the configuration's folder
+was read-only, and those that `strict` keeps in force.
+
+The loader reads them from the data folder, because it runs before the store is open.
+"""
 
 from __future__ import annotations
 

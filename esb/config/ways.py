@@ -190,7 +190,10 @@ def links_of(route: RouteSpec, targets: Targets, *, without: tuple[Link, ...] = 
 
 
 def requests_of(route: RouteSpec) -> list[tuple[StepSpec, str]]:
-    """Each target or route that the route asks, after the step that asks it. Only its own `do` may ask (E340)."""
+    """Returns each target or route that a route calls for a response, as pairs of the calling step and its name.
+
+    Only its own `do` may ask (E340).
+    """
     return [(step, name) for step in route.do for name in step.callees]
 
 
@@ -203,7 +206,9 @@ def links_of_step(step: StepSpec) -> Iterator[tuple[Link, str]]:
 
 
 def with_linked_targets(names: Iterable[str], targets: Targets, *, without: tuple[Link, ...] = ()) -> list[str]:
-    """These receivers, then the members of their groups and the targets that answer their questions, each once."""
+    """Extends these receiver names by the targets that they use in turn, each once: the members of a group of targets,
+    and the target that `ask_first` queries.
+    """
     found = list(dict.fromkeys(names))
     for receiver in found:  # the list grows
         for link, name in _links_of_target(targets.get(receiver)):
@@ -213,9 +218,11 @@ def with_linked_targets(names: Iterable[str], targets: Targets, *, without: tupl
 
 
 def with_dead_copy_routes(route: RouteSpec, targets: Targets) -> RouteSpec:
-    """The route with the `dead_letters` of the targets that get its copies: from a step, or as the shadow of a group.
+    """Returns the route with `dead_copy_routes` filled in: the dead-letter routes of the targets that get copies of its
+    messages, from a step or as the shadow of a group.
 
-    Any other member delivers for its group, and the failure of a request or a question is not copied."""
+    Any other member delivers for its group, and the failure of a request or a question is not copied.
+    """
     links = links_of(route, targets)
     copied = [name for link, name in links if link == "copy"]
     for _, name in links:

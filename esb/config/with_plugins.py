@@ -35,8 +35,12 @@ def load_last_good(file: Path | None) -> tuple[Config, Registry] | None:
 
 
 def load_definition(file: Path, registry: Registry, definition: bytes, folder: Path) -> Config:
-    """Loads a stored configuration, bound as it has run. Its other files are written into `folder`, which must exist
-    as long as the configuration is used. Raises ConfigError."""
+    """Loads a configuration from its copy in the store, with the stored names that its renamed routes and targets had
+    when it ran.
+
+    Its other files are written into `folder`, which must exist as long as the configuration is used. Raises
+    ConfigError.
+    """
     stored = restore_config(definition, folder)
     loaded = load(file, registry, text_overrides=stored.texts, snapshot_folder=stored.folder)
     return bind(loaded, decode_names(definition))

@@ -1,6 +1,7 @@
-"""The connection pool that all *uses* (sources, targets and lookups) of one server share.
+"""The connection pool that all sources, targets and lookups of one server share.
 
-It decides which use gets a client next, and when another client may log in.
+It decides who gets a connection next, and when another one may be opened. A *use* is such a source, target or lookup, a
+*client* is an open connection, and a *claim* is a request for one. A *slot* holds one client, or the right to open it.
 """
 
 from __future__ import annotations
@@ -48,7 +49,10 @@ class PoolServer(Struct, frozen=True):
 
 
 class PoolFigures(Struct, frozen=True, kw_only=True):
-    """The state of a pool in this process. `last_success` is in seconds since the epoch."""
+    """The statistics of a connection pool in this process.
+
+    `last_success` is in seconds since the epoch.
+    """
 
     title: str
     limit: int
@@ -91,10 +95,11 @@ class ServerPools:
         return max(server.limit // self.workers, min(server.limit, MIN_DEFAULT_LIMIT), 1)
 
     def is_outside_limit(self, use: PoolClient, uses: list[PoolClient]) -> bool:
-        """Whether the connections of a source, target or lookup (`use`) are exempt from the limit of its pool.
+        """Whether the connections of one source, target or lookup (`use`) do not count against the size limit of its
+        pool.
 
-        Reserved connections are. A use without a size has a connection for each delivery. If its `concurrency` was
-        raised, only a stated size limits it.
+        That is so if it always reserves its own connections. It is also so if it takes a connection for each delivery
+        and its `concurrency` was raised, unless one of the pool's `uses` states a `pool_size`.
         """
         if use.is_always_reserved:
             return True
@@ -127,7 +132,7 @@ UNSHARED: Final = PoolServer(key=None, title="", limit=0)
 class ServerPool:
     """Lends the connections to one server fairly to its sources, targets and lookups, within one limit.
 
-    A slot is lent, idle or closing, and counts against the limit in each state.
+    A connection counts against the limit while it is lent, idle or closing.
     """
 
     def __init__(self, server: PoolServer, pools: ServerPools) -> None:
@@ -189,7 +194,8 @@ class ServerPool:
     def claim(self, use: PoolClient, *, is_urgent: bool, is_long: bool) -> SlotRequest:
         """Requests a connection from the pool for a source, target or lookup, and returns the pending request.
 
-        If the granted slot has no client, the caller logs in, and reports the end of the login.
+        Its future `granted` gives a slot. If that has no open connection, the caller opens one, and then calls
+        `confirm_login` or `fail_login`.
         """
         granted = asyncio.get_running_loop().create_future()
         claim = SlotRequest(use=use, is_urgent=is_urgent, is_long=is_long, granted=granted)
@@ -200,7 +206,7 @@ class ServerPool:
         return claim
 
     def withdraw(self, claim: SlotRequest) -> None:
-        """Ends the request for a connection whose caller was cancelled, perhaps just after it was granted."""
+        """Cancels a request for a connection. If the connection was just granted, it returns to the pool."""
         if claim in self._claims:
             self._claims.remove(claim)
         elif not claim.granted.cancelled() and claim.granted.exception() is None:
@@ -217,10 +223,11 @@ class ServerPool:
         self._end_login(slot)
 
     def fail_login(self, slot: Slot, error: BaseException) -> None:
-        """Frees the slot of a failed login, and passes the error on to the claims that wait to log in.
+        """Handles a failed attempt to open a connection: frees its place in the pool, and passes the error on to the
+        requests that wait to connect.
 
-        So one wrong password is sent only once. After a refusal, the claims that an open client can serve go on
-        waiting.
+        So one wrong password is sent only once. After a refused login, the requests that an open connection can serve
+        go on waiting.
         """
         seconds = time.monotonic() - self._lent[slot].since
         self._is_login_proven = False
@@ -250,10 +257,11 @@ class ServerPool:
         return any(_may_take(claim.use, slot) for slot in self._idle + returning)
 
     async def make_room_at_server(self) -> bool:
-        """Closes the longest idle private connection of a `group`, so that the server may accept a new login.
+        """Closes one idle connection, so that a server at its own connection limit may accept a new one.
 
-        It waits for its end, and returns False if there is none. The server may allow fewer connections than the pool,
-        and steady borrowers would never let theirs expire.
+        It takes the longest idle private connection of a borrower with a `group`, and waits for its end. Returns False
+        if there is none. The server may allow fewer connections than the pool, and steady borrowers would never let
+        theirs expire.
         """
         oldest = next((slot for slot in self._idle if slot.use.group is not None), None)
         if oldest is None or oldest.client is None:
@@ -263,13 +271,17 @@ class ServerPool:
         return True
 
     def release(self, slot: Slot) -> None:
-        """Takes a sound client back."""
+        """Returns a borrowed connection that still works to the pool."""
         slot.idle_since = self._last_turn = time.monotonic()
         self._end_loan(slot)
         self._keep(slot)
 
     def discard(self, slot: Slot, *, is_dead: bool) -> None:
-        """Closes a lent client. After a dead one the idle ones are closed too, and the next login goes alone."""
+        """Closes a borrowed connection instead of returning it to the pool.
+
+        If it was found dead, the idle ones are closed too, and only one new connection is tried at a time until a login
+        succeeds.
+        """
         self._end_loan(slot)
         self._close(slot)
         if is_dead:
@@ -313,7 +325,9 @@ class ServerPool:
         self._serve()
 
     def _keep(self, slot: Slot) -> None:
-        """Makes a returned client idle, or closes it if the pool is over its limit or its use has left."""
+        """Keeps a returned connection for reuse. Closes it instead if the pool is over its limit, or its borrower has
+        left the pool.
+        """
         is_surplus = not slot.use.is_reserved and self._count_open() >= self._limit + self._count_extra()
         if is_surplus or slot.use not in self._uses:
             self._close(slot)
@@ -333,7 +347,9 @@ class ServerPool:
         slot.client.task.add_done_callback(on_closed)
 
     def _serve(self) -> None:
-        """Grants connections to the waiting requests: urgent ones first, then by fewest loans, then by age."""
+        """Grants connections to the waiting requests: urgent ones first, then those whose borrowers have the fewest
+        connections, then the oldest.
+        """
         if not self._claims:
             return
         now = time.monotonic()
@@ -359,7 +375,11 @@ class ServerPool:
                 claim.granted.set_result(slot)
 
     def _find_slot(self, claim: SlotRequest, *, is_exempt: bool) -> Slot | None:
-        """Returns an idle client for the claim, or an empty slot for a new login, or None if the claim must wait."""
+        """Finds a connection for a request: an idle one, or else an empty slot in which to open one. Returns None if
+        the request must wait.
+
+        With `is_exempt` the pool's limit does not apply.
+        """
         if not self._idle and not self._may_log_in():
             return None
         is_poll = claim.use.context.every is not None
@@ -379,10 +399,10 @@ class ServerPool:
         return slot
 
     def _count_extra(self) -> int:
-        """Returns 1 if a pool with a limit of 1 may open a second client, because a long loan has lasted a while; else
-        0.
+        """Returns how many connections a pool of size 1 may open beyond its limit, to avoid a deadlock.
 
-        A long loan may wait for a target of the same pool.
+        It is 1 while a long operation, such as an export, has held the only connection for a while, and otherwise 0.
+        That operation may wait for a target of the same pool.
         """
         if self._limit > 1:
             return 0
@@ -400,8 +420,8 @@ class ServerPool:
         return sum(not slot.use.is_reserved for slot in (*self._lent, *self._idle))
 
     def _take_idle(self, use: PoolClient) -> Slot | None:
-        """Takes the usable idle client that came back last, so that the others can expire. Closes dead ones that it
-        meets.
+        """Takes the most recently returned idle connection that this borrower may use, so that the others can expire.
+        Closes dead ones that it meets.
         """
         for slot in self._idle[::-1]:
             if _may_take(use, slot):
@@ -412,7 +432,8 @@ class ServerPool:
         return None
 
     def _take_from_group(self, use: PoolClient) -> Slot | None:
-        """Takes over the longest idle private connection of a borrower with the same `group`.
+        """Takes over an idle connection that is private to another borrower with the same `group`, the longest idle
+        first.
 
         It does so only if the pool is full, and would otherwise have to close one.
         """
@@ -448,9 +469,10 @@ class ServerPool:
         return True
 
     def _make_room(self) -> bool:
-        """Returns whether the limit allows another client. If not, it begins to close the oldest idle one.
+        """Returns whether the pool's limit allows another connection. If not, it begins to close the oldest idle one.
 
-        A client that never expires goes last, because its use may rely on its session."""
+        A connection without an idle timeout goes last, because its borrower may rely on its session.
+        """
         closing = sum(not slot.use.is_reserved for slot in self._closing)
         if self._count_open() + closing < self._limit + self._count_extra():
             return True

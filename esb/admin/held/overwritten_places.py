@@ -1,5 +1,7 @@
-"""Finds the records at a target that a held item would overwrite. For a message only its keys are planned.
+"""Finds the records, such as table rows or files, that a failed message or delivery would overwrite at its targets if
+it were retried.
 
+With them esb recognises that later messages have made the held item obsolete. For a message only its keys are planned.
 The guard of a release objects to all that may be outdated. Here a doubt has the opposite result: the records count as
 unknown, and the item goes on waiting for a person.
 """
@@ -33,7 +35,8 @@ MAX_WRITES: Final = 100_000
 
 
 class HeldMessage(NamedTuple):
-    """A held message with its age, for the search of the records that it would write.
+    """A failed message that waits for an operator, with its place in the order of arrival (`age`). It is the input for
+    finding the records that it would overwrite.
 
     `served` has the target and the number of each delivery that the message has got in spite of its failure.
     """
@@ -44,8 +47,11 @@ class HeldMessage(NamedTuple):
 
 
 class OverwrittenPlaces:
-    """Finds the records that deliveries and held messages write, by the running configuration. `keys` has the targets
-    at which a write replaces the one before, and `routes` the routes whose held messages can become outdated.
+    """Finds the records, such as table rows or files, that failed deliveries and messages would overwrite if they were
+    retried with the running configuration.
+
+    `keys` has the targets at which a write replaces the one before, and `routes` the routes whose held messages can
+    become outdated.
     """
 
     def __init__(self, bus: Bus) -> None:
@@ -65,10 +71,10 @@ class OverwrittenPlaces:
         }
 
     def _sets_fields(self, spec: RouteSpec) -> bool:
-        """Whether a step of the route may add a field to the body. The shortened plan that computes only record keys
-        would lack that field.
+        """Whether a step of the route may add a field to the body.
 
-        The steps for a copy or a request do not change the message.
+        The dry run that finds a message's record keys skips steps, and would lack that field. The steps for a copy or a
+        request do not change the message.
         """
         steps = steps_of(spec, self.config.targets, without=BY_STEPS)
         return any(path.startswith("body") for step in steps for path in step.effect.sets)
@@ -77,7 +83,9 @@ class OverwrittenPlaces:
         return iter_placeholders(self.config.targets[target].options, self._bus.services.environment)
 
     def _only_delivers(self, spec: RouteSpec) -> bool:
-        """Whether the deliveries to its targets are the only effect of a route."""
+        """Whether a route has no side effects besides its deliveries: no wire tap, writing request, published event or
+        route for responses.
+        """
         planner = self._planners.get(spec.name)
         if planner is None or planner.route.taps:
             return False
@@ -85,8 +93,9 @@ class OverwrittenPlaces:
         return not writes and not any(to.topic or to.response for to in spec.recipients)
 
     def of_delivery(self, db: sqlite3.Connection, delivery: StoredDelivery, age: Age) -> list[Write]:
-        """Returns the records that a stored delivery writes at its target. A record has no key unless a later write
-        would surely replace it.
+        """Returns the records, such as table rows, that a stored delivery overwrites at its target.
+
+        A record gets the wildcard ANY_KEY as its key, unless a later write with its key would surely replace it.
         """
         return _without_doubts(self.records.of_delivery(db, delivery, age), delivery.target, age)
 
@@ -96,7 +105,10 @@ class OverwrittenPlaces:
         return _without_doubts(self.records.of_output(target, values, body, age, is_list=is_list), target, age)
 
     async def of_messages(self, route: str, messages: Sequence[HeldMessage]) -> dict[int, set[Write]]:
-        """Returns the records that held messages of one route would write at targets, by the rows of the messages."""
+        """Finds by a dry run which records the held messages of one route would overwrite at their targets.
+
+        Returns them by the row of each message. An empty set means that they are not known.
+        """
         bus = self._bus
         found = dict[int, set[Write]]()
         reached = self._graph.reached([route])
@@ -159,16 +171,18 @@ class OverwrittenPlaces:
 
 
 def are_known(writes: Collection[Write]) -> bool:
-    """Whether an item writes any records at targets, and each is identified well enough to recognise a newer value for
-    it.
+    """Whether a message or delivery changes at least one record, and all its records are identified by a key or by
+    their list. Only then can later data be shown to replace them.
     """
     return bool(writes) and all(write.key != ANY_KEY or write.scope != ANY_KEY for write in writes)
 
 
 def _without_doubts(writes: Sequence[Write], target: str, age: Age) -> list[Write]:
-    """Returns the writes with ANY_KEY in place of each key that does not surely identify a record.
+    """Replaces each key that does not surely identify a record at the target by the wildcard ANY_KEY, and returns these
+    writes.
 
-    Also drops the rows, because these writes stay in memory for as long as their item is held.
+    It also drops their row contents, because the writes stay in memory for as long as their message or delivery is
+    held.
     """
     kept = [write._replace(key=write.key if write.detail else ANY_KEY, row=b"") for write in writes]
     return kept or [Write(target, ANY_KEY, age)]

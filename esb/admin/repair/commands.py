@@ -1,4 +1,6 @@
-"""The table of the commands that repair. Beside its row, a command has only a selection and its wording.
+"""Defines the rules of each command that processes stored messages again, such as a replay or a retry.
+
+Beside its row, a command has only a selection and its wording.
 
 This module loads no engine.
 """

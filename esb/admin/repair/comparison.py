@@ -106,7 +106,7 @@ class Compared(Struct, frozen=True):
 
     @property
     def is_ready(self) -> bool:
-        """Whether a repair would send, park or withdraw a delivery of this family."""
+        """Whether a repair has anything to do for this message: to send, park or withdraw a delivery."""
         return any(item.is_sent or item.parks or item.kind == "withdrawn" for item in self.differences)
 
 
@@ -169,8 +169,8 @@ class _Comparison:
         return [replace(item, sides=self._sides) for item in found]
 
     def _name_waiting(self, gap: DeliveryDifference) -> list[DeliveryDifference]:
-        """Repeats the finding for a stored row that matches no corrected row, once for each of its waiting deliveries
-        that a repair must park.
+        """Expands the finding that a stored row of a split has no counterpart in the new split: returns one finding for
+        each of its waiting deliveries, which a repair must park.
         """
         if not self._rules.command.is_whole or gap.cause not in UNPAIRED:
             return [gap]
@@ -350,8 +350,8 @@ def _can_park(sent: Sent) -> bool:
 
 
 def keep_parts_held(found: Sequence[DeliveryDifference]) -> list[DeliveryDifference]:
-    """Leaves out all rows of a held delivery if one of them matches no corrected row, because the rows of a split part
-    are released together.
+    """Keeps a held delivery of several rows from being repaired if one of them has no counterpart after the message is
+    split again. Such rows can only be released together.
     """
     causes = {
         sent.delivery.row: item.cause
@@ -401,7 +401,11 @@ def _may_be_same_system(config: Config, old: str, new: str) -> bool:
 
 
 def has_old_value(went: Any, was: Any, now: Any) -> bool:
-    """Whether a field that a change has replaced went out with its old value. None is a body without fields."""
+    """Whether a delivery was sent with a value that a configuration change has since corrected.
+
+    `went` has the fields that were sent. `was` and `now` have those that the old and the new configuration produce.
+    None is a body without fields.
+    """
     if None in (went, was, now) or was == now:
         return True
     return bool(_changed_paths(was, now) - _changed_paths(was, went))

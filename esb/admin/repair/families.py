@@ -148,8 +148,8 @@ def find_last(rounds: Sequence[Sent]) -> Sent:
 
 
 class FamilyMember(Struct, frozen=True, kw_only=True):
-    """A stored message of a family, with its deliveries and the messages made of it. `asked` names the targets of its
-    requests.
+    """A stored message with its deliveries and the messages made of it, as a repair reads it. `asked` names the targets
+    of its requests.
     """
 
     message: OpenMessage
@@ -207,8 +207,8 @@ class Family(Struct, frozen=True, kw_only=True):
 
 
 def select_heads(db: sqlite3.Connection, which: Selection, table: str | None, after: int, limit: int) -> list[int]:
-    """Returns the row IDs of selected messages that may be the main message of a `Family`, the oldest first. `table` is
-    the beginning of a configuration's hash.
+    """Returns the row IDs of the selected messages from which a comparison may start, the oldest first. Copies, events
+    and calls are left out. `table` is the beginning of a configuration's hash.
     """
     named = filter(None, (find_row(db, name[:36]) for name in which.ids))
     heads = json.dumps(list(map(FamilyReader(db).find_head, named)))
@@ -474,8 +474,10 @@ class FamilyReader:
 
 
 def divide_head(family: Family) -> list[FamilyMember]:
-    """Divides a split part with several rows into one message for each row, as if each were stored alone. Any other
-    main message of a family is returned as it is. Raises BodyDamaged and OSError.
+    """Divides a stored message that holds several rows of a split into one message for each row, as if each were stored
+    alone.
+
+    Any other main message of a family is returned as it is. Raises BodyDamaged and OSError.
     """
     head = family.head
     joined = read_part_rows(head.message.trace)

@@ -1,4 +1,6 @@
-"""Makes the input of a message again from its origins, whose steps may have put a wrong value into it."""
+"""Rebuilds the input of a derived message, such as a row of a split, by running the steps that made it again. They may
+have put a wrong value into it.
+"""
 
 from __future__ import annotations
 
@@ -296,7 +298,9 @@ class Inputs:
         return Made(made.message, [*earlier.plans, origin], earlier.doubt or made.doubt)
 
     def shows_new_place(self, row: OpenMessage, stored: OpenMessage) -> bool:
-        """Whether a row has moved, and later steps put its position or the number of rows into its deliveries."""
+        """Whether the deliveries of a split's row change only because its row number, or the count of rows, differs in
+        the new split.
+        """
         decisions = decisions_of(row)
         old_place = decisions_of(stored).part
         if decisions.part == old_place:
@@ -306,8 +310,10 @@ class Inputs:
             return list(_list_content(self.plan(row))) != list(_list_content(self.plan(unmoved)))
 
     def find_stale_routes(self, message: OpenMessage) -> tuple[str, ...]:
-        """Returns the routes that the message's route calls, if they may give it another reply now. Only a plan
-        `to_compare` runs them.
+        """Returns the routes that a message has called, if their recorded replies may differ from those that they would
+        give now.
+
+        Only a plan `to_compare` runs them.
         """
         route = self.replanner.config.routes.get(message.route)
         if route is None or not route.called_routes:

@@ -1,4 +1,6 @@
-"""Pairs the stored deliveries of a message with the wanted ones, by their content before their numbers."""
+"""Pairs the stored deliveries of a message with those that processing it again would make, by their content before
+their numbers.
+"""
 
 from __future__ import annotations
 

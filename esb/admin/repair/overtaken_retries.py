@@ -1,7 +1,7 @@
-"""Parks the retry of a repair if another worker has got a newer value meanwhile.
+"""Parks a replayed delivery before its retry, if another worker has meanwhile sent newer data for the same record.
 
-In one store that value would wait in line behind the repair. The first attempt has only just passed the guard.
-Values that the target had before the repair are no reason: the guard or an operator has decided on them.
+In one store that value would wait in line behind the repair. The first attempt has only just passed the guard. Values
+that the target had before the repair are no reason: the guard or an operator has decided on them.
 """
 
 from __future__ import annotations

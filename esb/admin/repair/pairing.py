@@ -1,4 +1,5 @@
-"""Pairs the stored messages of a family with their new plans, and lists the deliveries of both sides.
+"""Lists both sides of a repair's comparison: the stored deliveries of a message and of all that it has caused (its
+family), and those that processing it again would make.
 
 The deliveries are compared across the whole family: a target that has got a message by one route must not get it again
 by another.
@@ -238,8 +239,8 @@ class Pairing:
         return made_again.message
 
     def _is_held_by(self, doubt: Cause, head: FamilyMember) -> bool:
-        """Whether a row of a split must not be repaired, because it is uncertain which corrected row replaces it or
-        because the split now has more rows.
+        """Whether a row of a split must not be repaired, because its counterpart in the new split is uncertain, or
+        because the new split has more rows.
 
         Under `strict` the held rows of a message stand for its further rows, which nothing else would show.
         """

@@ -1,4 +1,6 @@
-"""Turns the differences of one family into the items of `reenter`. Their bodies are still in memory."""
+"""Turns the differences between stored and newly planned deliveries into changes to the store, which `reenter` applies.
+Their bodies are still in memory.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +53,7 @@ def _new_delivery(wanted: Wanted, config: Config) -> NewDelivery:
 
 
 def output_of(new: NewDelivery, shared: bytes = b"") -> ReplacementContent:
-    """Converts a planned delivery to an output for `reenter`.
+    """Converts a newly planned delivery to the content that a repair writes into the store.
 
     A delivery without a body of its own has the `shared` one of its message.
     """

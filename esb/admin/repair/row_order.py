@@ -1,4 +1,5 @@
-"""Pairs the stored rows or documents of a message with the corrected ones, by their fields before their place.
+"""Matches the stored rows or documents of a message with those that processing it again gives, by their fields before
+their position.
 
 A wrong pair gives a row the content of another one: one would be lost, and one sent twice.
 """

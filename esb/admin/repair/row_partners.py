@@ -1,6 +1,8 @@
-"""Decides which corrected row replaces a stored one, and whether a wrong choice could do harm.
+"""Matches the stored rows of a split message with the corrected rows, which splitting it again with the running
+configuration gives.
 
-A choice among rows that have all had the same fate does none: the target gets each corrected row once in any case.
+It also decides whether a wrong match could do harm. Among rows with the same delivery state at each target (the same
+fate) it does none: the target gets each corrected row once in any case.
 """
 
 from __future__ import annotations
@@ -22,8 +24,9 @@ Fate = Set[tuple[str, bool]]
 
 
 class Partner(Struct, frozen=True):
-    """The position of the corrected row that replaces a stored row of a split. Without one, the `doubt` says why the
-    stored row must not be sent.
+    """The counterpart of a stored row after its message is split again: the position of the new row that replaces it.
+
+    Without a position, the `doubt` says why the stored row must not be sent.
     """
 
     position: int | None
@@ -31,7 +34,11 @@ class Partner(Struct, frozen=True):
 
 
 class RowPartners:
-    """Finds the corrected row for each stored row of one split message. Its methods block."""
+    """Matches the stored rows of a split message, such as the lines of a file, with the rows that splitting it again
+    gives.
+
+    Its methods block.
+    """
 
     def __init__(self, whole: FamilyMember, match: RowMatch, count: int, *, is_strict: bool) -> None:
         self._whole = whole
@@ -40,7 +47,9 @@ class RowPartners:
         self._is_in_place = match.are_in_place(accepts_tie=not is_strict and self._are_all_done)
 
     def find(self, at: int, command: Command) -> Partner:
-        """Finds the corrected row that replaces the stored row at this position, with any doubt about that choice."""
+        """Returns which row of the new split replaces the stored row at position `at`, with any doubt about that
+        match.
+        """
         pairs = self._by_place if self._is_in_place else self._by_fields
         has_more = len(pairs.partners) < self._count
         position = pairs.partners.get(at)
@@ -54,8 +63,10 @@ class RowPartners:
         return Partner(position if self._is_in_place else self._equal.partners.get(at), Cause.UNSURE_ROW)
 
     def may_renumber(self, command: Command) -> bool:
-        """Whether corrected rows that have moved within their split may be sent with their new row numbers, though a
-        target may have the old numbers.
+        """Whether a replay may send rows whose row numbers have changed in the new split, although a target may have
+        got the old numbers.
+
+        All rows must have the same delivery state. If all are delivered, the command must be one that overwrites.
         """
         return self._share_their_fate and (command.overwrites or not self._are_all_done)
 
@@ -97,7 +108,9 @@ class RowPartners:
 
     @cached_property
     def _fates(self) -> Mapping[int, Fate]:
-        """What has happened to each row of the split that is still stored, by its position."""
+        """The delivery state of each stored row, by its position: its targets, each with whether the old content can no
+        longer be replaced there.
+        """
         shared: dict[Fate, Fate] = {}
         fates = {}
         for row in read_split_members(self._whole):
@@ -115,8 +128,10 @@ def _list_fate(row: FamilyMember) -> Iterable[tuple[str, bool]]:
 
 
 def _is_final(rounds: Sequence[Sent]) -> bool:
-    """Whether a row can no longer simply be replaced: its uncorrected content may have reached the target, or a person
-    has decided on it.
+    """Whether it is too late to replace the content of a row's delivery: the old content may have reached the target,
+    or a person has edited or discarded it.
+
+    `rounds` are the first sending of the delivery and its repeats.
     """
     own = [sent for sent in rounds if sent.position is None or not sent.is_given_up]  # a row may have left its part
     return not own or not all(map(_is_replaceable, own))

@@ -1,4 +1,6 @@
-"""Compares one selected delivery or held row, where `compare` takes its whole family."""
+"""Compares one selected delivery or held row with what the running configuration would make. `compare` does so for a
+message with all that it has caused.
+"""
 
 from __future__ import annotations
 

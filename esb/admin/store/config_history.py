@@ -1,5 +1,8 @@
-"""The history of configurations: each change as a plan, with who made it, when and why. It is part of the log of
-actions."""
+"""Stores and reads the history of configuration changes: who made or approved each, when and why.
+
+A change is recorded as a *plan*, which has the hashes of the configurations before and after it. The history is part of
+the journal of actions.
+"""
 
 from __future__ import annotations
 
@@ -20,22 +23,28 @@ from esb.engine.store.sqlite import cursor_table
 
 
 def requested_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) -> PlannedChange:
-    """A plan as operators name and sign it. New rows of a lookup database do not change it, because they are applied
-    automatically."""
+    """Describes a configuration change in the form that operators review and approve.
+
+    Its hashes ignore the rows of lookup databases, because new rows are applied automatically. `moved` maps removed
+    targets to those that get their deliveries.
+    """
     return PlannedChange(running.stable_hash, wanted.stable_hash, dict(moved))
 
 
 def actual_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) -> PlannedChange:
-    """Describes a configuration change as the bus carries it out, with exact hashes and stored names. The argument
-    `moved` has the target names as the configuration writes them.
+    """Describes a configuration change in the form that the bus applies and records.
+
+    Unlike `requested_plan`, its hashes cover the rows of lookup databases, and renamed targets have their names in the
+    store. `moved` maps removed targets to those that get their deliveries, by the names in the configuration.
     """
     name = requested_plan(running, wanted, moved).hash
     return PlannedChange(running.hash, wanted.hash, stored_moves(running, wanted, moved), name)
 
 
 def stored_moves(running: Config, wanted: Config, moved: Mapping[str, str]) -> dict[str, str]:
-    """Translates the target names of `--move OLD=NEW` to their stored names. A renamed target keeps its deliveries, and
-    needs no move.
+    """Translates the target names of `--move OLD=NEW` to the names under which the store keeps their deliveries.
+
+    A renamed target keeps its deliveries, and needs no move.
     """
     stored = {running.names.stored("target", old): wanted.names.stored("target", new) for old, new in moved.items()}
     renames = find_renames("target", running, wanted)
@@ -58,40 +67,55 @@ _DEFINED = "SELECT hash, kind, body, at FROM definition WHERE hash = ?"
 
 
 def save_plan(transaction: Transaction, plan: PlannedChange, act: OperatorAction) -> None:
-    """Saves a plan with an action on it: the change itself, or a signature."""
+    """Stores the description of a configuration change, and writes to the audit journal who has applied or approved
+    it.
+    """
     transaction.db.execute(_SAVE_PLAN, (plan.hash, msgspec.msgpack.encode(plan), transaction.now))
     append_record(transaction, transaction.now, act.actor, act.what, f"plan {plan.hash}", act.why, plan.hash)
 
 
 def save_change(transaction: Transaction, plan: PlannedChange, act: OperatorAction, moved: Mapping[str, str]) -> None:
-    """Saves a change to another configuration. `moved` is where deliveries for removed targets go, by all changes so
-    far."""
+    """Records in the history that the bus has switched to another configuration.
+
+    `moved` maps removed targets to those that get their deliveries, for all changes so far.
+    """
     save_plan(transaction, plan, act)
     cursor_table.save(transaction.db, *MOVED_TARGETS, msgspec.msgpack.encode(moved))
     cursor_table.delete(transaction.db, *_INTENT)
 
 
 def save_intent(transaction: Transaction, plan: PlannedChange, act: OperatorAction) -> None:
-    """Saves a change before its files are written. A start that completes it moves no deliveries."""
+    """Records a configuration change before its files are written, so that a start after a crash can complete it. That
+    start moves no deliveries to other targets.
+    """
     cursor_table.save(transaction.db, *_INTENT, msgspec.msgpack.encode((replace(plan, moved={}), act)))
 
 
 def read_intent(db: sqlite3.Connection, before: str, after: str) -> tuple[PlannedChange, OperatorAction] | None:
-    """The interrupted change from one configuration to another; None when there is none."""
+    """Returns the interrupted change between the configurations with these hashes, and the operator's action, as
+    `save_intent` has recorded them. None if there is none.
+    """
     found = cursor_table.read(db, *_INTENT)
     intent = None if found is None else msgspec.msgpack.decode(found, type=tuple[PlannedChange, OperatorAction])
     return intent if intent is not None and (intent[0].before, intent[0].after) == (before, after) else None
 
 
 def log_unless_recorded(transaction: Transaction, act: OperatorAction, thing: str, running: str) -> None:
-    """Writes a change to the journal that a start or a watcher has applied, unless the history has its person."""
+    """Writes an operator's change to the audit journal, unless the recent history of configurations already names this
+    person and reason for it.
+
+    It serves a change that a start or a file watcher has applied. `thing` is what was changed, and `running` the hash
+    of the resulting configuration.
+    """
     known = {(item.plan.after, item.actor, item.why) for item in read_history(transaction.db, 10)}
     if (running, act.actor, act.why) not in known:
         log_action(transaction, act, thing)
 
 
 def read_signers(db: sqlite3.Connection, before: str, after: str) -> dict[str, set[str]]:
-    """The signers of the plans from one configuration to another, by the plan's hash."""
+    """Returns who has approved the change between the configurations with these hashes, by the hash of each approved
+    plan.
+    """
     found: dict[str, set[str]] = {}
     for name, actor, body in db.execute(_SIGNED):
         plan = msgspec.msgpack.decode(body, type=PlannedChange)
@@ -101,7 +125,9 @@ def read_signers(db: sqlite3.Connection, before: str, after: str) -> dict[str, s
 
 
 def find_config(changes: Sequence[RecordedChange], name: str) -> str | None:
-    """The newest configuration in a history whose hash begins with `name`."""
+    """Expands the abbreviated hash `name` to that of the newest matching configuration in this history, or returns
+    None.
+    """
     hashes = (found for item in changes for found in (item.plan.after, item.plan.before))
     return next((found for found in hashes if found and found.startswith(name)), None)
 
@@ -111,7 +137,9 @@ ChangeMark = tuple[float, str, str]
 
 
 class PlanAction(NamedTuple):
-    """A record of the journal that names a plan."""
+    """An entry of the audit journal about a configuration change, such as its approval or its application. `plan` is
+    the hash of that change.
+    """
 
     at: float
     actor: str
@@ -122,8 +150,11 @@ class PlanAction(NamedTuple):
 
 
 class ChangeRecords(Struct, frozen=True):
-    """Changes of one store, to be copied into another: the oldest first, with the plans and configurations that they
-    name."""
+    """A part of one store's configuration history, to be copied into another store.
+
+    `actions` are the journal entries, the oldest first. `definitions` are the stored plans and configurations that they
+    refer to.
+    """
 
     actions: Sequence[PlanAction] = ()
     definitions: Sequence[tuple[str, str, bytes, float]] = ()
@@ -135,13 +166,17 @@ class ChangeRecords(Struct, frozen=True):
 
 
 def read_last_change(db: sqlite3.Connection) -> ChangeMark:
-    """The last change that this store has."""
+    """Returns the time, kind and plan of the last configuration change in this store, or 0 and empty texts if it has
+    none.
+    """
     return db.execute(_LAST).fetchone() or (0.0, "", "")
 
 
 def read_changes_since(db: sqlite3.Connection, known: ChangeMark) -> ChangeRecords:
-    """The changes after one that another store has. Each worker records a change at its own moment, so the same change
-    is not a later one."""
+    """Returns the configuration changes that another store lacks: those after `known`, its last one.
+
+    Each worker records a change at its own moment, so the same change is not a later one.
+    """
     at, what, object = known
     actions = [PlanAction(*row) for row in db.execute(_CHANGES_SINCE, (at,))]
     while actions and (actions[0].what, actions[0].object) == (what, object):
@@ -153,7 +188,9 @@ def read_changes_since(db: sqlite3.Connection, known: ChangeMark) -> ChangeRecor
 
 
 def read_signatures(db: sqlite3.Connection, before: str) -> ChangeRecords:
-    """The signatures of the plans that begin with this configuration."""
+    """Returns the approvals of all changes that start from the configuration with the hash `before`, to be copied into
+    another store.
+    """
     actions = []
     definitions = []
     for *action, name, kind, body, at in db.execute(_SIGNATURES):
@@ -164,7 +201,10 @@ def read_signatures(db: sqlite3.Connection, before: str) -> ChangeRecords:
 
 
 def import_changes(transaction: Transaction, found: ChangeRecords) -> None:
-    """Copies another store's changes, or signatures, into this one."""
+    """Copies another store's configuration changes or approvals into this store's history.
+
+    Known entries are skipped.
+    """
     transaction.db.executemany(
         "INSERT OR IGNORE INTO definition (hash, kind, body, at) VALUES (?, ?, ?, ?)", found.definitions
     )
@@ -177,13 +217,17 @@ def import_changes(transaction: Transaction, found: ChangeRecords) -> None:
 
 
 def find_applied(db: sqlite3.Connection, plan: str) -> str | None:
-    """The hash of the configuration that a plan applied, by at least eight letters of the plan's name."""
+    """Returns the hash of the configuration that resulted from an applied change, or None. `plan` is at least the first
+    eight characters of that change's name.
+    """
     changes = read_history(db, 10_000) if len(plan) >= 8 else ()
     return next((item.plan.after for item in changes if (item.plan.name or item.plan.hash).startswith(plan)), None)
 
 
 def read_planned_by(db: sqlite3.Connection) -> str:
-    """The person who has made the last change by a plan; "" after a start or a reload, which show no plan."""
+    """Returns who made the last configuration change, if it was applied from a plan, such as `esb plan` shows. Returns
+    "" after a start or a reload, which show no plan.
+    """
     last = next((item for item in read_history(db) if item.what != LOOKUP_CHANGE), None)
     if last is None or last.what not in ("apply", "promote", "break-glass"):
         return ""

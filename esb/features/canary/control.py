@@ -1,4 +1,8 @@
-"""Starts, stops and resumes the canary trial that `[bus] canary` asks for. A trial continues after a restart."""
+"""Starts, stops and resumes a canary trial, in which the candidate configuration named in `[bus] canary` processes a
+share of the messages.
+
+A trial continues after a restart.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +69,9 @@ STARTED_BY_CONFIG = OperatorAction(what="canary start", actor="bus", why="named 
 
 
 class EvidenceMessage(Struct, frozen=True, array_like=True):
-    """The evidence of one member for a running and a tried configuration."""
+    """The results of a canary trial that one node or worker broadcasts to the others. `running` and `tried` are the
+    hashes of the present and the candidate configuration.
+    """
 
     version: int
     node: str
@@ -79,15 +85,19 @@ _unpack = msgspec.msgpack.Decoder(EvidenceMessage).decode
 
 
 class CanarySync(Struct, frozen=True, eq=False):
-    """Shares a canary trial with the other members of a group: all members use the evidence of all, and an operator
-    ends or promotes the trial at one member for the whole group."""
+    """Synchronises a canary trial between the nodes and workers of a bus.
+
+    Each uses the results of all, and an operator ends or promotes the trial at one of them for all.
+    """
 
     trial: CanaryTrial
     membership: Peers
     tasks: Tasks
 
     def open(self) -> None:
-        """Connects the trial to the other members, in place of the trial that was connected before."""
+        """Subscribes this canary trial to the results and decisions of the other nodes and workers, and lets it send
+        its own. It replaces the trial that was connected before.
+        """
         self.membership.message_handlers[EVIDENCE] = self._on_evidence
         self.membership.notice_handlers[UNDONE] = self._on_undone
         self.membership.notice_handlers[PROMOTED] = self._on_promoted
@@ -116,14 +126,16 @@ class CanarySync(Struct, frozen=True, eq=False):
         return notice.on and notice.name == self.trial.config.hash and self.trial.state == "tried"
 
     def _on_undone(self, notice: GroupNotice) -> None:
-        """Ends the trial here, because another member has ended it."""
+        """Aborts the canary trial here, because another node or worker has aborted it."""
         if self._is_about_trial(notice):
             act = OperatorAction(what="canary undo", actor=notice.by, why=notice.reason)
             self.tasks.start(self.trial.undo_here(act), name="end of a canary trial")
 
     def _on_promoted(self, notice: GroupNotice) -> None:
-        """Marks the trial for promotion, because another member runs the tried configuration now. Promotions from
-        before this trial do not count.
+        """Notes that the canary's candidate configuration is to replace the running one here, because another node or
+        worker has switched to it.
+
+        Promotions from before this trial do not count.
         """
         if self._is_about_trial(notice) and notice.at > self.trial.began:
             self.trial.promoted_by = OperatorAction(what="promote", actor=notice.by, why=notice.reason)
@@ -149,9 +161,12 @@ def _disconnect_trial(membership: Peers) -> None:
 
 
 async def load_candidate(bus: Bus, config: Config, spec: Canary, registry: Registry, config_hash: str = "") -> Config:
-    """Loads the configuration as if it were in the file of the running one, so that its hash stays the same when it is
-    promoted. `config_hash` is the full hash of a configuration that was tried before; then its file is not read. Raises
-    ConfigError when it is wrong or missing, or changes more than planning."""
+    """Loads the candidate configuration of a canary trial. It is loaded as if it were in the file of the running one,
+    so that its hash stays the same when it replaces that one.
+
+    `config_hash` is the full hash of a configuration that was tried before; then its file is not read. Raises
+    ConfigError when it is wrong or missing, or changes more than planning.
+    """
     if config_hash or spec.is_config_hash:
         own = tried = await _load_version(bus, config, config_hash or spec.candidate, registry)
         if not config_hash:  # its promotion is a rollback
@@ -166,8 +181,9 @@ async def load_candidate(bus: Bus, config: Config, spec: Canary, registry: Regis
 
 
 def _load_file(config: Config, spec: Canary, registry: Registry) -> tuple[Config, Config]:
-    """The configuration of the file, loaded once under its own path and once under the path of the running
-    configuration."""
+    """Loads a canary's candidate configuration twice: under its own path, for the places of errors, and under the path
+    of the running configuration.
+    """
     file = config.folder / spec.candidate
     own = load(file, registry)
     texts = {config.file.name if name == file.name else name: text for name, text in own.file_texts.items()}
@@ -175,7 +191,9 @@ def _load_file(config: Config, spec: Canary, registry: Registry) -> tuple[Config
 
 
 async def _load_version(bus: Bus, config: Config, name: str, registry: Registry) -> Config:
-    """The newest version in the history whose hash begins with `name`."""
+    """Loads an earlier configuration from the history as a canary's candidate: the newest one whose hash begins with
+    `name`.
+    """
     wanted = config_history.find_config(await bus.store.query(read_history, 10_000), name) or name
     found = await bus.store.read(engine_queries.definition, wanted)
     if found is None:
@@ -191,7 +209,9 @@ async def _load_version(bus: Bus, config: Config, name: str, registry: Registry)
 
 
 def _find_forbidden_changes(before: Config, after: Config) -> list[tuple[Place, Problem]]:
-    """The changes that a trial cannot test, with their places."""
+    """Returns the differences between two configurations that a canary cannot test, with their places: changed sources
+    and targets, and settings that need a restart.
+    """
     hint = "apply it with esb plan and esb apply"
     after = replace(after, format=before.format)  # sources and targets keep the running format until the promotion
     found: list[tuple[Place, Problem]] = [
@@ -219,15 +239,17 @@ def _same_sources(before: Config, after: Config, name: str) -> bool:
 
 
 class TrialChanged(EsbError):
-    """The file to try has changed since all workers agreed on it."""
+    """Raised when the file of a canary's candidate configuration has changed since all workers agreed on its hash."""
 
     code = "S590"
     admin_status = 409
 
 
 async def start_configured(bus: Bus) -> None:
-    """Continues the trial of the last run, or starts the one that the configuration names. When that fails, the bus
-    runs without a trial, and status has the reason."""
+    """Resumes the canary trial of the last run, or starts the one that the configuration names.
+
+    When that fails, the bus runs without a trial, and status has the reason.
+    """
     try:
         record = None if bus.config.bus.canary is None else await _read_record(bus)
         install(bus, await prepare(bus, bus.config, bus.registry, bus.services, bus.planners.all(), record=record))
@@ -236,8 +258,11 @@ async def start_configured(bus: Bus) -> None:
 
 
 async def start(bus: Bus, act: OperatorAction, config_hash: str = "", *, dry: bool = False) -> CanaryTrial:
-    """Starts a new trial of the file's present content, also after one that was undone. `config_hash` is the hash that
-    the workers agreed on. With `dry`, only checks whether a trial could start. Raises ConfigError and TrialChanged."""
+    """Starts a new canary trial with the present content of the candidate's file, also after an aborted trial.
+
+    `config_hash` is the hash that the workers agreed on. With `dry`, only checks whether a trial could start. Raises
+    ConfigError and TrialChanged.
+    """
     async with bus.change_lock:
         trial = await prepare(bus, bus.config, bus.registry, bus.services, bus.planners.all(), act)
         if trial is None:
@@ -260,7 +285,7 @@ async def start(bus: Bus, act: OperatorAction, config_hash: str = "", *, dry: bo
 
 
 class CanaryTrials(Trials):
-    """Updates the canary trial when operators sign its configuration change, or roll a configuration back."""
+    """Updates the canary trial when operators approve its candidate configuration, or roll a configuration back."""
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
@@ -278,7 +303,10 @@ class CanaryTrials(Trials):
             trial.is_signed = await is_signed(self._bus, plan, self._bus.config.bus.approve)
 
     async def on_rolled_back(self, config: Config, plan: PlannedChange, act: OperatorAction) -> None:
-        """Deletes the trial of the configuration that was left. It does not start again by itself."""
+        """Deletes the canary trial of the configuration that a rollback has just replaced.
+
+        It does not start again by itself.
+        """
 
         def write(transaction: Transaction) -> None:
             log_action(transaction, replace(act, what="canary undo"), f"canary {plan.before}")
@@ -289,8 +317,9 @@ class CanaryTrials(Trials):
 
 
 def change_steps(bus: Bus, change: PreparedChange) -> ChangeSteps:
-    """Returns the steps that end the trial at a change of the configuration. A configuration from the files then starts
-    the trial that it names.
+    """Returns the callbacks that end the canary trial when the running configuration is replaced.
+
+    A configuration from the files then starts the trial that it names.
     """
     trial: CanaryTrial | None = None
 
@@ -303,7 +332,10 @@ def change_steps(bus: Bus, change: PreparedChange) -> ChangeSteps:
 
 
 async def stay_undone(bus: Bus, config: Config) -> None:
-    """Keeps an undone trial from starting again after changed rows have given its configuration another hash."""
+    """Keeps an aborted canary trial from starting again after an edit of a table, such as a lookup.
+
+    The edit gives the candidate configuration another hash, so the abort is recorded for that hash too.
+    """
     trial = bus.parts[CanarySlot].trial
     if trial is None or trial.state != "undone":
         return
@@ -342,9 +374,11 @@ async def prepare(
     *,
     record: TrialRecord | None = None,
 ) -> CanaryTrial | None:
-    """Builds the trial that a configuration asks for, None when it asks for none. `record` is the state of an earlier
-    run to continue from. A trial that was undone stays undone unless an operator starts it (`act`). Raises ConfigError
-    with all problems."""
+    """Builds the canary trial that a configuration asks for, without starting it. Returns None when it asks for none.
+
+    `record` is the state of an earlier run to continue from. An aborted trial stays aborted unless an operator starts
+    it (`act`). Raises ConfigError with all problems.
+    """
     spec = config.bus.canary
     if spec is None:
         return None
@@ -401,8 +435,11 @@ async def _undone(bus: Bus, config_hash: str) -> OperatorAction | None:
 
 
 async def _read_record(bus: Bus) -> TrialRecord | None:
-    """The state of the trial at the last stop. A new worker, or one that was away, joins the trial of the other
-    workers; so does a bus with a changed number of workers."""
+    """Reads the state that the canary trial had when the bus last stopped.
+
+    A new worker, or one that was away, joins the trial of the other workers; so does a bus with a changed number of
+    workers.
+    """
     data = await bus.store.query(queries.read_trial)
     own = None if data is None else _decode_record(data, bus.config.hash)
     found = await asyncio.to_thread(_find_newest_elsewhere, bus.cluster.workers.folder, bus.config)
@@ -423,7 +460,9 @@ async def _read_record(bus: Bus) -> TrialRecord | None:
 
 
 def _find_newest_elsewhere(folder: Path, config: Config) -> tuple[TrialRecord, bytes] | None:
-    """The newest trial in the stores of other workers, with the configuration that is tried."""
+    """Returns the saved state of the newest canary trial in the stores of other workers, with its encoded candidate
+    configuration.
+    """
     found: list[tuple[TrialRecord, bytes]] = []
     for store in find_stores(folder).values():
         if store.resolve() == config.data_folder.resolve():
@@ -442,8 +481,9 @@ def _find_newest_elsewhere(folder: Path, config: Config) -> tuple[TrialRecord, b
 
 
 def _decode_record(data: bytes, running: str) -> TrialRecord | None:
-    """The record of a trial, None when it belongs to another running configuration or was written by an incompatible
-    version."""
+    """Decodes the saved state of a canary trial. Returns None if it belongs to another running configuration than the
+    hash `running`, or was written by an incompatible version.
+    """
     try:
         record = unpack(data)
     except msgspec.DecodeError as error:

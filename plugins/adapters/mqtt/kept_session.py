@@ -1,4 +1,5 @@
-"""The source's record of its session at the broker, and the source message ids that follow from it.
+"""Gives received MQTT messages ids for deduplication, from a saved record of the source's persistent session at the
+broker.
 
 MQTT has no id for a message. A packet id is free again after its acknowledgement, and the flag DUP says only that the
 broker has tried before, not that the message has arrived. So a packet id identifies a message only at a broker that
@@ -40,7 +41,7 @@ def publisher_id(message: Received) -> str:
 
 
 class Losses(Struct, frozen=True, kw_only=True):
-    """The record of the messages that the broker has lost, by gaps in the packet ids or with the session.
+    """The signs that the MQTT broker has lost messages: gaps in its packet ids, or the loss of the persistent session.
 
     Gaps are added up until a day has passed without one. A time is 0 without a loss.
     """
@@ -61,7 +62,8 @@ class Losses(Struct, frozen=True, kw_only=True):
 
 
 class Record(Struct, kw_only=True):
-    """The checkpoint of the source `mqtt`: its session at the broker, its topic filters, and the last packet id.
+    """The state that an MQTT source saves to recognise redelivered messages after a reconnect or restart: its session
+    at the broker, its topic filters, and the last packet id.
 
     A series is a run of rising packet ids; `number` counts along it, and does not begin again at 65535.
     """
@@ -86,7 +88,10 @@ class Record(Struct, kw_only=True):
 
     @classmethod
     def of(cls, checkpoint: bytes | None, client: str) -> Record | None:
-        """Decodes the record from a checkpoint. Returns None if the checkpoint does not belong to this client."""
+        """Decodes the session state from the source's saved checkpoint.
+
+        Returns None if the checkpoint does not belong to this client.
+        """
         try:
             record = msgspec.json.decode(checkpoint or b"", type=cls)
         except msgspec.DecodeError:
@@ -98,8 +103,12 @@ class Record(Struct, kw_only=True):
 
 
 class Identifier:
-    """Gives the messages of one connection their source message ids, in the order of arrival, and updates the record.
-    The record must be saved before these messages are stored. `skipped_ids` counts packet ids that never came."""
+    """Gives each MQTT message of one connection an id for deduplication, so that a redelivery gets the same id as
+    before.
+
+    It takes the messages in the order of arrival, and updates the session's `record`. That must be saved before these
+    messages are stored. `skipped_ids` counts packet ids that never came.
+    """
 
     def __init__(self, record: Record, *, resends_retained: bool) -> None:
         self._record = record
@@ -109,7 +118,7 @@ class Identifier:
         self.skipped_ids = 0
 
     def identify(self, message: Received) -> str | None:
-        """Returns the source message id of a message.
+        """Returns the id by which duplicates of this MQTT message are recognised (its source message id).
 
         Returns None for a retained message that the session has got before, and that is not to be stored.
         """
@@ -129,9 +138,11 @@ class Identifier:
         return any(matches(name, topic) for name in self._old_filters)
 
     def _place(self, message: Received) -> str:
-        """Turns a reusable MQTT packet id into the unique position `SERIES/NUMBER`, and advances the checkpoint.
+        """Turns an MQTT packet id, which the broker reuses, into an id that stays unique, and notes the packet in the
+        session's record.
 
-        A series is a run of rising packet ids. Only a repeat gets a position that was given before.
+        The id is `SERIES/NUMBER`: a random name for the present run of rising packet ids, and the count within that
+        run. Only a redelivery gets an id that was given before.
         """
         record = self._record
         number = record.number - (record.packet_id - message.packet_id) % PACKET_IDS
@@ -155,7 +166,8 @@ class Identifier:
         return f"{record.series}/{record.number}"
 
     def _is_long_gap(self, message: Received) -> bool:
-        """Whether a packet id that seems to go back really follows a long gap of dropped messages.
+        """Whether an MQTT packet id that is lower than expected means that the broker has dropped very many messages,
+        and not that it reuses ids.
 
         A gap of over half of all ids looks like a step back. A broker that reuses ids goes back to low ones.
         """
@@ -164,10 +176,11 @@ class Identifier:
         return counts_up and not message.is_redelivered and message.packet_id > MAX_REPEATS
 
     def _is_repeat(self, number: int, packet_id: int) -> bool:
-        """Whether a redelivered packet is certainly one that was received before.
+        """Whether an MQTT packet with the flag DUP is certainly one that this source has received before.
 
-        Repeats come first, and in their old order. A broker that takes the lowest free id, or that begins again with
-        each connection, would give a new message the first id of the series, or 1.
+        `number` is the place that it would have in the present run of rising packet ids. Repeats come first, and in
+        their old order. A broker that takes the lowest free id, or that begins again with each connection, would give a
+        new message the first id of the run, or 1.
         """
         record = self._record
         if self._last_repeat is not None:

@@ -1,4 +1,6 @@
-"""The age of a message, which says which of two values came in later."""
+"""Gives each message its place in the order of arrival (its age), which decides which of two values for a record is
+newer.
+"""
 
 from __future__ import annotations
 
@@ -45,8 +47,10 @@ class LateArrival(NamedTuple):
 
     @classmethod
     def of(cls, age: Age) -> LateArrival | None:
-        """Extracts the late arrival from the age of a late message, or of one that is made of it. Returns None for any
-        other age.
+        """Decodes when a message should have come in from its `age`, its place in the order of arrival, if it or its
+        origin was read late.
+
+        Returns None for any other age.
         """
         return cls(*age[4:6]) if age[1:4] == _LATE_MARK and len(age) >= 6 else None
 
@@ -55,8 +59,10 @@ class LateArrival(NamedTuple):
         return self.as_of_us / 1e6
 
     def age_after(self, row: int) -> Age:
-        """Returns the age that sorts this late message right after the message in `row`. Late messages at one place are
-        ordered by time.
+        """Returns the place in the order of arrival (the age) that sorts this late message right after the message in
+        `row`.
+
+        Late messages at one place are ordered by time.
         """
         return row, *_LATE_MARK, *self
 
@@ -70,7 +76,9 @@ def read_originals(db: sqlite3.Connection, row: int) -> list[int]:
 
 
 def original_of(originals: Sequence[int], part: int) -> int | None:
-    """Returns the row of the bad part that this part of a returned file corrects. Extra parts get the last one."""
+    """Returns the row of the rejected part that is corrected by this part of a file which its sender has sent back.
+    Extra parts get the last one.
+    """
     return originals[min(part, len(originals)) - 1] if originals else None
 
 
@@ -83,7 +91,7 @@ def inherit_age(transaction: Transaction, uid: str, row: int) -> None:
 
 
 def inherit_newest_age(transaction: Transaction, uid: str, members: Sequence[int]) -> None:
-    """Gives a gathered message the age of its newest member.
+    """Gives an aggregated message the place of its newest member in the order of arrival (its age).
 
     A group of only corrected rows counts as the end of their file, because the rows of its earlier groups have no ages
     of their own.
@@ -94,7 +102,9 @@ def inherit_newest_age(transaction: Transaction, uid: str, members: Sequence[int
 
 
 def save_age(transaction: Transaction, uid: str, age: Age) -> None:
-    """Stores an age for a message, which replaces its row number in deciding which of two values is newer."""
+    """Stores a message's place in the order of arrival (its age), which then replaces its row number in deciding which
+    of two values is newer.
+    """
     cells = (uid, json.dumps(age), transaction.now + _LIFETIME_S)
     transaction.db.execute("INSERT OR REPLACE INTO inherited_age VALUES (?, ?, ?)", cells)
 

@@ -70,7 +70,9 @@ def release_probe(transaction: Transaction, target: str, probe_number: int) -> N
 
 
 def release_failed(transaction: Transaction, target: str, until: float, after: int, limit: int) -> list[int]:
-    """Makes the oldest rows behind row `after` due that have last failed by `until`. Returns their numbers."""
+    """Retries at once the oldest deliveries to a target whose last attempt failed by the time `until`. It begins behind
+    the row `after`, and returns the rows.
+    """
     parameters = (target, transaction.now, after, until, _packed(RETRY_AFTER), limit)
     rows = [number for (number,) in transaction.db.execute(_FAILED, parameters)]
     transaction.db.executemany(_MAKE_DUE, [(transaction.now, number) for number in rows])
@@ -83,7 +85,9 @@ def list_untried(db: sqlite3.Connection, target: str, now: float, limit: int) ->
 
 
 def release_untried(transaction: Transaction, rows: Sequence[int]) -> None:
-    """Makes these rows due, unless something else has changed them since they were listed."""
+    """Makes deliveries due that the circuit breaker has deferred without an attempt, unless they have changed since
+    they were listed.
+    """
     transaction.db.executemany(f"{_MAKE_DUE} AND {_IS_UNTRIED}", [(transaction.now, number) for number in rows])
 
 

@@ -1,4 +1,6 @@
-"""The queries of lanes, senders and the start: functions on a read-only connection."""
+"""The read-only queries that the running bus needs: for due deliveries, for the status of a message, and at its
+start.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""The names of facts that the store encodes in a number or a prefix: requests, stages and routing slips.
+"""Decodes the facts that the store packs into a number or a prefix: whether a delivery is a request or a stop of a
+routing slip, and where a message's processing waits.
 
 Each fact has its Python beside its SQL, so that the two cannot differ. The encodings are stored, and must not change.
 """
@@ -88,7 +89,9 @@ ASKING_STEP: Final = "CAST(substr(m.stage, length('remote:') + 1) AS INTEGER)"
 
 
 def may_have_asked(stage: str) -> bool:
-    """Whether a message at this stage is in front of a step with requests."""
+    """Whether a message whose processing waits at this stage may have sent requests: it is at a step that calls a
+    target or a route.
+    """
     return Stage.parse(stage).kind == "remote" and stage != PLAN_IN_TURN
 
 

@@ -1,5 +1,5 @@
-"""The rows that a group of nodes leaves in a store: deliveries at the broker, messages that wait for a decision on
-their idempotency key, and the list of members.
+"""Stores the state of a cluster node's shared work: deliveries forwarded to the broker, messages that wait for a
+decision on their idempotency key, and the list of nodes.
 
 A bus that runs alone afterwards takes all of that work back.
 """

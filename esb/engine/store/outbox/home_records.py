@@ -1,5 +1,5 @@
-"""A node's records of homes: which node owns each resource, such as a target, and which values stayed here when that
-changed.
+"""Stores which cluster node owns each resource, such as a target (its home), and which messages stayed here when the
+owner changed.
 """
 
 from __future__ import annotations

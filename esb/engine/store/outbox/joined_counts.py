@@ -1,4 +1,6 @@
-"""Counts the rows of a split with `size` beside the accounting, which counts a part of many rows once."""
+"""Counts single rows where a split with `size` puts many rows into one message (a part). The accounting counts such a
+part only once.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""Finds the parts, groups and handovers of a called route that were made before their caller was corrected.
+"""Finds the messages that a called route made before an operator edited the calling message, and that so lack the
+correction.
 
 A correction reaches only the called message. Bodies are numbered in their order, so their rows tell which is older.
 """

@@ -1,7 +1,8 @@
-"""The guard for newer values: finds deliveries that would overwrite a newer value of their key.
+"""Keeps a resent message from overwriting newer data at its target, such as a later price of the same article.
 
-A held delivery is checked when it is sent again. A held message has none yet, and its keys may come from requests or
-from a million rows. So its release only marks it, and its deliveries are checked in the commit that makes them.
+This is the guard for newer values. A held delivery is checked when it is sent again. A held message has none yet, and
+its keys may come from requests or from a million rows. So its release only marks it, and its deliveries are checked in
+the commit that makes them.
 """
 
 from __future__ import annotations
@@ -64,8 +65,8 @@ AND entry = '{PRUNED_PREFIX}delivered' LIMIT 1"""
 
 
 class Planned(NamedTuple):
-    """A delivery that a release, a replay or another repair would make, as it is checked beforehand for overwriting
-    newer values.
+    """The content of a delivery that a retry or replay would create, for checking beforehand whether it would overwrite
+    newer data.
     """
 
     target: str
@@ -103,15 +104,15 @@ class Outdated(NamedTuple):
 
     @classmethod
     def of_mark(cls, name: str) -> Outdated:
-        """Returns the finding for a held item that is marked as outdated, because all its targets have got a newer
-        value.
+        """Returns the finding for a held message or delivery that the store has already flagged as outdated, because
+        all its targets have got newer data.
         """
         return cls(id=name, newer="", is_needless=True)
 
 
 class NewerValues:
-    """The guard for newer values: checks whether the items of one repair, such as a release or a replay, would
-    overwrite newer values at their targets.
+    """Checks whether resending old messages or deliveries would overwrite newer data at their targets. An instance
+    serves one action, such as a release or a replay.
 
     Make the first check outside a transaction: see `ValueIndex`.
     """
@@ -130,7 +131,9 @@ class NewerValues:
         """The ids of the items that `reenter` has not sent."""
 
     def of_lists(self) -> NewerValues:
-        """Returns a copy of this guard that checks only the targets that take whole lists."""
+        """Returns a copy that checks only the targets at which each delivery replaces a complete list, such as all rows
+        of a table.
+        """
         guard = copy(self)
         guard.targets = list(filter(self.takes_lists, self.records.targets))
         return guard
@@ -141,7 +144,9 @@ class NewerValues:
     def judge(
         self, db: sqlite3.Connection, name: str, writes: Sequence[Write], is_held: bool = True
     ) -> Outdated | None:
-        """Returns the finding for the item `name`, if one of its writes may overwrite a newer value."""
+        """Checks whether the record changes (`writes`) of one message or delivery may overwrite newer data at their
+        targets. Returns a finding with the id `name` if so, else None.
+        """
         verdicts = add_others(writes, self.index.judge(db, writes), self.others.judge(db, writes))
         return _sum_up(name, verdicts, is_held=is_held)
 
@@ -154,10 +159,12 @@ class NewerValues:
         replanned: Mapping[int, Planned] = {},
         age: Age | None = None,
     ) -> dict[int, Outdated]:
-        """Checks stored deliveries, and returns a finding, by row, for each that may overwrite a newer value.
+        """Returns a finding, by row, for each of these stored deliveries whose sending may overwrite newer data at its
+        target.
 
-        A delivery that has kept its position in its line is before the waiting values, unless it has only just got that
-        position (`are_new`). `replanned` has the contents that a replay gives them, and `age` replaces their own ages.
+        A delivery that has kept its position in the queue of its order key is before the waiting values, unless it has
+        only just got that position (`are_new`). `replanned` has the contents that a replay gives them, and `age`
+        replaces their own places in the order of arrival.
         """
         deliveries = {it.id: it for it in self._read_guarded(db, rows, are_new=are_new)}
         age_of = age_reader(db)
@@ -222,7 +229,7 @@ class NewerValues:
     def _clear_agreeing(
         self, db: sqlite3.Connection, writes: Sequence[Write], verdicts: Sequence[WriteVerdict]
     ) -> list[WriteVerdict]:
-        """Lets upserts pass that would change no newer value.
+        """Clears the suspicion against old upserts whose resending would change none of the newer data.
 
         Changes the verdict "unknown" to "newer" for each upsert whose columns have the same values in all later writes.
         """
@@ -240,8 +247,10 @@ class NewerValues:
         return {it.id: found[it.message]._replace(id=_name(it)) for it in held if it.message in found}
 
     def find_uncorrected(self, db: sqlite3.Connection, messages: Sequence[int]) -> dict[int, Outdated]:
-        """Returns, by row, the messages of called routes that `strict` holds because the calling message was corrected
-        after it made them.
+        """Finds the messages that still have uncorrected data: a called route made them, and an operator edited the
+        calling message afterwards.
+
+        Returns the findings by row, and only for routes with `strict`, which holds such messages.
         """
         if not self._is_strict_anywhere:
             return {}
@@ -255,11 +264,11 @@ class NewerValues:
         return found
 
     def _weigh(self, db: sqlite3.Connection, delivery: Any, finding: Outdated, *, is_new: bool) -> Outdated:
-        """Decides whether a delivery that may overwrite a newer value is held or only gets a warning, and returns the
-        finding with `is_weak` set for a warning.
+        """Decides whether a delivery that may overwrite newer data is held back, or is sent with a warning. Returns the
+        finding, with `is_weak` set for a warning.
 
         It warns where holding a right value would cost more: a held request fails its whole message, a dead letter
-        blocks its line, and nobody attends to a subscriber.
+        blocks the later deliveries of its order key, and nobody attends to a subscriber.
         """
         config = self.records.config
         target = config.targets[self._receiver_of(db, delivery)]
@@ -294,8 +303,9 @@ class NewerValues:
         return follow_move(db, self.records.config, delivery.target)
 
     def _is_guarded(self, target: str, order_key: str | None) -> bool:
-        """Whether a delivery with this target and order key is checked for newer values. A delayed delivery is not: it
-        has no line, because it is meant to come after later ones.
+        """Whether a delivery with this target and order key must be checked for overwriting newer data.
+
+        A delayed delivery is not: it has no order key, because it is meant to come after later ones.
         """
         if target not in self.targets:
             return False
@@ -305,10 +315,11 @@ class NewerValues:
     def _has_pruned_successor(
         self, db: sqlite3.Connection, original: int, age: Age, writes: Sequence[Write], ignored: Collection[int]
     ) -> bool:
-        """Whether a corrected row may overwrite a newer value that is already pruned. The evidence is that its original
-        bad row is marked as outdated, and not by an earlier correction.
+        """Whether a rejected row that its sender has corrected may overwrite newer data whose message is already
+        deleted from the store.
 
-        The index lacks the values that an older release has pruned. While all later values are stored, the mark says
+        The evidence is that the rejected row (`original`) is flagged as outdated, and not by an earlier correction. The
+        index lacks the values that an older version of esb has pruned. While all later values are stored, the flag says
         nothing: the correction may have another key.
         """
         targets = with_moved(db, self.records.config, [writes[0].target]) if writes else []
@@ -321,16 +332,16 @@ class NewerValues:
 
     @cached_property
     def _index_of_originals(self) -> ValueIndex:
-        """A second index of values, for judging the bad rows that were corrected. So `find` keeps the values that it
-        has loaded into the first.
+        """A second index of the newest values, for checking whether the rejected rows that senders have corrected were
+        outdated. So `find` keeps the values that it has loaded into the first.
         """
         return ValueIndex(self.records)
 
     def find_left_behind(self, db: sqlite3.Connection, rows: Sequence[int]) -> dict[int, Outdated]:
-        """Returns the ones among these deliveries whose messages were here when another node became the home (the
-        owner) of their target.
+        """Finds the deliveries that may be outdated because another cluster node has taken over their target since
+        their messages arrived here.
 
-        Only the new home knows the later values.
+        Only that node, the new home of the target, knows the later values.
         """
         ends = _read_departures(db)
         if not ends:
@@ -344,7 +355,8 @@ class NewerValues:
         return outdated
 
     def find_unknown_order(self, db: sqlite3.Connection, messages: Sequence[int]) -> dict[int, Outdated]:
-        """Returns, by row, the messages that are held as `order unknown` and may reach a target that overwrites.
+        """Finds the held messages that may overwrite newer data because their node accepted other messages while they
+        waited at the broker (`order unknown`). Returns the findings by row.
 
         The index takes such a message for the newest, because it was stored last.
         """
@@ -365,8 +377,8 @@ class NewerValues:
         marked: Collection[int] = (),
         is_correction: bool = False,
     ) -> list[Outdated]:
-        """Checks the deliveries that messages would get, and returns a finding for each message that may overwrite a
-        newer value.
+        """Checks whether the deliveries that stored messages would get, if processed again, may overwrite newer data.
+        Returns a finding for each such message.
 
         `plans` has, by the row of each message, its id and those deliveries. With `part` they are those of the row with
         that number, in a part of many rows. The messages in the rows `marked` have the mark of `outdated_marks.py`,
@@ -408,9 +420,10 @@ class NewerValues:
         return findings
 
     def has_later(self, db: sqlite3.Connection, message: int) -> bool:
-        """Whether a target that overwrites has a value that came in after this message.
+        """Whether any target that replaces records has got data that came in after this message, whatever its key.
 
-        True for a returned file, each of whose rows has an age of its own.
+        Always true for a file of rejected rows that their sender has sent back, because each of its rows has its own
+        place in the order of arrival.
         """
         originals = read_originals(db, message)
         age_of = age_reader(db)
@@ -420,9 +433,10 @@ class NewerValues:
         return self.judge(db, name="", writes=writes) is not None or bool(originals)
 
     def hold_outdated(self, transaction: Transaction, due: list[StoredDelivery]) -> list[StoredDelivery]:
-        """Makes a dead letter of each outdated delivery that this transaction has made of an old message.
+        """Dead-letters the deliveries that this transaction has created from old messages, if they would overwrite
+        newer data.
 
-        Returns the deliveries that are `due` then.
+        Returns `due` without them, and with the deliveries that they had blocked.
         """
         findings = self.find(transaction.db, transaction.repaired, are_new=True)
         outdated = {row: finding for row, finding in findings.items() if not finding.is_weak}
@@ -453,7 +467,11 @@ class NewerValues:
 
 
 def _find_late_route(db: sqlite3.Connection, message: int) -> str:
-    """Returns the route whose source has read this message late. It is empty once an operator has released it."""
+    """Returns the route whose source has read this message late, after it should have come in. For any other message
+    the result is empty.
+
+    It is empty once an operator has released it.
+    """
     late = LateArrival.of(age_reader(db)(message))
     if late is None or UNATTENDED_KEY not in unpack_values(select_value(db, _SOURCE, (message,))):
         return ""
@@ -471,15 +489,16 @@ def _describe_doubt(target: str) -> Guess:
 
 
 def _keeps_position(delivery: Any, target: str) -> bool:
-    """Whether a held delivery keeps its place before the waiting values of its order key. One that was moved goes
-    behind those of its new target.
+    """Whether a held delivery is still ahead of the waiting deliveries with its order key. One that was moved to
+    another target goes behind the deliveries there.
     """
     return delivery.line is not None and delivery.target == target
 
 
 def _unless_delivered(delivery: Any) -> tuple[int, ...]:
-    """Returns the delivery's own row, to be ignored in the check for newer values, unless it is delivered. The later
-    rows of a part replace its earlier ones only once they have arrived.
+    """Returns the delivery rows that the check for newer data must ignore: this delivery's own, unless it is delivered.
+
+    The later rows of a part replace its earlier ones only once they have arrived.
     """
     return () if delivery.state == "delivered" else (delivery.id,)
 
@@ -489,8 +508,8 @@ def _are_equal(verdicts: Sequence[WriteVerdict]) -> bool:
 
 
 def _as_correction(verdicts: Sequence[WriteVerdict]) -> list[WriteVerdict]:
-    """Returns the verdicts without `is_equal`, so that the correction of a delivered value counts as outdated even if
-    it equals the newer value.
+    """Makes the correction of a delivered record count as outdated even if it equals the newer data, by clearing
+    `is_equal` in its verdicts.
 
     Otherwise a second run would send the older values that equal those which the first run has corrected.
     """
@@ -498,7 +517,9 @@ def _as_correction(verdicts: Sequence[WriteVerdict]) -> list[WriteVerdict]:
 
 
 def _sum_up(name: str, verdicts: Sequence[WriteVerdict], *, is_held: bool) -> Outdated | None:
-    """Combines the verdicts on an item's writes into one finding, or None if no write may overwrite a newer value."""
+    """Combines the checks of all records that one message or delivery writes into one finding. Returns None if no write
+    may overwrite newer data.
+    """
     replaced = [verdict for verdict in verdicts if verdict.kind == "outdated"]
     certain = [verdict for verdict in replaced if not verdict.is_equal]
     if certain:
@@ -515,7 +536,7 @@ def _sum_up(name: str, verdicts: Sequence[WriteVerdict], *, is_held: bool) -> Ou
 
 
 def sort_by_age(db: sqlite3.Connection, rows: Sequence[int]) -> list[int]:
-    """Returns these deliveries, the oldest value first."""
+    """Sorts these delivery rows by the arrival of their messages, the oldest first."""
     age_of = age_reader(db)
     cursor = db.execute(f"{_FROM} WHERE d.id {_LISTED}", (json.dumps(rows),))
     deliveries = sorted(map(_CELLS.read, cursor), key=lambda delivery: (age_of(delivery.message), delivery.id))
@@ -523,8 +544,8 @@ def sort_by_age(db: sqlite3.Connection, rows: Sequence[int]) -> list[int]:
 
 
 def _has_pruned_since(db: sqlite3.Connection, target: str, age: Age) -> bool:
-    """Whether the store may have pruned a value that the target has got after a message with this place in the order of
-    arrival.
+    """Whether deliveries to this target that came after a message may already be deleted from the store. `age` is the
+    place of that message in the order of arrival.
     """
     accepted_at = select_value(db, "SELECT accepted_at FROM message WHERE id = ?", age[:1])
     now = select_value(db, "SELECT accepted_at FROM message ORDER BY id DESC LIMIT 1")
@@ -538,7 +559,7 @@ def _name(delivery: Any) -> str:
 
 
 def _read_departures(db: sqlite3.Connection) -> dict[str, int]:
-    """Returns for each resource whose home (its owner) has moved to another node the row of the last message that was
-    here at that time.
+    """Returns the targets, routes and other resources that another cluster node has taken over, each with the row of
+    this node's last message at that time.
     """
     return {resource: claim.departure.last_message for resource, claim in read_claims(db).items() if claim.departure}

@@ -116,7 +116,9 @@ def has_unplanned_up_to(db: sqlite3.Connection, route: str, last: int) -> bool:
 
 
 def _line_end(db: sqlite3.Connection, target: str, key: str | None) -> tuple[int, int]:
-    """Returns the state of a line (IN_LINE or STUCK_HEAD) and its last position. Both are 0 for an empty line."""
+    """Returns the state of an order key's queue (IN_LINE or STUCK_HEAD) and its last position. Both are 0 for an empty
+    queue.
+    """
     if key is not None and is_slip(key):
         state, last = db.execute(_SLIP_END, (uid_of_slip(key), key)).fetchone()
     else:
@@ -125,8 +127,8 @@ def _line_end(db: sqlite3.Connection, target: str, key: str | None) -> tuple[int
 
 
 def _line_ends(db: sqlite3.Connection, lines: Sequence[tuple[str, str | None]]) -> dict[Line, tuple[int, int]]:
-    """Returns the state and the last position of many lines, with few statements. Slips are left out, and the result
-    for a single line is empty.
+    """Returns the state and the last position of the queues of many order keys, with few statements. Routing slips are
+    left out, and the result for a single queue is empty.
     """
     wanted = list({(target, key) for target, key in lines if key is not None and not is_slip(key)})
     if len(wanted) < 2:
@@ -144,7 +146,7 @@ def _line_ends(db: sqlite3.Connection, lines: Sequence[tuple[str, str | None]]) 
 
 
 def assign_positions(db: sqlite3.Connection, pending_writes: Sequence[PendingWrite]) -> None:
-    """Gives the ordered deliveries of these pending writes their positions in their lines.
+    """Appends each new delivery that has an order key to the queue of that key at its target.
 
     Each goes behind the deliveries on disk, and behind the earlier ones of the batch.
     """
@@ -195,7 +197,7 @@ def _with_position(row: Row, line_state: int, seq: int) -> Row:
 
 
 def _remove_waiting(pending_write: PendingWrite, followers: set[int]) -> None:
-    """Takes the deliveries that wait behind another out of those that the lanes get after the commit."""
+    """Keeps the new deliveries that wait behind another of their order key from being dispatched after the commit."""
     pending_write.rows = [row for row in pending_write.rows if row.row not in followers]
     if isinstance(pending_write.outcome, Stored):
         before = pending_write.outcome
@@ -211,7 +213,9 @@ def leave_line(transaction: Transaction, row: int, target: str, key: str) -> lis
 
 
 def wake_head(transaction: Transaction, target: str, key: str) -> list[StoredDelivery]:
-    """Makes the head of a line due, and returns it, if it has only waited for the deliveries before it."""
+    """Makes the first delivery of an order key due, and returns it, if it has only waited for the deliveries before
+    it.
+    """
     head = read_head(transaction.db, target, key)
     if head is None or head.state != "due" or head.due is not None:
         return []
@@ -220,9 +224,9 @@ def wake_head(transaction: Transaction, target: str, key: str) -> list[StoredDel
 
 
 def wake_heads(transaction: Transaction, ended: Sequence[int]) -> dict[int, StoredDelivery]:
-    """Wakes the heads of the lines that the `ended` deliveries have left, like `wake_head`.
+    """Makes the next delivery due for the order key of each `ended` delivery, like `wake_head`.
 
-    Returns each woken delivery by the row of its predecessor. The lines must not be routing slips.
+    Returns each of these by the row of its predecessor. The deliveries must not be stops of routing slips.
     """
     (encoded,) = transaction.db.execute(_WAITING_HEADS, (msgspec.json.encode(ended),)).fetchone()
     predecessors = _decode_heads(encoded)
@@ -258,7 +262,9 @@ def apply_when_stuck(transaction: Transaction, target: str, when_stuck: str) -> 
 
 
 def end_lines(transaction: Transaction, target: str) -> int:
-    """Frees the deliveries that wait in the lines of a target which needs no order any more; returns how many."""
+    """Dissolves the queues of order keys at a target that needs no order any more. Returns how many deliveries were in
+    them.
+    """
     return transaction.db.execute(_END_LINES, (transaction.now, target)).rowcount
 
 

@@ -1,4 +1,4 @@
-"""Judges writes by the values that their own store cannot have: those of other workers, and of a home elsewhere."""
+"""Checks whether a resent message would overwrite newer data that another worker process or cluster node has sent."""
 
 from __future__ import annotations
 
@@ -114,8 +114,8 @@ class _EndedRows:
 def add_others(
     writes: Sequence[Write], own: Sequence[WriteVerdict], others: Mapping[Write, WriteVerdict]
 ) -> list[WriteVerdict]:
-    """Merges the verdicts from the writes' own store with those of `OtherValues`, and returns the graver one for each
-    write.
+    """Merges two checks for overwriting newer data: that of this store (`own`), and that of other workers and nodes.
+    Returns the graver verdict for each write.
     """
     if not others:
         return list(own)
@@ -134,7 +134,7 @@ def _find_time(age: Age, time_of_row: Callable[[int], float]) -> float:
 def _find_later(
     other: sqlite3.Connection, index: ValueIndex, times: Mapping[Write, float], ignored: Container[int]
 ) -> Findings:
-    """Returns the verdicts for the writes to which another worker's store has, or may have, later values."""
+    """Returns a verdict for each write that would, or may, overwrite newer data in another worker's deliveries."""
     ages = {at: find_age(other, at) for at in set(times.values())}
     asked = {}
     for write, at in times.items():
@@ -162,8 +162,10 @@ def _find_pruned(other: sqlite3.Connection, config: Config, times: Mapping[Write
 
 
 def _doubt_without_time(db: sqlite3.Connection, write: Write, verdict: WriteVerdict) -> WriteVerdict:
-    """Weakens the verdict "outdated" to "unknown" if the write's place in the order of arrival (its age) is that of a
-    pruned message. The time of that message is only estimated, so its order with another store's values is uncertain.
+    """Weakens the verdict "outdated" from another worker's store to "unknown", if the message that dates the write is
+    already deleted.
+
+    The time of that message is only estimated, so its order with another store's values is uncertain.
     """
     if LateArrival.of(write.age):
         return verdict

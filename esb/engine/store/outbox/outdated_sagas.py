@@ -1,4 +1,4 @@
-"""Finds a held message whose saga was undone because of an outdated request.
+"""Finds a held message whose saga was rolled back because one of its requests would have overwritten newer data.
 
 A further release would make the earlier calls again, only to undo them.
 """
@@ -21,8 +21,8 @@ AND EXISTS (SELECT 1 FROM answer a WHERE a.message IN (SELECT id FROM called) AN
 
 
 def find_outdated_saga(db: sqlite3.Connection, guard: NewerValues, row: int) -> Outdated | None:
-    """Returns a finding if the saga of this message was undone for an outdated request, and the guard would hold that
-    request back again.
+    """Returns a finding if retrying this message is futile: its saga was rolled back because a request would overwrite
+    newer data, and that request would be stopped again.
     """
     requests = [request for (request,) in db.execute(_HELD_BACK, {"row": row}).fetchall()]
     if not requests:

@@ -1,4 +1,6 @@
-"""The one definition of a record: the rows, addresses or lists that a delivery overwrites at its target."""
+"""Identifies the records that a delivery overwrites at its target: table rows, addresses such as URLs, or complete
+lists. This is the one definition of a record.
+"""
 
 from __future__ import annotations
 
@@ -203,8 +205,8 @@ class TargetRecords:
         return [write._replace(columns=frozenset()) for write in writes] if self._is_patch else writes
 
     def _of_address(self, blank: Write, values: Mapping[str, str], pieces: Iterable[bytes]) -> list[Write] | None:
-        """Returns the write of a delivery whose address names its record, or None if a value of the address is
-        missing.
+        """Returns the record change of a delivery whose address, such as the URL of a PUT, names its record. Returns
+        None if a placeholder of the address has no value.
         """
         assert not callable(self._key)
         of_key, of_detail = self._names
@@ -317,7 +319,10 @@ class RecordKeys:
         *,
         is_list: bool = False,
     ) -> list[Write]:
-        """Returns the writes of a planned delivery. With `is_list` its rows are part of a whole list."""
+        """Returns the records that a delivery which is not stored yet would change at its target.
+
+        With `is_list` its rows are part of a whole list.
+        """
         if target not in self.targets:
             return []
         is_list = is_list or LISTED_KEY in values
@@ -327,7 +332,10 @@ class RecordKeys:
     def of_delivery(
         self, db: sqlite3.Connection, delivery: StoredDelivery, age: Age, wanted: Collection[str] = ()
     ) -> list[Write]:
-        """Returns the writes of a stored delivery or request. With `wanted` it may leave out rows of other keys."""
+        """Returns the records that a stored delivery or request changes at its target.
+
+        With `wanted` it may leave out rows of other keys.
+        """
         records = self.targets.get(follow_move(db, self.config, delivery.target))
         if records is None:
             return []
@@ -365,8 +373,8 @@ def _read_body(db: sqlite3.Connection, delivery: StoredDelivery) -> Iterable[byt
 
 
 def _read_left_out(db: sqlite3.Connection, whole: StoredDelivery, key: ListKey | None) -> set[str]:
-    """Returns the keys of the groups that a delivered whole list has not written because they had too few rows: each
-    has a delivery of its own.
+    """Returns the keys of the groups of rows that the delivery of a complete list has skipped, because they had too few
+    rows. Each such group has a delivery of its own.
 
     A list whose rows have keys writes them all.
     """

@@ -1,4 +1,5 @@
-"""The one way back into the outbox: everything that an operator or a sender repairs passes `reenter`.
+"""Applies all changes that send stored messages or deliveries again: retries, replays, edits and corrections by a
+sender. Each such repair passes `reenter`.
 
 A rule for all repairs belongs here. At a caller it would hold only for that command.
 """
@@ -247,7 +248,9 @@ def reenter(
 
 
 def _stays_back(db: sqlite3.Connection, outdated: FoundDelivery, guard: NewerValues) -> bool:
-    """Whether an outdated delivery must not be sent again: it is held, or its target takes whole lists."""
+    """Whether a delivery that would overwrite newer data must not be sent again: it is held, or it would replace a
+    complete list at its target.
+    """
     return outdated.is_held or guard.takes_lists(follow_move(db, guard.records.config, outdated.target))
 
 
@@ -359,7 +362,10 @@ def _replay(transaction: Transaction, delivery: FoundDelivery, replay: Replay, d
 def _add_round(
     transaction: Transaction, delivery: FoundDelivery, due: float, act: OperatorAction, key: str | None
 ) -> FoundDelivery:
-    """Adds the next round of a delivered delivery, and returns it. Raises StoreError when its body is deleted."""
+    """Adds a repeat of a delivered delivery under a new id (the next round), and returns it.
+
+    Raises StoreError when its body is deleted.
+    """
     if not select_value(transaction.db, "SELECT 1 FROM body WHERE id = ?", (delivery.edited or delivery.body,)):
         raise StoreError(f"the body of delivery {delivery.id} is deleted")
     packed = delivery.params
@@ -386,7 +392,9 @@ def _update(
 
 
 def _correct(transaction: Transaction, correction: Correct, act: OperatorAction) -> str:
-    """Lets a corrected message inherit the requests of its original."""
+    """Lets a sender's corrected message take over the requests that its original has made, so that their writes are not
+    repeated.
+    """
     message = _read_message(transaction.db, correction.row)
     if message is None:
         return ""

@@ -1,4 +1,4 @@
-"""Counts of repaired fields, by route and field.
+"""Counts the fields that the step `repair` has corrected, by route and field.
 
 Each is written in the transaction of its message, beside the accounting.
 """

@@ -119,7 +119,7 @@ Without an answer the notice says that the planning of the message is over."""
 
 
 class PendingWrite(Struct, eq=False):
-    """All rows of one acceptance, or of one chunk of parts, before they are written.
+    """The database rows of one incoming message, or of one chunk of a split's parts, before they are inserted.
 
     The lists that most messages do not need are None until they have an entry.
     """
@@ -160,7 +160,9 @@ class PendingWrite(Struct, eq=False):
 def prepare_acceptance(
     acceptance: Acceptance, numbers: RowNumbers, now: float, future: asyncio.Future[Stored]
 ) -> PendingWrite:
-    """Builds the rows of an acceptance, with the outcome that it has if it is no repeat."""
+    """Builds the database rows of an incoming message, with the result that its sender gets unless it is a
+    duplicate.
+    """
     pending_write = PendingWrite(acceptance, future)
     add_messages(pending_write, (acceptance.message,), numbers, now=now, sha256=acceptance.payload)
     accepted = pending_write.messages[0]
@@ -369,7 +371,7 @@ def add_deliveries(
 def due_delivery(
     number: int, row: int, message: Any, new: NewDelivery, body: NewBody, body_id: int, is_only: bool
 ) -> StoredDelivery:
-    """Returns a new delivery as its lane uses it, bytes included.
+    """Builds the in-memory form of a new delivery, with its body, so that it can be sent without reading the store.
 
     The fields are given by position: so many keywords would take as long as all other work for a row.
     """

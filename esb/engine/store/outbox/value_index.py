@@ -1,4 +1,5 @@
-"""The one answer to "is this value outdated?", from the index of each key's newest value.
+"""Decides whether a later delivery has already changed the record that an old one would write, from an index of each
+record's newest value.
 
 A delivery costs the index nothing until an older item may be sent again; then `value_indexing.py` adds it. A question
 reads the deliveries that the index lacks. So its answer does not depend on how far the index is, and is right in a
@@ -113,8 +114,8 @@ class IndexedWrite(NamedTuple):
 
     @property
     def form(self) -> tuple[str, ...]:
-        """The fields that say what the write has changed. Of the ended entries with one key and one form, only the
-        newest is needed.
+        """The fields that identify what the write has changed in its record. Of the finished writes that agree in these
+        and in their key, the index needs only the newest.
         """
         return self.detail, self.line, self.fields, self.route
 
@@ -218,7 +219,10 @@ class ValueIndex:
     def judge(
         self, db: sqlite3.Connection, writes: Sequence[Write], ignored: Container[int] = ()
     ) -> list[WriteVerdict]:
-        """Returns a verdict for each write. The deliveries in the rows `ignored` do not count."""
+        """Checks for each write whether a later delivery has changed its record, and returns the verdicts.
+
+        The deliveries in the rows `ignored` do not count.
+        """
         self.load(db, writes)
         return self.judge_loaded(db, writes, ignored)
 

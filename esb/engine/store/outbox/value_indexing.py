@@ -1,4 +1,5 @@
-"""Fills and bounds the index of newest values.
+"""Fills and trims the index of each record's newest value, which shows whether resending an old message would overwrite
+newer data.
 
 Deliveries are added while a held item waits for a newer value, and when they are pruned before an older item. Of a
 large body, only the keys of held items are added before it is pruned: all its rows would cost as much as sending them.
@@ -195,8 +196,10 @@ def _enlist(transaction: Transaction, parameters: Mapping[str, object], target: 
 def _read_newest(
     db: sqlite3.Connection, records: RecordKeys, states: dict[int, str], wanted: Collection[str] = ()
 ) -> list[tuple[str, IndexedWrite]]:
-    """Returns the newest index entry for each key and form in these deliveries. A delivery that only may have arrived
-    proves nothing, so its entry has no detail or content.
+    """Returns the index entries for these deliveries, with only the newest of those that change the same fields of one
+    record.
+
+    A delivery that only may have arrived proves nothing, so its entry has no detail or content.
     """
     newest: dict[tuple[str, ...], tuple[str, IndexedWrite]] = {}
     for key, read in read_entries(db, records, states, wanted):
@@ -276,8 +279,8 @@ class IndexPruning:
         return rows
 
     def _find_oldest(self, db: sqlite3.Connection, target: str, pruned: Sequence[int]) -> Age:
-        """Returns the age of the oldest item that can be sent again to this target, or to another target that changes
-        the same records.
+        """Returns the place in the order of arrival of the oldest message that can still be resent to this target, or
+        to another target that changes the same records.
         """
         age_of = age_reader(db)
         ages: list[Age] = [(sys.maxsize,)]

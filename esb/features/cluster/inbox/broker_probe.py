@@ -1,4 +1,5 @@
-"""Tells a home whether its callers should wait for the broker.
+"""Tests whether the broker is reachable, so that the node which owns a route knows whether its callers should wait for
+older messages queued there.
 
 The node's own connection cannot tell. After a freeze or a cut it is lost for seconds, although the broker answers.
 """

@@ -1,4 +1,7 @@
-"""Stores the messages of an inbox whose senders have their acknowledgement. None of them may be refused."""
+"""Stores messages that another node has already acknowledged to their senders, and queued at the broker for this node.
+
+None of them may be refused.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,8 @@ from esb.plugin.sources import Incoming
 
 
 async def store_frames(bus: Bus, frames: Sequence[InboxFrame], messages: Sequence[Incoming]) -> None:
-    """Stores the messages of these inbox frames, and then the frames' tickets, which prove that to the sending nodes.
+    """Stores the messages that other nodes have queued for this one, and then the receipts (tickets) that prove this to
+    those nodes.
 
     Raises a Refusal or a StoreError if the frames must come again.
     """
@@ -55,7 +59,7 @@ async def _store_messages(bus: Bus, frame: InboxFrame, messages: Sequence[Incomi
 
 
 async def _without_route(bus: Bus, frame: InboxFrame, message: Incoming) -> Acceptance:
-    """Builds a quarantined message for a deposit whose route was removed while it waited."""
+    """Builds a quarantined message for a forwarded one whose route was removed while it waited at the broker."""
     held = NewMessage(
         uid=uid_of_source_id(frame.route, message.id_seed or message.source_id or ""),
         made="source",

@@ -1,4 +1,8 @@
-"""Takes the messages of a source to the home of their route, and returns the home's answer."""
+"""Forwards a source's messages to the cluster node that owns their route (its home), and returns that node's answer.
+
+They travel in frames through the home's queue at the broker, its inbox. A frame is one broker message with a batch of
+them.
+"""
 
 from __future__ import annotations
 
@@ -50,8 +54,10 @@ Results = Sequence[Accepted | Exception]
 
 
 class HomeForwarder:
-    """Accepts a source's messages: into this node's store if it is the route's home, otherwise through the home's
-    inbox. It wraps `local`, which accepts into this store, and has the same methods.
+    """Passes a source's incoming messages to the cluster node that owns their route (its home).
+
+    If that is this node, they go into the local store, and otherwise into the owner's queue at the broker (its inbox).
+    It wraps `local`, which accepts into this store, and has the same methods.
     """
 
     def __init__(
@@ -108,21 +114,26 @@ class HomeForwarder:
         return await self._local.many(messages)
 
     def _is_direct(self) -> bool:
-        """Whether messages can go straight into this store: the route needs no home, or this is its home and no earlier
-        message can be in the inbox.
+        """Whether messages can go straight into the local store: any node may store the route's messages, or this node
+        owns the route and no earlier message can still wait at the broker.
         """
         inbox = self._inboxes.get(self._route)
         return inbox is None or (self._homes.is_here(self._route) and not inbox.may_have_deposits)
 
     async def _refuse(self, messages: Sequence[Incoming], error: Exception) -> Results:
-        """Refuses messages with `error`. Urgent messages have no other copy, so they are held on this node instead."""
+        """Refuses messages with `error`. If their source cannot offer them again (`urgent`), they are stored on this
+        node instead, and held for an operator.
+        """
         if all(message.urgent for message in messages):
             problem = Problem(Busy.code, f"its source has ended, and {describe(error)}")
             return await self._local.many([replace(item, problem=problem, can_reject=False) for item in messages])
         return [self._acceptor.committer.count_refusal(error) for _ in messages]
 
     async def _forward_all(self, inbox: Inbox, messages: Sequence[Incoming], has_reader: bool) -> Results:
-        """Sends as many messages together as fit a frame. No message overtakes one that was refused for now."""
+        """Forwards messages in batches to the node that owns their route, and returns a result for each.
+
+        No message overtakes one that was refused for now. `has_reader` says whether that node is consuming its queue.
+        """
         results: list[Accepted | Exception] = []
         while rest := messages[len(results) :]:
             try:
@@ -135,7 +146,7 @@ class HomeForwarder:
         return results
 
     async def _forward_next(self, inbox: Inbox, messages: Sequence[Incoming], has_reader: bool) -> Results:
-        """Forwards as many of the first messages as fit one frame, and returns their results."""
+        """Forwards as many of the first messages as fit into one broker message, and returns their results."""
         bodies = _small_bodies(messages[: MAX_FRAME_DELIVERIES if has_reader else 1])
         if not bodies:
             written = await self._store.bodies.write(messages[0].body)
@@ -158,7 +169,11 @@ class HomeForwarder:
     async def _send_frame(
         self, inbox: Inbox, messages: Sequence[Incoming], bodies: Sequence[bytes], has_reader: bool
     ) -> Results:
-        """Sends the first messages, which have these bodies, and returns their results."""
+        """Sends one batch to the node that owns the route, and returns the results. The batch is the first messages,
+        which have these bodies.
+
+        If that node does not answer, the batch is queued for it to store later.
+        """
         reply = self._acceptor.reply
         unreported = dict(enumerate(messages[: len(bodies)]))
         frame = InboxFrame(
@@ -184,7 +199,9 @@ class HomeForwarder:
         return results
 
     async def _end_large(self, message: Incoming, reason: str) -> Results:
-        """Refuses a message that fits no frame. One that cannot be left with its sender is held here."""
+        """Rejects a message that is too large to forward through the broker. If its sender cannot take a rejection, it
+        is held on this node instead.
+        """
         home = self._homes.name_of(self._homes.home_of(self._route) or "(none yet)")
         text = f"{reason}: send it to node {home}, the home of route {self._route}"
         if self._acceptor.context.may_reject(message):
@@ -192,8 +209,10 @@ class HomeForwarder:
         return await self._local.many([replace(message, problem=Problem("M284", text))])
 
     def _pack(self, message: Incoming, body: bytes) -> ForwardedMessage:
-        """Converts a message for a frame, and gives it an id by which the home recognises a second copy. A request that
-        ends with its caller's wait needs no id. The position is removed, because it belongs to this node.
+        """Converts a message for forwarding, with an id by which the receiving node recognises a duplicate.
+
+        A request that expires when its caller stops waiting needs no id. The source position is removed, because it
+        belongs to this node.
         """
         ends_with_wait = (self._acceptor.reply.kind, self._acceptor.reply.late) == ("from", "expire")
         return replace(
@@ -212,8 +231,10 @@ class HomeForwarder:
             raise kind(f"the home of route {self._route} cannot be reached: {error}") from error
 
     async def _ask(self, inbox: Inbox, frame: InboxFrame, unreported: dict[int, Incoming]) -> Results:
-        """Publishes a frame and waits for the home's results. Returns none if the home is silent or stops. Messages
-        leave `unreported` when their source is told that they are stored.
+        """Sends a batch of messages to the node that owns their route, and waits for its results. Returns none if that
+        node is silent or stops.
+
+        Messages leave `unreported` when their source is told that they are stored.
         """
         reply_s = frame.reply.timeout if frame.kind == "request" else 0.0
         is_abandoned = unreported[0].is_abandoned if len(unreported) == 1 else None
@@ -240,14 +261,14 @@ class HomeForwarder:
         return [replace(result, reply=open_reply(result.id)) for result in stored]
 
     async def _watch(self, home: Address, is_abandoned: Callable[[], bool]) -> None:
-        """Waits until the sender has abandoned its request, and then tells the home node that processes it."""
+        """Waits until the sender has abandoned its request, and then tells the node that processes it."""
         while not is_abandoned():
             await self._store.clock.sleep(POLL_S)
         await self._channel.answer(home, InboxAnswer())
 
     async def _deposit(self, inbox: Inbox, frame: InboxFrame) -> Results:
-        """Queues messages at the broker for their home node to store later, and returns their predicted results. Raises
-        Busy for messages that need an answer of the home.
+        """Queues messages at the broker for the node that owns their route to store later, and returns their predicted
+        results. Raises Busy for messages that need an answer of that node.
         """
         if frame.kind == "request" or any(item.only_repeat for item in frame.messages):
             raise Busy(f"the home of route {self._route} is away")
@@ -259,15 +280,17 @@ class HomeForwarder:
         return results
 
     async def _foresee(self, item: ForwardedMessage) -> Accepted:
-        """Predicts the result of a message at its home, above all its id, which may be made of its idempotency key."""
+        """Predicts the result that the owning node will give a forwarded message, so that its sender can be
+        acknowledged now. That is above all its id, which may be made of its idempotency key.
+        """
         if (plan := await self._acceptor.preparer.preview(to_incoming(item))) is None:
             return Accepted(id=uid_of_source_id(self._route, item.id_seed or item.claim or ""))
         return Accepted(id=plan.message.uid, version=plan.version, variant=_name_variant(plan))
 
 
 def _name_variant(plan: Acceptance) -> str:
-    """Returns a short hash that tells apart messages with one idempotency key whose outcomes may differ. It is empty
-    without a key.
+    """Returns a short hash that tells apart queued messages with the same idempotency key, and so the same id, such as
+    two with different bodies. It is empty without a key.
     """
     if plan.key is None:
         return ""
@@ -276,12 +299,14 @@ def _name_variant(plan: Acceptance) -> str:
 
 
 def _metadata_bytes(message: Incoming) -> int:
-    """The size of a message in a frame, without its body."""
+    """Returns the encoded size of a forwarded message without its body."""
     return len(encode(to_forwarded(message, b"")))
 
 
 def _small_bodies(messages: Sequence[Incoming]) -> list[bytes]:
-    """The bodies of the first messages that are in memory, and fit one frame together with their headers."""
+    """Returns the bodies of the first messages, as long as they are in memory and fit into one broker message together
+    with their headers.
+    """
     bodies = list[bytes]()
     size = 0
     for message in messages:

@@ -1,4 +1,6 @@
-"""The frames of an inbox, and the answers to them, which are control messages."""
+"""The wire format for forwarding messages to the cluster node that owns their route (its home): the frames in its
+queue, and the answers, which are control messages.
+"""
 
 from __future__ import annotations
 
@@ -37,12 +39,13 @@ class Address(Struct, frozen=True):
 
 
 class InboxFrame(Struct, frozen=True, kw_only=True):
-    """Messages of one source.
+    """One broker message in the queue of the node that owns a route (its home), with a batch of messages from one
+    source.
 
     An "offer" has a caller who waits, so the home may refuse it. If no answer comes, its messages follow as a
     "deposit", which the home must store. A "request" needs a reply, and runs only if its caller confirms that it still
-    waits. A home sends itself a "fence" to learn that it has read all earlier frames. Another node learns that from
-    the answer to its "probe".
+    waits. A home sends itself a "fence" to learn that it has read all earlier frames. Another node learns that from the
+    answer to its "probe".
     """
 
     version: int = VERSION
@@ -56,7 +59,9 @@ class InboxFrame(Struct, frozen=True, kw_only=True):
 
 
 class InboxAnswer(Struct, frozen=True, kw_only=True):
-    """An answer to the waiter with the id `to`. With `reply_to` it is a question too."""
+    """A control message between nodes about forwarded messages. It answers the waiter with the id `to`, and with
+    `reply_to` it is a question too.
+    """
 
     version: int = VERSION
     to: str = ""
@@ -87,7 +92,9 @@ def decode_answer(body: bytes) -> InboxAnswer:
 
 
 class InboxChannel:
-    """Sends sealed frames and answers, and gives each answer to its waiter."""
+    """Sends encrypted batches of messages and their answers between nodes, and passes each answer to the task that
+    waits for it.
+    """
 
     def __init__(self, node: GroupNode) -> None:
         self.node = node

@@ -1,4 +1,6 @@
-"""The inboxes of a node. Each group of routes with a home has one, a quorum queue that is named after its first route.
+"""Manages the inboxes: the broker queues that take messages to the cluster node which owns their route (its home).
+
+Each group of routes with a home has one, a quorum queue that is named after its first route.
 
 `forwarder.py` publishes there, and `reader.py` accepts at the home. The queue belongs to no node, so its messages
 follow a home that moves. Every node saves the inboxes of earlier configurations too, and goes on reading them.
@@ -115,10 +117,12 @@ class Inboxes:
         return found
 
     async def count_waiting(self, routes: list[str]) -> int | None:
-        """The messages that wait for the home of these routes; None without the broker.
+        """Counts the messages that wait at the broker for the node that owns these routes (their home). Returns None
+        without the broker.
 
         The frames are a poor count unless the home was stopped: a frozen one hides those that it has fetched, and
-        leaves offers and requests unanswered. So they only stand in for nodes that do not count their deposits."""
+        leaves offers and requests unanswered. So they only stand in for nodes that do not count their deposits.
+        """
         inboxes = [inbox for inbox in self.by_name.values() if inbox.leading_route in routes]
         members = self._node.membership.member_list
         home = members.members.get(self._node.homes.home_of(routes[0]) or "")
@@ -158,8 +162,11 @@ class Inboxes:
     async def _find_status(
         self, read_here: Callable[[str], Awaitable[SenderStatus | None]] | None, uid: str
     ) -> SenderStatus | None:
-        """The status of a message for its sender, who may ask at another node than the home. Raises Busy if only an
-        absent home could know it."""
+        """Returns the status of a message for its sender, from whichever node has it: the sender may ask at another
+        node than the route's owner (its home).
+
+        Raises Busy if only an absent home could know it.
+        """
         deposit = await self._bus.store.read(deposits.read_status, uid)  # first: it ends after the message is stored
         found = None if read_here is None else await read_here(uid)
         found = found or await self._bus.store.read(deposits.read_stored_status, uid)

@@ -1,4 +1,5 @@
-"""Follows each message that this node has left in an inbox, until a home has stored it or it is known to be lost.
+"""Tracks each message that this node has queued at the broker for another node (a deposit), until that node (the home)
+has stored it or it is known to be lost. A ticket is the receipt for storing it.
 
 The broker cannot tell a purged queue from one that was read, and a home may have pruned a message long ago. So this
 node collects tickets. A deposit is lost if a later frame has reached the home, and no node has its ticket.
@@ -42,8 +43,9 @@ MAX_OPEN_QUESTIONS: Final = 16
 
 
 class DepositLedger:
-    """Tracks the messages that this node has left in inboxes, until they are stored or lost. `waiting` counts them by
-    inbox and route.
+    """Tracks the messages that this node has queued at the broker for other nodes, until they are stored or lost.
+
+    `waiting` counts them by inbox and route.
     """
 
     def __init__(self, bus: Bus, channel: InboxChannel) -> None:
@@ -102,8 +104,8 @@ class DepositLedger:
 
     @contextmanager
     def issue_ticket(self, route: str, uids: Sequence[str]) -> Iterator[Ticket]:
-        """Yields a new ticket for a frame that the block publishes and then records. The home saves it as proof of
-        storage.
+        """Yields a new receipt (a ticket) for a batch of messages that the block publishes and then records. The
+        receiving node saves it as proof that it has stored them.
         """
         ticket = Ticket(id=uuid4().hex, node=self._node.membership.local_id, route=route, uids=uids)
         self._unrecorded.add(ticket.id)
@@ -200,8 +202,10 @@ class DepositLedger:
             await self._settle(list(filter(None, found)))
 
     async def _make_up_ticket(self, uid: str, deposit: Deposit) -> Ticket | None:
-        """Returns a substitute ticket if a node stored the deposit before it began to save tickets, otherwise None. A
-        node that already saved tickets proves nothing: an earlier message with the same key has this id too.
+        """Returns a substitute receipt (a ticket) for a queued message that a node stored before it began to save
+        receipts, otherwise None.
+
+        A node that already saved tickets proves nothing: an earlier message with the same key has this id too.
         """
         expected = self._channel.list_running_nodes()
         answers = await self._channel.ask_all("sender status", InboxAnswer(to=deposits.without_variant(uid)))

@@ -1,4 +1,5 @@
-"""Holds a message of an inbox that may overwrite a newer value.
+"""Quarantines a forwarded message that may have been overtaken while it waited in the queue (the inbox) of the node
+that owns its route (the home).
 
 A home that is cut off from the broker goes on accepting from its own callers, while other messages wait in its inbox.
 No node knows which came first. So the home saves the order keys that it accepts meanwhile, until its inbox is empty.
@@ -38,8 +39,8 @@ OrderKey = tuple[str, str]
 
 
 async def save_keys(bus: Bus, queue: str, route: str, source: str, messages: Sequence[Incoming]) -> None:
-    """Saves the order keys of messages that the home accepts directly, and that may overtake those waiting in its
-    inbox.
+    """Saves the order keys of messages that this node accepts directly, and that may overtake older ones in its queue
+    at the broker.
 
     Raises StoreError.
     """
@@ -54,7 +55,9 @@ async def save_keys(bus: Bus, queue: str, route: str, source: str, messages: Seq
 
 
 async def mark_if_overtaken(bus: Bus, queue: str, frame: InboxFrame, message: Incoming) -> Incoming:
-    """Marks a new message of an inbox for quarantine if the home has meanwhile accepted one with the same order key."""
+    """Marks a new message from the broker's queue for quarantine if this node has meanwhile accepted one with the same
+    order key directly.
+    """
     plan = await bus.inbound.preview(frame.route, frame.source, message)
     is_overtaken = (
         plan is not None

@@ -1,4 +1,6 @@
-"""Reads one inbox while this node is its home: accepts the messages in their order, and answers their nodes."""
+"""Consumes the queue of messages that other nodes forward to this one as the owner of their route: accepts them in
+their order, and answers those nodes.
+"""
 
 from __future__ import annotations
 
@@ -55,8 +57,10 @@ _ANY_MESSAGE: Final = Incoming(body=b"")
 
 
 class Inbox:
-    """One inbox queue: reads it while this node is its home, and otherwise watches whether the home reads it. `routes`
-    have used it at some time, and `by_route` has the present inbox of each route with a home.
+    """The broker queue that takes forwarded messages to the node which owns their routes (the home). The home consumes
+    it, and other nodes watch whether it does.
+
+    `routes` have used it at some time, and `by_route` has the present inbox of each route with a home.
     """
 
     def __init__(self, name: str, bus: Bus, channel: InboxChannel, by_route: Mapping[str, Inbox]) -> None:
@@ -121,7 +125,8 @@ class Inbox:
         return self._emptied_on != self._connection and self._is_read_here()
 
     async def blocks_callers(self, *, can_wait: bool) -> bool:
-        """Whether senders that call the home directly must wait, because older messages may still be in its inbox.
+        """Whether senders that call this node directly must wait, because older forwarded messages may still be in its
+        queue at the broker.
 
         Without the broker, or with one that accepts no fence (the marker that shows the inbox was read to its end),
         they wait only for frames that are here.
@@ -162,13 +167,17 @@ class Inbox:
         self._has_saved_keys = True
 
     async def watch_reader(self) -> None:
-        """Renews the lease of the home, and lets other nodes notice its return. Runs until cancelled."""
+        """Checks regularly that the queue has a consumer. So the owning node knows that it still counts as present, and
+        other nodes notice its return.
+
+        Runs until cancelled.
+        """
         while True:
             await asyncio.sleep(READER_LEASE_S / 2)
             await self.has_reader()
 
     async def has_reader(self) -> bool | None:
-        """Whether a home reads the inbox; None while that is uncertain."""
+        """Whether the node that owns the routes is consuming this queue; None while that is uncertain."""
         self._begin_count()
         if self._counting is not None:
             await asyncio.wait([self._counting])
@@ -204,7 +213,7 @@ class Inbox:
         self._unread_since = (self._unread_since or self._counted_at) if self._consumers == 0 else None
 
     def _fall_behind(self) -> None:
-        """Marks the inbox as possibly not empty, so that the home's direct callers wait until a new marker (a fence)
+        """Marks the queue as possibly not empty, so that this node's direct callers wait until a new marker (a fence)
         has passed through it.
         """
         self._fence = ""

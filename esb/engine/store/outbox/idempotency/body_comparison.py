@@ -67,7 +67,9 @@ def _json_as_written(body: bytes) -> Any:
 
 
 def reuses_source_id(db: sqlite3.Connection, acceptance: Acceptance, first: Stored) -> bool:
-    """Whether a message has the source message id of `first`, but a body that may not differ and does."""
+    """Whether a source has given the id of the earlier message `first` to another body, although its repeats must be
+    equal (no `may_differ`).
+    """
     if first.elsewhere is not None:
         return first.elsewhere.match == "reused id"
     if acceptance.source_id is None or acceptance.may_differ:

@@ -23,7 +23,7 @@ from esb.message.values.value_rules import SharedKey
 
 
 def register_handovers(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> Mapping[int, str]:
-    """Applies the idempotency keys of messages that pending writes hand to other routes.
+    """Deduplicates by idempotency key the new messages that one route passes to another.
 
     A known one is not made again, or is kept as the route says; one with another body needs attention; new ones get
     their keys written. The reason is noted at the message that would have made it. Returns these reasons, by row, for
@@ -73,8 +73,9 @@ def _register_handover(
 
 
 def _handover_name(transaction: Transaction, handover: HandoverKey) -> ScopedKey:
-    """Returns the scope and the idempotency key of a message that is handed to another route. The key has its former
-    spelling where the store has it so.
+    """Returns the scope and the idempotency key under which a message for another route is deduplicated.
+
+    If the store has the key as a configuration with `esb = 1` spelled it, that spelling is used.
     """
     scope = key_scope(handover.route, handover.caller)
     if handover.former_key is not None:

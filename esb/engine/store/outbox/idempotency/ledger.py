@@ -50,7 +50,7 @@ def key_scope(route: str, caller: str) -> str:
 
 
 def sender_key_scope(route: str, caller: str) -> str:
-    """Returns the scope of the sender's own keys, where the route has an idempotency key beside them."""
+    """Returns the namespace for the idempotency keys that a sender supplies, on a route that also computes its own."""
     return f"{SENDER_SCOPE}{route}:{caller}"
 
 
@@ -72,18 +72,18 @@ def adopt_key(transaction: Transaction, name: ScopedKey, uid: str, nodes: Sequen
 
 
 def find_entry(transaction: Transaction, name: ScopedKey) -> Any:
-    """Returns the ledger's entry of a key, with the state and the row of its message.
+    """Looks up a deduplication key, and returns its entry with the state and the row of the first message that had it.
 
-    None for a new or expired one.
+    None for a new or expired key.
     """
     entry = ENTRY.read(transaction.db.execute(FIND_ENTRY, stored_name(transaction.db, name)).fetchone())
     return None if entry is None or transaction.is_expired(entry.expires) else entry
 
 
 def stored_payload(transaction: Transaction, name: ScopedKey) -> bytes | None:
-    """Returns the SHA-256 with which this store, or another node of its group, has a key.
+    """Returns the SHA-256 of the body that was first accepted under an idempotency key, here or at another node.
 
-    None for a new or expired one.
+    None for a new or expired key.
     """
     for table in ("ledger", "keyring"):
         query = f"SELECT sha256, expires FROM {table} WHERE scope = ? AND key = ?"
@@ -94,7 +94,7 @@ def stored_payload(transaction: Transaction, name: ScopedKey) -> bytes | None:
 
 
 def find_known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[ScopedKey]:
-    """Returns the given keys that are on disk, expired ones included.
+    """Returns those of these deduplication keys that are already stored, expired ones included.
 
     Most are new, and need no query of their own.
     """

@@ -1,4 +1,6 @@
-"""Changes a pending write that has a repeat or a conflict: ends that message, removes it, or gives it another uid."""
+"""Changes the rows of a duplicate or conflicting message before they are inserted: ends that message, removes it, or
+gives it another uid.
+"""
 
 from __future__ import annotations
 

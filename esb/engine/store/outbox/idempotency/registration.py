@@ -1,4 +1,5 @@
-"""Decides for each accepted message whether it is new, a repeat or a conflict, and saves its keys.
+"""Deduplicates incoming messages, and saves their keys. Each is new, a duplicate, or a conflict: a known key with
+another body.
 
 Begin with `register`.
 """
@@ -59,7 +60,7 @@ _acceptance_of = attrgetter("acceptance")
 
 
 def keys_of(acceptance: Acceptance) -> list[ScopedKey]:
-    """Returns the keys by which an acceptance is recognised.
+    """Returns the keys by which duplicates of an incoming message are recognised.
 
     Their order is fixed: the source message id, the sender's own key, the idempotency key. Each may be absent.
     """
@@ -74,10 +75,10 @@ def keys_of(acceptance: Acceptance) -> list[ScopedKey]:
 
 
 def _needs_id_row(acceptance: Acceptance) -> bool:
-    """Whether the source message id is saved.
+    """Whether the id that a message has at its source must be saved for deduplication.
 
-    With a position it is only needed where duplicates of a key are kept: it tells them from a message that is read
-    again.
+    With a position, such as an offset, it is only needed where duplicates of an idempotency key are kept: it tells them
+    from a message that is read again.
     """
     return acceptance.position is None or (acceptance.key is not None and acceptance.duplicate != "answer")
 
@@ -90,7 +91,8 @@ def behind_refused() -> Busy:
 
 
 def register(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> list[PendingWrite]:
-    """Writes the keys of the pending writes that must be inserted, and returns these pending writes.
+    """Deduplicates a batch of incoming messages: saves the keys of those that must be inserted, and returns their
+    pending writes.
 
     Each other pending write gets its outcome: the message that it repeats, or an error.
     """
@@ -131,7 +133,8 @@ def _register_each(
     known: set[ScopedKey],
     row_keys: Mapping[ScopedKey, ScopedKey],
 ) -> list[PendingWrite]:
-    """Registers the pending writes of a batch one by one, because it may have repeats.
+    """Deduplicates the messages of a batch one by one, and returns those to insert. This is the path for a batch that
+    may have duplicates.
 
     `all_keys` has the keys of each pending write, `known` those that are on disk, and `row_keys` is from
     `find_row_keys`.
@@ -212,7 +215,7 @@ def find_for_other_store(transaction: Transaction, acceptance: Acceptance, worke
 
 
 def _names_on_disk(transaction: Transaction, acceptance: Acceptance) -> list[ScopedKey]:
-    """Returns the names under which the ledger would have the keys of one acceptance."""
+    """Returns a message's deduplication keys in the form in which the table `ledger` would store them."""
     keys = stored_names(transaction.db, keys_of(acceptance))
     row_keys = find_row_keys(transaction, [acceptance], [keys])
     return [row_keys.get(name, name) for name in keys]
@@ -241,8 +244,9 @@ def _find_at_twins(
 
 
 def _refuse_unless_repeated(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> list[PendingWrite]:
-    """Refuses with OverLimit each message that is admitted only as a duplicate (`only_repeat`), but has no key that is
-    on disk. Returns the other pending writes.
+    """Refuses with OverLimit each message whose sender is over a limit (`only_repeat`), unless it is a known duplicate.
+
+    Returns the other pending writes.
 
     A known key is refused too where the route would store its duplicate.
     """
@@ -259,7 +263,9 @@ def _refuse_unless_repeated(transaction: Transaction, pending_writes: Sequence[P
 
 
 def _adopt_group_keys(transaction: Transaction, acceptances: Iterable[Acceptance | None]) -> None:
-    """Copies the idempotency keys of messages into the ledger, where another node has them: see `adopt_key`."""
+    """Copies the idempotency keys of these messages from the cluster's shared table into this node's own, if another
+    node has accepted them earlier. See `adopt_key`.
+    """
     keyed = [(item.message, item.key) for item in acceptances if item is not None and item.key is not None]
     nodes = find_key_nodes(transaction.db) if keyed else ()
     if not nodes:
@@ -270,16 +276,21 @@ def _adopt_group_keys(transaction: Transaction, acceptances: Iterable[Acceptance
 
 
 def _use_stored_spellings(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> None:
-    """Gives each message whose idempotency key has two spellings the one that the store already has."""
+    """Lets a batch of messages find their duplicates from before a change between `esb = 1` and `esb = 2`, which can
+    spell an idempotency key differently. See `with_stored_spelling`.
+    """
     for pending_write in pending_writes:
         if pending_write.acceptance is not None and pending_write.acceptance.other_key is not None:
             pending_write.acceptance = with_stored_spelling(transaction, pending_write.acceptance)
 
 
 def with_stored_spelling(transaction: Transaction, acceptance: Acceptance) -> Acceptance:
-    """Gives a message the key under which the other format of the configuration has stored it.
+    """Keeps deduplication working when a configuration changes between `esb = 1` and `esb = 2`.
 
-    Format 1 tells `1.1` from `1.10`, so there only the same bytes are the same message.
+    These two versions can spell one idempotency key differently: the number `1.10` gives the key `1.10` in version 1,
+    and `1.1` in version 2. If the store knows the other version's spelling (`other_key`), this returns the acceptance
+    with that key, and otherwise unchanged. Where `1.1` and `1.10` are different keys, as in version 1, the stored key
+    counts only if its body has the same hash.
     """
     other_key = acceptance.other_key
     if other_key is None:
@@ -410,7 +421,9 @@ def _is_redelivered(
 def _keep_duplicate(
     transaction: Transaction, pending_write: PendingWrite, first: Stored, acceptance: Acceptance
 ) -> Stored:
-    """Keeps a duplicate as a message of its own that ends here, without its deliveries."""
+    """Turns a duplicate into a dropped or held message with its own id and no deliveries, for a route that stores its
+    duplicates.
+    """
     message = MESSAGE_CELLS.read(pending_write.messages[0])
     change_uid(pending_write, derived_uid(message.uid, "repeat", transaction.node, str(message.id)))
     reason = f"duplicate of message {first.uid}"
@@ -434,7 +447,7 @@ def _key_conflict(key: str | None) -> Conflict:
 
 
 def _entry(pending_write: PendingWrite, name: ScopedKey, now: float) -> KeyRow:
-    """Builds the ledger's entry for one key of a message."""
+    """Builds the row of the deduplication table `ledger` for one key of a message."""
     acceptance = pending_write.acceptance
     scope, key = name
     assert acceptance is not None
@@ -454,8 +467,9 @@ def _entry(pending_write: PendingWrite, name: ScopedKey, now: float) -> KeyRow:
 
 
 def resolve_known_uid(transaction: Transaction, pending_write: PendingWrite) -> bool:
-    """Handles a uid that is already on disk, after a batch failed because of it. True when the pending write is a
-    duplicate.
+    """Decides whether a message is a duplicate, after the insert of its batch failed because its uid is already stored.
+
+    True when the pending write is a duplicate.
 
     A key that is used again after its lifetime gives the uid of its first message; while that one is still stored, the
     new one gets another uid. Any other uid names one message: the pending write is its duplicate, unless it has another

@@ -1,4 +1,4 @@
-"""Reads the digests of the bodies that the sources of a route have brought under their source message ids."""
+"""Looks up which source message ids a route has already received, and the hash of the body that came with each."""
 
 from __future__ import annotations
 
