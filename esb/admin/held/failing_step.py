@@ -7,6 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from esb.admin.messages.next_steps import error_class_of
@@ -65,7 +66,7 @@ async def replay_to_failure(bus: Bus, record: DeadLetterRecord, data: bytes) -> 
         return await bus.watchdog.run_in_thread(
             f"route {message.route}", len(data), _plan_to_failure, planner, message, row, json
         )
-    except (MessageError, NotReady):
+    except (MessageError, NotReady, msgspec.DecodeError):  # the last one is from a damaged decision log
         return None
 
 
