@@ -270,7 +270,7 @@ def test_replay_and_discard_take_a_time_range(shop: Shop) -> None:
 def test_no_selection_is_a_usage_error_and_no_match_exits_with_1(shop: Shop) -> None:
     for words in (["show"], ["export"], ["edit", str(shop.folder / "routes.toml")]):
         output = shop.call("dead", *words)
-        assert (output.exit_code, "Select items" in output.output) == (2, True), words
+        assert (output.exit_code, "select items" in output.output) == (2, True), words
     assert shop.call("dead", "export", "--all").exit_code == 2
     assert shop.call("dead", "show", "no-such-id").exit_code == 1
     assert shop.call("dead", "show", "--all").exit_code == 1

@@ -172,7 +172,7 @@ def test_a_removed_target_lists_its_waiting_deliveries_and_can_be_replaced(shop:
     moved = shop.plan(*gone, words=("--move", "old=erp"))
     assert moved["waiting"] == [{"target": "old", "waiting": 1, "to": "erp", "has": 0}]
     assert moved["hash"] != answer["hash"], "where they go is part of the plan"
-    for move, code in (("old=nobody", "C431"), ("erp=bank", "C430"), ("old", "write --move old=NAME")):
+    for move, code in (("old=nobody", "C431"), ("erp=bank", "C430"), ("old", "Write --move old=NAME")):
         output = shop.call("plan", "--move", move)
         assert (output.exit_code, code in output.output) == (2, True), output.output
     shop.change(*gone, ('name = "planned"', 'name = "planned"\nhttp = "127.0.0.1:8099"'))

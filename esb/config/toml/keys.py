@@ -97,8 +97,8 @@ class Meaning(NamedTuple):
 _MEANINGS: Final = (
     Meaning(
         "pattern glob wildcard file_pattern file_mask file_filter", "match",
-        'match chooses the files of a source: from = { file = "in", match = "*.csv" }. '
-        'A target names its files with the key name',
+        "a target names its files with the key name. "
+        'A source chooses its files with match: from = { file = "in", match = "*.csv" }',
     ),
     Meaning(
         "archive archive_dir archive_folder archive_to processed move_to", "done",

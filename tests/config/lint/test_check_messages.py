@@ -42,9 +42,9 @@ def test_an_empty_contract_is_refused(tmp_path, text):
 @pytest.mark.parametrize(
     ("line", "printed"),
     [
-        (f"{KEY}, 30.6.2031", "write 2031-06-30"),
-        (f"{KEY}, 06/30/2031", "write 2031-06-30"),
-        (f"{KEY}, 06/07/2031", "write YEAR-MONTH-DAY"),
+        (f"{KEY}, 30.6.2031", "Write 2031-06-30"),
+        (f"{KEY}, 06/30/2031", "Write 2031-06-30"),
+        (f"{KEY}, 06/07/2031", "Write YEAR-MONTH-DAY"),
         (KEY.replace(",", ";"), "id, sha256, name, expiry"),
         (KEY.replace("k1", "k 1"), "the id"),
         (KEY.replace("k1", "k0"), "line 1"),

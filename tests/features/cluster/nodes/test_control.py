@@ -94,7 +94,7 @@ async def test_a_plan_and_a_replay_say_whose_messages_they_did_not_look_at(broke
         plan = json.loads((await one.type("plan", "--json")).stdout)
         assert plan["others"] == ["b"]
         shown = await one.type("dead", "replay", "--all", "--through", f"plan:{plan['hash']}", "--diff")
-        assert "for b run the same command there" in shown.stdout, shown.output
+        assert "For b run the same command there" in shown.stdout, shown.output
 
 
 async def test_one_node_replays_the_dead_letters_of_the_group_once(broker: Rabbit, tmp_path: Path) -> None:
