@@ -46,9 +46,11 @@ config_log = logging.getLogger("esb.config")
 
 
 async def name_parts(config: Config, read_group: Callable[[], Awaitable[Register]], origin: str = "") -> Register:
-    """Returns the register with the routes and targets of a configuration, and saves nothing. Raises StoreError.
+    """Decides the stored names of a configuration's routes and targets, and returns their record without saving it.
+    Raises StoreError.
 
-    A node asks its group only when its own names change. So one with an old file does not undo a rename."""
+    A node asks its group only when its own names change. So a node with an old file does not undo a rename.
+    """
     known = await asyncio.to_thread(read_known, config)
     named = await asyncio.to_thread(match_parts, known, config, origin)
     if named == known:
@@ -98,7 +100,7 @@ class RegisterKeeper:
         return with_names(config, await self._name(config, origin))
 
     async def match(self, config: Config, origin: str = "") -> Register:
-        """Returns the register for a configuration, and saves nothing."""
+        """Returns the stored names and source numbers that a configuration would get, and saves nothing."""
         named = await self._name(config, origin)
         return await self._match_sources(with_names(config, named), named)
 

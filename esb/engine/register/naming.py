@@ -43,7 +43,9 @@ def bind_offline(config: Config, origin: str = "") -> Config:
 
 
 def match_offline(config: Config, origin: str = "") -> Register:
-    """Returns the register that a bus would have with this configuration. Raises StoreError."""
+    """Returns the record of stored names and source numbers that a bus would have with this configuration. Raises
+    StoreError.
+    """
     register = match_parts(read_known(config), config, origin)
     return match_config(register, with_names(config, register))
 
@@ -61,9 +63,13 @@ def _list_renamed(known: Namings) -> dict[str, str]:
 
 
 def match_parts(known: Register, config: Config, origin: str = "") -> Register:
-    """Returns the register with the routes and targets of a configuration. It reads the stores if there are renames.
+    """Decides under which names the store keeps the state of a configuration's routes and targets, so that a renamed
+    one keeps its state.
 
-    `origin` is the hash of the configuration that a rollback goes to, which differs if today's access is kept."""
+    It returns the updated record of these names, and reads the stores if there are renames. `origin` is the hash of the
+    configuration that a rollback goes to. It differs from the hash of `config` if the rollback keeps the current users
+    and keys.
+    """
     if config.bus.broker != "embedded":
         known = _trust_was(known, config)  # other nodes may have run under these names
     earlier = _read_names(config, origin or config.hash) if known.has_renames else None
@@ -127,7 +133,7 @@ def read_known(config: Config) -> Register:
 
 
 def read_register(data: Path) -> Register:
-    """The register in the data folder of a bus. Raises StoreError."""
+    """Reads the record of stored names and source numbers from the data folder of a bus. Raises StoreError."""
     stores = find_stores(data)
     saved = read_shared_checkpoint(data, REGISTER_OWNER) if stores.keys() - {0} else None
     if saved is None and 0 in stores:
@@ -144,7 +150,9 @@ def _read_used_names(db: sqlite3.Connection) -> list[tuple[str, str]] | None:
 
 
 def _read_names(config: Config, config_hash: str) -> Names | None:
-    """The names with which a configuration has run last; None if it never has."""
+    """Returns the stored names that the routes and targets had when this configuration last ran, or None if it has
+    never run.
+    """
     definitions = _query_readable(
         bus_data_folder(config.data_folder), lambda db: engine_queries.definition(db, config_hash)
     )

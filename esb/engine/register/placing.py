@@ -86,8 +86,8 @@ def _move(route: RoutePlaces, place: OwningStores, now: float) -> RoutePlaces:
 
 
 def merge_places(own: RoutePlaces, other: RoutePlaces, now: float) -> RoutePlaces:
-    """Merges two records of a route's stores: `own` gets all further places of `other` as former ones, each with its
-    latest times.
+    """Merges two records of which workers' stores have a route's messages. `own` gets all further stores of `other` as
+    former ones, each with its latest times.
     """
     heard = _move(other, own.place, now).former
     by_time = sorted((*own.former, *heard), key=lambda item: item.keys_until)

@@ -151,8 +151,8 @@ class _Change:
         return Forecast(source, "drops position" if is_same else "continues")
 
     def _forecast_joining(self, source: ConfiguredSource, match: Match | None) -> Forecast:
-        """Returns the forecast for a source that has not run just before the change. It may have a position from an
-        earlier time.
+        """Predicts whether a source that is new or has returned continues at an earlier position, or reads its input
+        from the beginning.
         """
         saved = self._saved
         others = list(self._list_predecessors(source))
