@@ -37,7 +37,7 @@ from esb.config.contracts.waivers import FINDING_CODES, broken_rules, rule_name
 from esb.config.model import Config
 from esb.config.sections.part_keys import part_once
 from esb.config.specs.routes import RouteSpec
-from esb.engine.routing.plan_context import decode_decisions
+from esb.engine.routing.plan_context import decisions_to_show
 from esb.engine.staged.bad_parts import TooManyBadParts
 from esb.engine.store.outbox.newer_values import Outdated
 from esb.engine.store.outbox.rows import unpack_values
@@ -332,7 +332,7 @@ def _read_circumstances(db: sqlite3.Connection, record: DeadLetterRecord, config
     letter = record.letter
     route = config.routes.get(letter.route)
     sent = message_queries.read_sent_records(db, record.journey.message.row).get(letter.row) if letter.target else None
-    decisions = decode_decisions(record.journey.trace)
+    decisions = decisions_to_show(record.journey.trace)
     has_no_case = record.step == "cases" and not (letter.target or letter.cause or decisions.cases or decisions.errors)
     return Circumstances(
         code=record.code,

@@ -14,7 +14,7 @@ from esb.admin.serializers import BodyJson
 from esb.admin.store.dead_letter_queries import DeadLetterRecord
 from esb.admin.store.message_queries import read_sent_records
 from esb.config.specs.routes import RouteSpec
-from esb.engine.routing.plan_context import decode_decisions
+from esb.engine.routing.plan_context import decisions_to_show
 from esb.engine.store.outbox.facts import step_of_request
 from esb.engine.store.records import SentRecord
 from esb.engine.store.staged.step_requests import read_answers
@@ -105,5 +105,5 @@ def read_responses(db: sqlite3.Connection, record: DeadLetterRecord, route: Rout
     records = {(step_of_request(item.nr), item.target): sent[item.row].record for item in requests}
     planned = record.edited or record.original
     body = planned.data if planned else None
-    suspects = find_suspects(route.do if route else (), answers, decode_decisions(record.journey.trace), body or b"")
+    suspects = find_suspects(route.do if route else (), answers, decisions_to_show(record.journey.trace), body or b"")
     return StoredResponses(suspects, answers, records)

@@ -76,6 +76,17 @@ def decode_decisions(trace: bytes) -> DecisionLog:
     return msgspec.msgpack.decode(trace, type=DecisionLog) if trace else DecisionLog()
 
 
+def decisions_to_show(trace: bytes) -> DecisionLog:
+    """Decodes the stored decisions of a message for display. Damaged ones count as none.
+
+    A message is held because of such damage, and an operator must still be able to see it.
+    """
+    try:
+        return decode_decisions(trace)
+    except msgspec.DecodeError:
+        return DecisionLog()
+
+
 def with_first_notes(trace: bytes, notes: Sequence[str]) -> bytes:
     """Adds notes to encoded decisions, before the notes that they have."""
     decisions = decode_decisions(trace)
