@@ -202,8 +202,10 @@ class ChangeReview:
         return {name for name in config.routes if self._pauses.is_resumed_in_group("route", name)} - with_late_was
 
     async def end_unused_pauses(self, register: Register, config: Config) -> None:
-        """Deletes the pauses against rereading of routes that do not run any more, as after `was`. If the store fails,
-        the next change tries again.
+        """Deletes the saved pauses of routes that no longer run, for example after a rename.
+
+        These are the pauses that esb has set itself, to keep a changed route from reading its whole input a second
+        time. If the store fails, the next change tries again.
         """
         removed = register.sources.keys() - config.routes.keys() - config.stopped_routes.keys()
         if not removed:
