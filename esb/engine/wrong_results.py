@@ -50,7 +50,7 @@ class WrongResults:
         self._open: dict[str, NoticeRow] = {}
 
     async def load(self) -> None:
-        """Reads the stored notices of earlier runs, so that `end` can end them when a missing field is back."""
+        """Loads the stored warnings about probably wrong results, so that `end` can end one when its field is back."""
         self._open.update((row.name, row) for row in await self._store.read(notice_table.read_notices))
 
     def today(self) -> date:
@@ -87,7 +87,10 @@ class WrongResults:
         return first_not_waived(locate_guess(made, config, list_lines(config)).problems, config, self.today()) is None
 
     def apply_config(self) -> None:
-        """Clears the cache of notices, so that the running configuration and today's waivers judge the next guesses."""
+        """Clears the cached warnings about probably wrong results, so that new ones follow the current settings.
+
+        These are the running configuration and today's waivers.
+        """
         self._rows = {}
         self._day = self.today()
 

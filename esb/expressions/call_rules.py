@@ -92,7 +92,7 @@ def as_optional(node: Any) -> Any:
 
 
 def _is_digest(node: Any, known: Mapping[str, Function]) -> bool:
-    """Whether a node is a digest in hexadecimal digits. An encoding is meant for its bytes."""
+    """Whether an expression calls a hash function that returns hexadecimal text. An encoding is meant for its bytes."""
     return isinstance(node, Call) and node.name in _DIGESTS and node.type == known[node.name].result_type == "string"
 
 

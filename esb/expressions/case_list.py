@@ -215,7 +215,10 @@ class Cases:
 
 
 def _compared_with_empty(programs: Sequence[ExpressionProgram | None]) -> Iterator[str]:
-    """The fields that have a case of their own for no value, such as the row of a table with an empty key."""
+    """Yields the fields that some case compares with "", so that a strict case list allows them to have no value.
+
+    An example is the row of a table with an empty key.
+    """
     for program in filter(None, programs):
         found = _literal_comparison(program.tree) if is_new(program.tree) else None
         if found and "" in found[1]:

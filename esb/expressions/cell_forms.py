@@ -20,7 +20,7 @@ _CLOCKS: Final = {1: " %H:%M", 2: " %H:%M:%S"}
 
 
 class CellForm(NamedTuple):
-    """The value of a cell, and the option of a read that gives this value."""
+    """One way to parse the text of a cell: the resulting value, and the option of a `read` step that gives it."""
 
     value: Any
     option: str

@@ -61,10 +61,10 @@ async def name_parts(config: Config, read_group: Callable[[], Awaitable[Register
 
 
 class RegisterKeeper:
-    """Matches each configuration of a running bus with the register of stored names and source numbers, and saves the
-    result.
+    """Keeps the identity of routes, targets and sources stable when a running bus changes its configuration.
 
-    Each worker matches for itself. They agree, because a second match of one configuration changes nothing.
+    It matches each configuration with the register, the saved record of their permanent names and numbers, and saves
+    the result. Each worker matches for itself. They agree, because a second match of one configuration changes nothing.
     """
 
     def __init__(self, running: RunningConfig, store: Store, planners: PlanRegistry, cluster: Cluster) -> None:
@@ -83,7 +83,10 @@ class RegisterKeeper:
         return self._current
 
     async def start(self, named: Register) -> None:
-        """Gives the sources their numbers, and saves them with the result of `name_parts`. Raises StoreError."""
+        """Gives the sources their permanent numbers at the start of the bus, and saves them. Raises StoreError.
+
+        They are saved together with `named`, the permanent names of routes and targets from `name_parts`.
+        """
         running = self._running
         register = await self._match_sources(running.config, named)
         running.config = running.services.config = with_numbers(running.config, register)
@@ -96,7 +99,10 @@ class RegisterKeeper:
             self._current = register
 
     async def bind(self, config: Config, origin: str = "") -> Config:
-        """Returns a configuration with its stored names, and saves nothing. `match_parts` explains `origin`."""
+        """Returns the configuration with renamed routes and targets under the permanent names that the store uses.
+
+        It saves nothing. `match_parts` explains `origin`.
+        """
         return with_names(config, await self._name(config, origin))
 
     async def match(self, config: Config, origin: str = "") -> Register:
@@ -134,7 +140,10 @@ class RegisterKeeper:
         return False
 
     async def save(self, register: Register) -> None:
-        """Saves the result of `match`, before its sources run. Raises StoreError."""
+        """Saves the permanent names and numbers of routes, targets and sources, and shares them with the other nodes.
+
+        Call it with the result of `match`, before its sources run. Raises StoreError.
+        """
         if register != self._current and not self._is_retired:
             before = await self._read()
             if register != before:
@@ -155,9 +164,10 @@ class RegisterKeeper:
         return {source_name(route, entry.number): entry.marks for entry in entries}
 
     async def find_taken_ids(self, route: str, source_ids: Sequence[str]) -> set[str]:
-        """Returns the source message ids of a route's first source whose message ids another source may have used.
+        """Finds the source message ids of a route's first source whose message ids another source may have used.
 
-        The second table may have been at row 900 before 0.9, and the first at row 500. Raises StoreError.
+        Before 0.9, equal source message ids of two sources gave the same message id: a second SQL source may have been
+        at row 900 then, and the first at row 500. Raises StoreError.
         """
         if not self.had_common_ids(route):
             return set()
@@ -192,8 +202,9 @@ class RegisterKeeper:
         return decode_register(await self._running.services.checkpoint(REGISTER_OWNER, ""))
 
     async def _derive_from_history(self, config: Config) -> Register:
-        """Builds the register for a store from before 0.9, which has none. Each source gets the number of its position
-        in the configuration that ran last.
+        """Reconstructs the permanent numbers of the sources for a store from before 0.9, which has not saved them.
+
+        Each source gets the number of its position in the configuration that ran last.
         """
         changes = await self._store.query(read_history, 1)
         for folder in self._find_other_stores():  # a new worker has no history of its own

@@ -89,8 +89,9 @@ def list_unused(register: Register, config: Config) -> list[OrphanedState]:
 
 
 def _list_of_route(before: Config, after: Config, route: str) -> Iterator[OrphanedState]:
-    """Yields the losses of one route: all its state if it is removed, else that of its removed sources, steps and keys,
-    and of changed queries.
+    """Yields the stored state of one route that a change of the configuration leaves unused.
+
+    That is all its state if it is removed, else that of its removed sources, steps and keys, and of changed queries.
     """
     subscriptions = _find_removed_subscriptions(before, after, before.routes[route])
     if route not in after.routes:
@@ -144,7 +145,10 @@ def _find_removed_subscriptions(before: Config, after: Config, route: RouteSpec)
 
 
 def _list_users(config: Config, name: str) -> dict[str, set[str]]:
-    """Returns, for each kind of stored state, the sources, key scopes, steps or lines of a route that use it."""
+    """Lists the names under which a route keeps state in the store, for each kind such as positions or keys.
+
+    They are the names of its sources, key scopes, stateful steps or `order_by` queues.
+    """
     route = config.routes[name]
     sources = set(config.named_sources(name))
     keys = {name: route.once or any(source.once for source in route.sources), f"{name}/part": part_once(route)}
@@ -168,7 +172,10 @@ def _name_stateful_steps(route: RouteSpec) -> Iterator[str]:
 
 
 def _query_of(source: SourceSpec) -> object:
-    """The query of a source that reads its newest records again, and recognises them by their content."""
+    """Returns the query whose change would leave a source's stored message ids useless, or None if it has none.
+
+    That concerns a source that reads its newest records again, and recognises them by their content.
+    """
     if not source.rereads:
         return None
     if "http" in source.traits:

@@ -89,8 +89,9 @@ class Register(Struct, frozen=True):
 
     @property
     def displaced_targets(self) -> dict[str, str]:
-        """The targets that ran under a new name before `was` declared the rename, each with the target that gets its
-        deliveries.
+        """Maps each duplicate target, which arose from a rename without `was`, to the target that gets its deliveries.
+
+        Such a target ran under the new name before `was` declared the rename.
         """
         return {stored: naming.displaced_by for stored, naming in self.targets.items() if naming.is_displaced}
 
@@ -100,8 +101,9 @@ def decode_register(saved: bytes | None) -> Register:
 
 
 def match(register: Register, wanted: Mapping[str, Sequence[Marks]]) -> Register:
-    """Returns the register updated for a configuration: each source in `wanted`, by route, gets its earlier number or a
-    new one.
+    """Assigns permanent numbers to the sources of a configuration, and returns the updated record of them.
+
+    Each source in `wanted`, by route, gets its earlier number or a new one.
     """
     routes = dict(register.sources)
     for route, marks in wanted.items():
@@ -110,9 +112,10 @@ def match(register: Register, wanted: Mapping[str, Sequence[Marks]]) -> Register
 
 
 def merge(own: Register, group: Register) -> Register:
-    """Merges this node's register with that of its group, and keeps the newer record of each route and target.
+    """Merges this node's record of permanent names and source numbers with that of the cluster.
 
-    Where the numbers agree, a node keeps its own marks, because its addresses may differ from those of other nodes.
+    The newer record of each route and target wins. Where the numbers agree, a node keeps its own fingerprints of the
+    sources, because its addresses may differ from those of other nodes.
     """
     routes = dict(own.sources)
     for route, theirs in group.sources.items():
@@ -148,7 +151,10 @@ def _gives_other_numbers(theirs: RouteSources, ours: RouteSources) -> bool:
 
 
 def match_sources(before: RouteSources, wanted: Sequence[Marks]) -> RouteSources:
-    """Gives each wanted source the number that it had before, or one that the route has never used."""
+    """Assigns permanent numbers to the configured sources of one route.
+
+    Each source in `wanted` gets the number that it had before, or one that the route has never used.
+    """
     known = (*before.present, *before.left_behind)
     numbers = {place: found.entry.number for place, found in find_matches(before, wanted).items()}
     unused = count(len(known))
@@ -197,8 +203,9 @@ def _with_equal_options(before: RouteSources, wanted: Sequence[Marks], place: in
 
 
 def _with_sole_address(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[RegisteredSource]:
-    """Returns the known source with the address of the wanted one, if no other source has that address, before or after
-    the change.
+    """Recognises an edited source by its address, and returns the earlier source with that address.
+
+    That holds only if no other source has the address, before or after the change.
     """
     address = wanted[place].address
     found = [entry for entry in before.present if entry.marks.address == address]
@@ -207,10 +214,10 @@ def _with_sole_address(before: RouteSources, wanted: Sequence[Marks], place: int
 
 
 def _edited_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[RegisteredSource]:
-    """Returns the known source at the same position in `from`, so that a source with a new address continues, as after
-    the move of a server.
+    """Recognises an edited source by its position in `from`, and returns the earlier source at that position.
 
-    That holds only if the list has kept its length, or the positions of all sources of this kind.
+    So a source with a new address continues, as after the move of a server. That holds only if the list has kept its
+    length, or the positions of all sources of this kind.
     """
     earlier = [entry.marks.kind for entry in before.present]
     later = [marks.kind for marks in wanted]

@@ -16,8 +16,9 @@ MAX_NAME_LETTERS: Final = 48
 
 
 class Naming(Struct, frozen=True, omit_defaults=True):
-    """The present and former names of one route or target in the configuration file. `name` is the last one, and no
-    other part of its kind has it.
+    """The rename history of one route or target: its present and former names in the configuration file.
+
+    `name` is the last one, and is unique among the routes, or among the targets.
     """
 
     name: str
@@ -73,10 +74,10 @@ def list_names(known: Namings) -> set[str]:
 
 
 def merge_names(own: Namings, group: Namings) -> dict[str, Naming]:
-    """Merges this node's names of routes or targets with those of its group, and keeps the newer record of each.
+    """Merges this node's history of route or target names with that of the cluster, and keeps the newer records.
 
-    Of two parts with one name, the one with more renames keeps it: a node has made the other one without knowing of
-    them.
+    If two routes or two targets have one name, the one with more renames keeps it: a node has created the other one
+    without knowing of those renames.
     """
     newer = {stored: ours for stored, ours in own.items() if ours.revision > group.get(stored, ours).revision}
     unknown = {stored: ours for stored, ours in own.items() if stored not in group}
@@ -91,7 +92,10 @@ def merge_names(own: Namings, group: Namings) -> dict[str, Naming]:
 
 
 def find_misnamed(own: Namings, group: Namings) -> list[str]:
-    """The stored names of this node's routes or targets that have another stored name in the group of nodes."""
+    """Finds the routes or targets whose rename this node has missed, and returns the names under which it stores them.
+
+    The other nodes of the cluster store them under another name.
+    """
     merged = merge_names(own, group)
     return [stored for stored, naming in own.items() if merged[stored].is_displaced and not naming.is_set_aside]
 
@@ -156,8 +160,9 @@ class _Search:
         return self._with_same_name(self._wanted[name] or "")
 
     def _formerly_named_by_was(self, name: str) -> list[str]:
-        """Returns the parts that formerly had the name in `was`, and do not run any more. An outdated `was` takes
-        nothing from a part that still runs.
+        """Finds the routes or targets that a `was` may refer to by a former name, among those that no longer run.
+
+        An outdated `was` takes nothing from one that still runs.
         """
         candidates = self._with_former_name(self._wanted[name] or "")
         return [stored for stored in candidates if self._known[stored].name not in self._wanted]

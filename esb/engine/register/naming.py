@@ -51,8 +51,9 @@ def match_offline(config: Config, origin: str = "") -> Register:
 
 
 def with_names(config: Config, register: Register) -> Config:
-    """Returns the configuration with its routes and targets under their stored names. `register` is the result of
-    `match_parts`.
+    """Returns the configuration with renamed routes and targets under the permanent names that the store uses.
+
+    `register` is the result of `match_parts`.
     """
     names = Names(routes=_list_renamed(register.routes), targets=_list_renamed(register.targets))
     return config if names == config.names else bind(config, names)
@@ -87,8 +88,9 @@ def _match_kind(kind: PartKind, known: Namings, config: Config, earlier: Names |
 
 
 def _list_wanted(kind: PartKind, config: Config) -> Wanted:
-    """Returns the `was` of each route, or each target, by its written name. It includes those that this machine cannot
-    run, which may have no spec.
+    """Maps the name of each route, or each target, in the configuration file to its former name (`was`), or None.
+
+    It includes those that this machine cannot run, which may have no spec.
     """
     written = config.written
     specs = written.routes if kind == "route" else written.targets
@@ -115,8 +117,9 @@ def _trust_was(known: Register, config: Config) -> Register:
 
 
 def read_known(config: Config) -> Register:
-    """Reads the saved register of a bus. Stores from before 0.9 have no names in it, so it gets the names that their
-    rows have.
+    """Reads the saved record of the names and numbers under which a bus stores its routes, targets and sources.
+
+    Stores from before 0.9 have no names in that record, so it gets the names that their rows have.
     """
     data = bus_data_folder(config.data_folder)
     register = read_register(data)

@@ -161,7 +161,7 @@ class OwnIdsAccept:
         call_with(WORK, work, work.report, _COPY_GUESS)
 
     def _list_uncompared_sources(self, messages: Sequence[Incoming]) -> list[str]:
-        """The other sources of the route, without those at which the commit has looked for these messages."""
+        """Lists the route's other sources against which the commit has not checked these messages for duplicates."""
         has_positions = any(message.position is not None for message in messages)
         compared = [] if has_positions else self._find_twins()
         names = self._running.config.named_sources(self._state.route.name)

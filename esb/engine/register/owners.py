@@ -64,8 +64,9 @@ class OwningStores(Struct, frozen=True):
 
 
 class FormerPlace(Struct, frozen=True):
-    """The stores that a route has used before, with the times at which its last idempotency key and source ID there
-    expire.
+    """The worker stores that a route has used before, which still matter for recognising duplicates.
+
+    The times say when the route's last idempotency key and its last source ID there expire.
     """
 
     place: OwningStores

@@ -51,8 +51,9 @@ def place_routes(owners: Owners, config: Config, count: int, now: float) -> Owne
 
 
 def is_apart(owners: Owners, config: Config, group: RouteGroup) -> bool:
-    """Whether an earlier release has spread this group of routes over the stores of several workers, and the group has
-    not changed since.
+    """Whether routes that belong into one store are still spread over several workers, as an earlier release left them.
+
+    That holds only while the group has not changed.
     """
     if _digest(config, group) not in owners.apart:
         return False
@@ -99,14 +100,20 @@ def _with_lifetime(route: RoutePlaces, config: Config, name: str) -> RoutePlaces
 
 
 def release_group(owners: Owners, group: RouteGroup, now: float) -> Owners:
-    """Returns `owners` with this group of routes assigned to no worker's store, so that it is placed like a new one."""
+    """Removes the assignment of a group of routes to a worker's store, so that it is assigned anew like a new group.
+
+    Returns the updated `owners`.
+    """
     released = {name: _move(owners.routes[name], _NOWHERE, now) for name in owners.find_stores(group.routes)}
     resources = {name: store for name, store in owners.resources.items() if name not in group.resources}
     return replace(owners, routes=owners.routes | released, resources=resources)
 
 
 def keep_stores(owners: Owners, stores: Collection[int]) -> Owners:
-    """Returns `owners` without the assignments of routes and resources to other workers' stores than these."""
+    """Removes all assignments of routes and resources to worker stores that are not among `stores`.
+
+    Returns the updated `owners`.
+    """
 
     def exists(place: OwningStores) -> bool:
         return place.store is None or place.store in stores
@@ -120,8 +127,9 @@ def keep_stores(owners: Owners, stores: Collection[int]) -> Owners:
 
 
 def derive_from_single_store(configs: Iterable[Config], earlier_routes: Iterable[str]) -> Owners:
-    """Builds the record of owners for a bus that has run without workers. Store 0 has everything of these
-    configurations, and the keys of the `earlier_routes`, which may come back.
+    """Builds the record of which store owns each route, for a bus that has so far run without worker processes.
+
+    Store 0 has everything of these configurations, and the keys of the `earlier_routes`, which may come back.
     """
     in_first_store = RoutePlaces(OwningStores(0), key_lifetime_s=0.0)
     routes = dict.fromkeys(earlier_routes, in_first_store)

@@ -109,8 +109,9 @@ class _Change:
         self._new = {item.name: item for route in after.routes for item in _list_sources(self._after, route)}
 
     def forecast_route(self, route: str) -> Iterator[Forecast]:
-        """Yields the forecast for each source of a route. A route that this machine cannot run may lack some sources,
-        so it gets forecasts only if it is new.
+        """Predicts for each source of a route whether it continues or reads its input again after the change.
+
+        A route that this machine cannot run may lack some sources, so it gets forecasts only if it is new.
         """
         is_stopped = route in self._after.stopped_routes
         if is_stopped and self._has_run(route):
@@ -139,8 +140,9 @@ class _Change:
         return self._forecast_redirected(source, old)
 
     def _forecast_without_position(self, source: ConfiguredSource, old: ConfiguredSource) -> Forecast:
-        """Returns the forecast for a source that has left its input in place so far, and now removes or marks what it
-        reads.
+        """Predicts whether a source reads its old input again when it begins to remove or mark what it reads.
+
+        So far it has left its input in place, and has relied on its read position.
         """
         if not self._saved.may_have_read(old, old.spec):
             return Forecast(source, "continues")
@@ -176,7 +178,7 @@ class _Change:
         return self._ask_component(source, "foreign position" if match.rule == "place" else "continues")
 
     def _forecast_redirected(self, source: ConfiguredSource, old: ConfiguredSource) -> Forecast:
-        """Returns the forecast for a source that keeps its name and its position, but may get another input."""
+        """Predicts what becomes of the read position of a source that keeps its name, but may get another input."""
         for other in self._list_predecessors(source):
             is_taken_over = other.name in self._old and not self._inputs.is_same(other, old)
             if is_taken_over and self._has_read(other, source):
@@ -189,8 +191,10 @@ class _Change:
         return self._ask_component(source, "foreign position")
 
     def _ask_component(self, source: ConfiguredSource, outcome: Outcome) -> Forecast:
-        """Checks the saved checkpoint with the source's component, and returns a forecast with this `outcome`. It is
-        "void position" if the component refuses the checkpoint, and "continues" if there is no position.
+        """Predicts whether a reconfigured source can use its saved read position, by asking its adapter.
+
+        The forecast has the given `outcome`, except that it is "void position" if the adapter refuses the checkpoint,
+        and "continues" if there is no position.
         """
         spec = source.spec
         if not needs_position(spec):
@@ -230,7 +234,7 @@ class _Change:
                 yield other
 
     def _list_lost_twins(self, source: ConfiguredSource) -> Iterator[KnownSource]:
-        """The sources that the same route loses in this change, and that differ from this one only in their address."""
+        """Yields the same route's sources that this change removes, and that differ from this one only in address."""
         if needs_position(source.spec) and "subscription" not in source.spec.traits:
             lost = [old for old in self._old.values() if old.route == source.route and old.name not in self._new]
             yield from (old for old in lost if old.marks.other_options == source.marks.other_options)

@@ -27,7 +27,10 @@ FolderChange = Literal["none", "server", "folder", "unknown"]
 
 
 class KnownSource(Struct, frozen=True):
-    """A source that the register knows. `route` and `name` are stored names."""
+    """The identity of a source that has run before: its route, its name and the fingerprints of its settings.
+
+    `route` and `name` are the permanent names that the store uses.
+    """
 
     route: str
     name: str
@@ -35,7 +38,7 @@ class KnownSource(Struct, frozen=True):
 
 
 class ConfiguredSource(KnownSource, frozen=True):
-    """A source of the configuration before or after a change, with its spec in addition to what the register knows."""
+    """A source of the configuration before or after a change: its identity together with its full settings (`spec`)."""
 
     spec: SourceSpec
 

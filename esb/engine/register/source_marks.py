@@ -16,8 +16,9 @@ from esb.engine.register.matching import Marks, Register, match
 
 
 def match_config(register: Register, config: Config) -> Register:
-    """Returns the register updated with the sources of this configuration. A stopped route is left as it is, because it
-    may lack some sources.
+    """Assigns permanent numbers to all sources of a configuration, and returns the updated record of them.
+
+    A stopped route is left as it is, because it may lack some sources.
     """
     wanted = {
         name: [marks_of(source) for source in route.sources]
@@ -38,7 +39,10 @@ def with_numbers(config: Config, register: Register) -> Config:
 
 
 def number_both(register: Register, before: Config, after: Config) -> tuple[Config, Config, Register]:
-    """Returns both sides of a change with the numbers of their sources, and the register after it."""
+    """Assigns permanent source numbers to the old and the new configuration, so that their sources can be compared.
+
+    Returns both configurations, and the record of the numbers after the change.
+    """
     earlier = match_config(register, before)
     later = match_config(earlier, after)
     return with_numbers(before, earlier), with_numbers(after, later), later

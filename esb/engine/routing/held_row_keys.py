@@ -66,8 +66,9 @@ def _fields_read_by(entries: Sequence[MapEntry]) -> set[str] | None:
 
 
 def _read_for(route: RouteSpec, fields: Collection[str] | None) -> StepSpec | None:
-    """Returns the read step before the split, with its `types` reduced to these fields. Returns None if it declares no
-    other types, if the fields are unknown, or if the split is not streamed.
+    """Builds a more lenient variant of the read step before a split, whose `types` cover only these fields.
+
+    Returns None if the step declares no other types, if the fields are unknown, or if the split is not streamed.
     """
     before = steps_before_split(route)
     if fields is None or not is_streamed(route):

@@ -110,8 +110,9 @@ class Placement:
         return threads.take(head_start_s=HEAD_START_S + size * HEAD_START_S_PER_BYTE)
 
     def has_line_for_threads(self, size: int) -> bool:
-        """Whether a body of this size would have to queue for a thread behind others. If the pool has planned it, it
-        must not overtake them.
+        """Whether a message of this size would have to queue behind others for a planning thread.
+
+        If the process pool has planned it, it must not overtake them.
         """
         return self._threads_for(size).is_busy and (self.needs_thread(size) or not self.begins_on_loop(size))
 
@@ -148,7 +149,7 @@ class Placement:
             self._slow_from_bytes = math.inf
 
     def warn_of_blocked_loop(self) -> None:
-        """Logs that a blocking step of a following route runs on the event loop, if it does."""
+        """Logs a warning if a blocking step, in a route to which this one hands messages, runs on the event loop."""
         if self.blocks and self.begins_on_loop(0):
             log.warning(
                 'route "%s" hands messages to a blocking step, which holds the event loop and so delays all routes. '
@@ -164,7 +165,10 @@ class Placement:
         return time.monotonic if self.cost_of(size) < CHEAP_S else time.thread_time
 
     def note_cost(self, size: int, used_s: float) -> None:
-        """Notes the time of a plan. One that is far above the usual counts little: it may include a pause."""
+        """Updates the moving average of how long a message of this size takes to process.
+
+        A time far above the average counts little, because it may include a pause.
+        """
         index = size.bit_length()
         usual_s = self._costs_s[index]
         self._costs_s[index] += (min(used_s, 2 * usual_s + COSTLY_S) - usual_s) / 8

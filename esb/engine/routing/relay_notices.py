@@ -33,8 +33,10 @@ def watch_properties(properties: SenderProperties, message: Message, delivery: N
 
 
 def note_if_stale(row: StoredDelivery, sent_at: float) -> None:
-    """Gives a notice if a marked delivery was sent after its sender's expiration. The notice only informs if the
-    delivery has its own expiry, or is a replay.
+    """Gives a notice if a delivery was sent after the expiration time that the sender had set on its message.
+
+    The delivery must have that time under STALE_KEY. The notice only informs if the delivery has its own expiry, or is
+    a replay.
     """
     expires_at, _, field = row.values[STALE_KEY].partition(" ")
     if sent_at > float(expires_at):

@@ -62,8 +62,9 @@ class RenamedRequests:
 
 
 def _as_exchange(to_stored: Mapping[str, str]) -> dict[str, str]:
-    """Completes a map from written to stored names so that it is one-to-one. That also covers a request which a step
-    has named like a stored name.
+    """Makes the map from the configured names of renamed targets to their names in the store one-to-one.
+
+    That also covers a request which a step has named like a stored name.
     """
     taken = sorted(set(to_stored.values()) - set(to_stored))
     free = sorted(set(to_stored) - set(to_stored.values()))

@@ -169,10 +169,11 @@ class RouteCompiler:
     def _find_indexed_reads(
         self, spec: RouteSpec, steps: Sequence[CompiledStep], reached: Sequence[CompiledStep]
     ) -> dict[int, tuple[Path, ...]]:
-        """Finds the responses of which the route needs only the first page.
+        """Finds the request steps that need only the first page of a paged response, with the paths read of it.
 
-        Code of others among the `reached` steps may read anything. The steps of copies are not among them, since a copy
-        must not fail its message. A saga and a step that follows pages judge each response as it comes."""
+        Third-party code among the `reached` steps may read anything. The steps of copies are not among them, since a
+        copy must not fail its message. A saga and a step that follows pages judge each response as it comes.
+        """
         if any(step.foreign for step in reached):
             return {}
         templates = [program.text for step in reached for program in step.members.programs]
@@ -528,9 +529,11 @@ def _must_ask(step: StepSpec) -> bool:
 
 
 def _needs_threads(own_steps: Sequence[CompiledStep], steps: Sequence[CompiledStep]) -> bool:
-    """Whether a blocking step makes the whole route plan in threads.
+    """Whether the route must process its messages in threads, because one of its steps blocks.
 
-    A step of an asked or tapped target, like one of a following route, takes no unmarked code off the event loop."""
+    If plugin code that is not marked as blocking needs the event loop, only `own_steps` decide: the steps of an asked
+    or tapped target, or of a following route, do not move that code into a thread.
+    """
     deciding = own_steps if any(step.needs_loop for step in steps) else steps
     return any(step.blocking for step in deciding)
 

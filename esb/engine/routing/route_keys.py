@@ -57,9 +57,11 @@ class RouteKeys:
         return once
 
     def fill_part(self, part: Message, fields: dict[str, Any], context: PlanContext) -> None:
-        """Adds the keys of a part to the `fields` of its record, and sets its turn in the context.
+        """Computes the business keys, the idempotency key and the `order_by` key of one part of a split message.
 
-        Raises MessageError. The business keys that could be computed are added even then."""
+        The first two go into the `fields` of its record, and the last becomes `context.turn`. Raises MessageError. The
+        business keys that could be computed are added even then.
+        """
         if self._route.part_keys:
             try:
                 fields["keys"] = fill_business_keys(self._route.part_keys, self._scope(part))
@@ -99,7 +101,7 @@ class RouteKeys:
     def _fill_turn(
         self, line: str, template: KeyTemplate, message: Message, context: PlanContext, hint: str = ""
     ) -> Turn | None:
-        """Evaluates an `order_by` template into the message's turn, and informs the listener.
+        """Computes the `order_by` key of a message, informs the listener, and returns its entry for the queue `line`.
 
         Returns None for a test message, which must not hold up real ones.
         """

@@ -51,7 +51,10 @@ class RowCounter:
 
 
 def note_missed(section: Place, values: Mapping[str, Any]) -> None:
-    """Records a missed row, if a dry run collects them. Only the latest ones stay."""
+    """Records that a search in a table found no row for these values, if a dry run collects such misses.
+
+    Only the latest ones stay.
+    """
     missed = PURPOSE.get().missed_rows
     if missed is not None:
         missed.append(MissedRow(section, values))

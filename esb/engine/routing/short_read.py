@@ -171,9 +171,10 @@ class _PathCollector(StepReads):
         return function is not None and function.wants_scope
 
     def _is_known(self, name: str) -> bool:
-        """Whether a function needs no field that the short read leaves out.
+        """Whether a function is safe to use when the read step parses only those fields that expressions name.
 
-        A function of esb takes no field from the scope, and the codec provides for its own functions."""
+        A function of esb takes no field from the scope, and the codec provides for its own functions.
+        """
         call = getattr(self._environment.functions.get(name), "call", None)
         function = getattr(call, "func", call)  # within a partial
         return str(getattr(function, "__module__", "")).startswith(self._own_modules)

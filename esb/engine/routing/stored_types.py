@@ -32,10 +32,11 @@ _UNTYPED: Final = frozenset((str, int, bool, Decimal, type(None)))
 
 
 def types_of(tree: Any) -> list[Any] | None:
-    """Collects the types of a tree; None if it has none.
+    """Collects the type information of a parsed body that JSON would lose, for storing; None if there is none.
 
-    The list begins with whether the value may repeat. The types of its branches follow, or its class and its mark.
-    Only a text that needs them has two more items: whether it is of a schema, and whether its comma is doubted."""
+    The list begins with whether the value may repeat. The types of its branches follow, or its class and its decimal
+    mark. Only a text that needs them has two more items: whether it is of a schema, and whether its comma is doubted.
+    """
     if isinstance(tree, (dict, list)):
         items = tree.items() if isinstance(tree, dict) else enumerate(tree)
         branch_types = {}

@@ -106,8 +106,10 @@ def find_arrival(planner: Planner, row: OpenMessage, json: Codec) -> Arrival | S
 
 
 def mark_known(progress: StageProgress, step: str) -> StageProgress:
-    """Records in the trace that this step has seen the message, so that a release does not make it its own duplicate.
-    Changes only the progress of a message that is held or may still be held.
+    """Records in a message's decision log that an aggregating step has seen it.
+
+    So the step does not take it for its own duplicate after a release. Changes only the progress of a message that is
+    held or may still be held.
     """
     if not progress.stage and progress.state not in HELD_STATES:
         return progress

@@ -100,7 +100,7 @@ class Aggregator:
         await self._loop.run(self._process_in_turn)
 
     async def _process_in_turn(self) -> float | None:
-        """Processes all waiting messages and due groups while it holds the lock `turn`."""
+        """Processes all waiting messages and due groups under the lock `turn`, which excludes an erasure."""
         async with self.turn:
             return await self._process_all()
 
@@ -257,8 +257,10 @@ class Aggregator:
         return [self._choose_group(item, known) if isinstance(item, Arrival) else item for item in items]
 
     def _choose_group(self, item: Arrival, known: set[GroupKey]) -> Arrival:
-        """Chooses between the `former` and the current name of a message's group. The former wins if it is `known`. A
-        message keeps both names while it has to look for either group on another node.
+        """Chooses the aggregation group of a message whose key has another spelling in format 1 of the configuration.
+
+        The `former` name wins over the current one if it is `known`. A message keeps both names while it has to look
+        for either group on another node.
         """
         if item.former is not None and item.former in known:
             return item._replace(name=item.former, former=None)
@@ -377,8 +379,10 @@ class Aggregator:
             )
 
     async def _recount_awaited_parts(self) -> None:
-        """Makes each postponed group due again if it no longer waits for a failed part. A part may have ended since the
-        first count, and the commit that postponed the group has then undone its wake-up.
+        """Wakes the aggregation groups that were postponed for a failed part, but no longer have to wait for one.
+
+        A part may have ended since the first count, and the commit that postponed the group has then undone its
+        wake-up.
         """
         for name in list(self._awaiting):
             if not (await self._store.read(awaited_parts.count_parts, split_uid(name))).awaited:
@@ -490,7 +494,10 @@ def _are_duplicates(lost_parts: Sequence[LostPart]) -> bool:
 
 
 def _describe_parts(row: OpenMessage, lost_parts: Sequence[LostPart]) -> dict[str, Any]:
-    """The variables `gathered` of a message that is made of all parts of `row`."""
+    """Builds the variables `gathered` for the message that rejoins the parts of the split message `row`.
+
+    They give the number of parts, the failed ones, and the number of dropped ones.
+    """
     failed = [item for item in lost_parts if item.state != "dropped"]
     return {
         "parts": row.parts_done,

@@ -83,7 +83,10 @@ class Carry:
         return result
 
     def of_tree(self, parts: Iterable[Part | BadPart]) -> Parts:
-        """Yields the parts with their carried values, for a message whose whole body is in memory as a tree."""
+        """Yields the parts of a split, each with the values that it inherits from the whole message through `carry`.
+
+        It serves a message whose whole body is in memory as a tree.
+        """
         self._is_typed = True
         return self._with_values(parts, self._trees_in(self._message.body))
 
@@ -158,8 +161,9 @@ class Carry:
         return zip(*(self._own_branches(tree, self._depth_of(paths)) for paths in self._paths), strict=False)
 
     def _own_branches(self, tree: Any, depth: int) -> Iterator[Any]:
-        """Yields for each part the tree in which every list down to `depth` is replaced by the item that contains the
-        part.
+        """Yields for each part of a split its own view of the body, such as only the order that contains a line.
+
+        In that tree every list down to `depth` is replaced by the item that contains the part.
         """
         if depth < 0:
             yield from repeat(tree)
@@ -168,7 +172,7 @@ class Carry:
                 yield from repeat(branch, len(self._split.items(branch, self._message.format)))
 
     def _with_values(self, parts: Iterable[Part | BadPart], trees: Trees) -> Parts:
-        """Yields each part with its carried values as its `outer`.
+        """Evaluates the `carry` expressions for each part of a split, and yields the part with the results as `outer`.
 
         An expression is evaluated again only when its tree is another one.
         """

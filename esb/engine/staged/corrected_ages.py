@@ -39,8 +39,9 @@ class CorrectedAges:
         return replace(chunk, corrected=corrected)
 
     async def _report_unguarded(self, bad_row: int) -> None:
-        """Gives a notice if a target has had rows later than `bad_row`, which corrected rows could overwrite
-        unchecked.
+        """Gives a notice if the corrected rows of a file could overwrite newer data at a target without being checked.
+
+        That is possible if the target has had rows later than `bad_row`.
         """
         targets = set(self._route.targets)
         if self._route.list_targets:

@@ -229,7 +229,10 @@ def _match_by_likeness(file: FaultyFile, rows: Rows) -> Correction | None:
 
 
 def _match_with_doubt(file: FaultyFile, rows: Rows) -> Correction | None:
-    """Returns a correction that parks all rows if they resemble the faulty file but cannot be paired, else None."""
+    """Handles a file that looks like a correction of an earlier faulty file, but whose rows cannot be paired with it.
+
+    Returns a correction that parks all rows of such a file, and None for any other.
+    """
     if file.is_decided or not (_is_changed(file, rows.digests) and _resembles(file, rows)):
         return None
     faults = [row for row in file.bad.values() if row not in file.handled]

@@ -24,9 +24,10 @@ from esb.message.delivery_marks import RELEASED_KEY
 
 @dataclass(eq=False, repr=False)
 class KeptPlans:
-    """Commits the plans that were cached for messages while they waited for their turn in the order of their key.
+    """Saves a commit for messages that wait in `order_by` order, by storing their precomputed deliveries.
 
-    `_awaited_routes` have senders that wait for an outcome. `_on_saved` gets each progress that is on disk.
+    Their plans were cached while they waited for the earlier messages of their key. `_awaited_routes` have senders that
+    wait for an outcome. `_on_saved` gets each progress that is on disk.
     """
 
     _context: StageContext
@@ -34,8 +35,9 @@ class KeptPlans:
     _on_saved: Callable[[StageProgress], None]
 
     def save(self, transaction: Transaction, rows: Sequence[int]) -> int:
-        """Saves the cached plans of these messages that only add deliveries, and returns their number. `RequestReply`
-        plans the other messages.
+        """Stores the precomputed deliveries of these ordered messages, and returns for how many messages it did.
+
+        That applies only to cached plans that add nothing but deliveries. `RequestReply` plans the other messages.
         """
         changes = self._find_simple(transaction, rows)
         if not changes:

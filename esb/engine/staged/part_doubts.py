@@ -34,8 +34,10 @@ class PartDoubts:
         self.of_parts: dict[int, tuple[Doubt, ...]] = {}
 
     def keep(self, guess: Guess) -> None:
-        """Records a guess that was made while the body was read, to be assigned with the next part. Of a guess that is
-        no notice yet it keeps only the pattern (`sign`) for which the rest of the body is searched.
+        """Collects a guess about the data that was made while a split read the body, to attach it to its part later.
+
+        That happens with the next part. Of a guess that is no notice yet it keeps only the pattern (`sign`) for which
+        the rest of the body is searched.
         """
         if guess.rows is not None and self._knows_all_rows:
             return
@@ -72,8 +74,9 @@ class PartDoubts:
         self._assign(0, is_end=True)
 
     def add_differing(self, doubt: Doubt, list_items: Callable[[], Sequence[Any]]) -> None:
-        """Assigns a doubt about input rows to the parts that would differ without those rows. `list_items` computes the
-        items of the split.
+        """Attaches a warning about suspicious input rows to those parts of a split that would differ without the rows.
+
+        `list_items` computes the items of the split.
         """
         assert doubt.rows is not None
         items = list(map(repr, list_items()))
@@ -99,7 +102,7 @@ class PartDoubts:
         self._assign(number, is_end=False)
 
     def _assign(self, number: int, *, is_end: bool) -> None:
-        """Assigns the new doubts to their parts, or to the whole message.
+        """Attaches the new warnings about doubtful data to the parts that they concern, or to the whole split message.
 
         `number` is that of the last part that was read. The part before it is still unplanned, except at the end.
         """
@@ -141,7 +144,7 @@ class PartDoubts:
 
 
 def _list_others(doubt: Doubt, items: Sequence[str], list_items: Callable[[], Sequence[Any]]) -> list[str]:
-    """Returns the `repr` of the items that do not depend on the doubtful rows.
+    """Finds the items of a split that suspicious input rows do not affect, and returns their `repr`.
 
     These are the items that are made without those rows. If a step needs the rows as totals, they are the items that do
     not change when the rows come twice.

@@ -339,8 +339,9 @@ class PartReader:
         return self._planning.plan(parts, partial(self._planner.plan_parts, limit_time=self._limit_time))
 
     def _plan_rows(self, alike: AlikeRows, items: list[Any]) -> list[PlannedRow]:
-        """Plans a batch of rows, which share the plan of the model row if they can. Without a model the last row may
-        become one.
+        """Computes the deliveries for a batch of split rows, and reuses the plan of one model row where possible.
+
+        Without a model the last row may become one.
         """
         call_with(WORK, WORK.get(), alike.plan, items, self._watchdog.thread_call)
         plans = iter(self._plan_parts([item for item in items if type(item) is Unplanned]))
@@ -379,11 +380,10 @@ class PartReader:
         return last, room
 
     def _to_row(self, part: Part | BadPart, last: bool) -> PlannedRow | Unplanned:
-        """Returns a part as a `PlannedRow` that shares the plan of the model row, or else prepares it for a plan of its
-        own.
+        """Prepares one row of a split for planning, and reuses the plan of the model row where that is possible.
 
-        It can share the plan if it differs from the model only in its tree and its place. The `data` of the row is its
-        body between the steps.
+        That gives a `PlannedRow`, and requires that the row differs from the model only in its tree and its place. Any
+        other row is prepared for a plan of its own. The `data` of the row is its body between the steps.
         """
         alike = self._alike
         index = self._index
@@ -464,8 +464,9 @@ class PartReader:
         return unplanned
 
     def _renew_pattern(self, about: Mapping[str, Any]) -> Message:
-        """Gives the template of all following parts the source fields `about`, and returns it. Parts with the same
-        `about` share their `source`, so that the store encodes it once.
+        """Updates the message that serves as the template for all following parts with the source fields `about`.
+
+        Returns that template. Parts with the same `about` share their `source`, so that the store encodes it once.
         """
         self._about = about
         self._pattern = replace(self._pattern, source={**self._whole_source, **about})

@@ -103,7 +103,7 @@ class PooledParts:
         return plans
 
     def _offer(self) -> None:
-        """Sends the collected parts to the pool, without waiting for their plans."""
+        """Submits the collected parts of a split to the process pool for planning, without waiting for the results."""
         asking = self._ask(self._collected)
         self._collected = []
         try:

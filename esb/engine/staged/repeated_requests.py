@@ -148,7 +148,8 @@ def _describe_change(earlier: EarlierRequest) -> str:
 
 
 def describe_choices(*, is_sure: bool) -> str:
-    """Returns the advice that names the flags for releasing a message with a changed write. A write with an unknown
-    outcome has no answer to keep.
+    """Returns the advice on which flags release a message that would repeat a write with other content.
+
+    A write with an unknown outcome has no answer to keep.
     """
     return f"release it with {'--keep-answers or ' if is_sure else ''}--send-changed"

@@ -264,7 +264,7 @@ class RequestReply:
     def _plan_turns(
         self, found: Sequence[tuple[Planner, OpenMessage]], states: Sequence[StepState]
     ) -> list[RequestTurn | None]:
-        """Plans the messages in order, up to the first one that takes long."""
+        """Computes in order each message's next requests or continuation, up to the first one that takes long."""
         planned: list[RequestTurn | None] = []
         guard = self._context.watchdog.guard_in_thread
         for (planner, row), state in zip(found, states, strict=True):

@@ -201,8 +201,9 @@ def _overwrites(target: CompiledTarget | None) -> bool:
 
 
 def with_any_key(route: CompiledRoute, part: NewMessage) -> NewMessage:
-    """Sets the order key ANY_KEY on a part's ordered deliveries to those targets that overwrite records. So the part
-    stays in order with all other parts of a split with `size`.
+    """Keeps the deliveries of a multi-row part in order with all other parts of a split with `size`.
+
+    It sets the order key ANY_KEY on the part's ordered deliveries to those targets that overwrite records.
     """
     targets = route.row_targets or route.list_targets
     deliveries = [

@@ -106,7 +106,10 @@ def _undoable_ids(waiting: Resumed, requests: Mapping[str, tuple[str, int]]) -> 
 
 
 def _next_request(waiting: Resumed, replies: Mapping[str, Answer]) -> tuple[Question | None, bool]:
-    """The next request, and whether the message skips the step."""
+    """Asks a step that sends its requests one after the other for the next request, given the replies so far.
+
+    Returns that request or None, and whether the message skips the step.
+    """
     found = waiting.call(lambda given: (waiting.step.step.following(given, replies), False))
     return found or (None, True)
 

@@ -246,8 +246,10 @@ class SplitBody:
             return (next(chunks, b"") if preview is None else preview(chunks))[:size]
 
     def read_ahead(self, sign: bytes) -> bool:
-        """Parses all rows in advance if the body matches the pattern `sign`, so that the codec reports all its guesses.
-        Returns False if it does not match. An error is reported only when the parts get there.
+        """Scans the whole body ahead of the split, so that the codec reports all its guesses about the rows early.
+
+        It parses the rows only if the body matches the pattern `sign`, and else returns False. An error is reported
+        only when the parts get there.
         """
         with suppress_bad_data():
             pieces = pairwise(chain([b""], self._read_again()))

@@ -144,7 +144,10 @@ class RemoteTopics(Protocol):
         """The number of events of other buses that wait for each subscription of this bus."""
 
     def start(self, subscriptions: Subscriptions, tasks: Tasks, /) -> None:
-        """Starts to publish and to count, once the subscriptions are saved."""
+        """Starts the tasks that publish this bus's events to other buses, and count the events that wait for it.
+
+        Call it once the subscriptions are saved.
+        """
 
     def listen(self, name: str, bus: str, pattern: str, /) -> AbstractAsyncContextManager[Events]: ...
 

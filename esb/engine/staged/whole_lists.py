@@ -164,8 +164,9 @@ class _ListWriter:
         return piece + b"".join(map(_line, held, held.values())), is_finished
 
     def _read_bodies(self, row: PlannedRow) -> list[bytes] | None:
-        """Returns the bodies that a row with a plan of its own sends to the target. For a held row it records the
-        reason, and returns None.
+        """Returns the bodies that one separately planned row adds to the list for the target.
+
+        For a held row it records the reason, and returns None.
         """
         new = row.plan
         own = [item for item in new.deliveries if item.target == self._target.name]
@@ -182,7 +183,10 @@ class _ListWriter:
         return None
 
     def _key_of_held(self, new: NewMessage) -> bytes | None:
-        """The fields by which the target would have found a held row, as JSON; None if they cannot be computed."""
+        """Computes the key of a held row at a target that syncs a whole list, so that it does not count as missing.
+
+        Returns the fields of the key as JSON, or None if they cannot be computed.
+        """
         planner = self._planner
         json = self._context.json
         if (key := planner.route.held_row_keys.get(self._target.name)) is None:

@@ -126,7 +126,10 @@ def read_uids(db: sqlite3.Connection, name: str, limit: int) -> list[str]:
 
 
 def is_harmless(db: sqlite3.Connection, notice: NoticeRow) -> bool:
-    """Whether all messages of a notice were quarantined or discarded before a target got anything."""
+    """Whether a warning about a probably wrong result can be left out, because no target got any of its messages.
+
+    That is so if all of them were quarantined or discarded before.
+    """
     return 0 < notice.named < MAX_NAMED_MESSAGES and select_value(db, _HAS_PASSED, (notice.name,)) is None
 
 

@@ -53,8 +53,11 @@ BusinessKeys = Mapping[str, str | list[str]]
 
 
 class PartKey(Struct, frozen=True):
-    """The idempotency key of a part, with the SHA-256 of its values. `other_key` and `other_payloads` give them in the
-    other format of the configuration, or without declared types, and `is_by_value` is true in format 2."""
+    """The idempotency key of one part of a split message, with the SHA-256 of its values.
+
+    `other_key` and `other_payloads` recognise repeats across a change of the configuration: they give both as in its
+    other format, or without declared types. `is_by_value` is true in format 2.
+    """
 
     key: str
     payload: bytes
@@ -65,7 +68,10 @@ class PartKey(Struct, frozen=True):
     is_by_value: bool = False
 
     def had(self, payload: bytes) -> bool:
-        """Whether a stored hash is that of this part's values in another form (`other_payloads`)."""
+        """Whether a stored hash shows the same content as this part, although it was computed by other rules.
+
+        `other_payloads` gives the hashes by those rules.
+        """
         return any(other() == payload for other in self.other_payloads)
 
 

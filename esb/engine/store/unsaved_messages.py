@@ -42,7 +42,10 @@ class UnsavedChunk:
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def send(self, send_unsaved: SendUnsaved) -> bool:
-        """Passes the deliveries to their lanes. Returns whether they have them."""
+        """Hands the deliveries to the senders of their targets before they are stored.
+
+        Returns whether they were taken.
+        """
         return bool(self.rows) and send_unsaved(list(self.rows.values()))
 
     async def wait(self) -> None:
@@ -118,8 +121,10 @@ class UnsavedMessages:
 
     @contextmanager
     def open(self, messages: Sequence[NewMessage | None], now: float) -> Iterator[UnsavedChunk]:
-        """Opens a chunk of messages to send first, and holds back their outcomes during the block, which has to commit
-        it. None stands for a message that is saved in any case.
+        """Begins a group of messages that are sent before they are stored, and yields it.
+
+        Their outcomes are held back during the block, which has to commit the group. None stands for a message that is
+        saved in any case.
         """
         chunk = UnsavedChunk(messages, self._numbers, now)
         self._chunks.append(chunk)
@@ -136,7 +141,7 @@ class UnsavedMessages:
         chunk.closed.set_result(None)
 
     def adopt(self, saved: Sequence[StoredDelivery]) -> None:
-        """Gives deliveries that were sent first the rows that they now have in the store."""
+        """Links the deliveries that were sent before they were stored to the rows that they now have in the store."""
         for chunk in self._chunks:
             for stored in saved:
                 if (row := chunk.rows.get(stored.row)) is not None:

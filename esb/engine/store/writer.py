@@ -218,7 +218,7 @@ class Writer:
         return settled
 
     def _resolve_batch(self, batch: Batch, transaction: Transaction, settled: Sequence[SettlementResult]) -> None:
-        """Passes on the results of a committed batch: to the relay, to senders, and to lanes."""
+        """Wakes the relay, senders and lanes that wait for a committed transaction, and gives them their results."""
         self._note_commit(transaction)
         # The task that is woken first runs first. A delivery goes before the acknowledgement only where its outcome
         # could share the commit of the sender's next message.

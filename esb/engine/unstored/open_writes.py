@@ -45,8 +45,10 @@ class OpenWrite(Struct, frozen=True):
         await store.write(lambda transaction: cursor_table.delete(transaction.db, _OWNER, self.uid))
 
     async def park(self, store: Store, attempts: int = 1) -> None:
-        """Replaces the note by a parked delivery without a body, which tells the operator that the outcome is unknown.
-        Its mark keeps a release or replay from sending an empty request.
+        """Tells the operator that a write of an unstored request has an unknown outcome, by storing a parked delivery.
+
+        That delivery replaces the note, and has no body. Its mark keeps a release or replay from sending an empty
+        request.
         """
         sent_id = delivery_id(self.sent_uid, self.target, 1, 0)
         reason = (

@@ -33,7 +33,7 @@ class Undelivered(Struct, frozen=True):
 
 
 class UnstoredDelivery(Struct, eq=False):
-    """The state of one delivery that is not stored, which passes it to the lane of its target and takes the outcome.
+    """Tracks one delivery that exists only in memory: hands it over for sending, and receives its outcome.
 
     `name` and `about` are the name and the fingerprint of a step's request. `lane` has the delivery now. `kind` and
     `code` are those of its last failure.
@@ -58,7 +58,7 @@ class UnstoredDelivery(Struct, eq=False):
         return self.lane is not None and self.row.row in self.lane.outcomes.commits.in_flight
 
     def needs_action(self, now: float) -> bool:
-        """Whether the time has come to send it, or to go on without it."""
+        """Whether this in-memory delivery must be sent now, or has expired so that its request goes on without it."""
         return self._is_due(now) or (self.state in WAITING_STATES and self.is_overdue(now))
 
     def is_overdue(self, now: float) -> bool:

@@ -81,7 +81,10 @@ class Responder:
             await self._end(request, write)
 
     async def _run_steps(self, request: UnstoredRequest) -> StageProgress:
-        """Plans the turns of the steps with requests, until the plan is finished or the request has failed."""
+        """Runs the steps that call other systems for an in-memory request: sends their requests and awaits the replies.
+
+        It goes on until the plan is finished or the request has failed.
+        """
         row = as_stored(request.message, None)
         restored = dict[str, Resumed]()
         await asyncio.sleep(0)  # see `UnstoredAcceptor`
@@ -218,8 +221,9 @@ class Responder:
             await asyncio.shield(closing)
 
     async def _close_write(self, request: UnstoredRequest, write: OpenWrite) -> None:
-        """Waits until a write is no longer in flight. Then it parks its record if the outcome is unknown, and otherwise
-        deletes it.
+        """Cleans up the crash record of an in-memory request's write, once that write is no longer in flight.
+
+        It parks the record if the outcome is unknown, and otherwise deletes it.
         """
         sent = [item for item in request.deliveries if not item.name]
         while any(item.is_in_flight for item in sent):

@@ -31,7 +31,10 @@ def double_escapes(tree: Any, pattern: str) -> Iterator[Problem]:
 
 
 def _pieces(node: Any) -> Iterator[str]:
-    """The constant texts that can become part of the result, and as `NAME()` the functions that make the rest."""
+    """Yields the constant texts that can become part of an expression's result, to search them for manual escapes.
+
+    The functions that make the rest are yielded as `NAME()`.
+    """
     parts: tuple[Any, ...] = ()
     match node:
         case Constant(value=str(text)):

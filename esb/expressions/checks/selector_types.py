@@ -61,7 +61,7 @@ def _is_index(comparison: Call, operand: Any, own_names: Collection[str], variab
 
 
 def _computed_value(checker: Checker, value: Any, own_names: Collection[str]) -> Any:
-    """The expression that an unquoted value stands for; None when it is a text."""
+    """Decides whether an unquoted value in a selector is an expression, and returns it; None when it is a text."""
     if isinstance(value, Name):
         if value.name in own_names:
             hint = f'write "{value.name}" for the string, or ({value.name}) for the value of the variable'

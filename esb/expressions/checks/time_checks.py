@@ -155,7 +155,7 @@ def review_written(tree: Any, zone: tzinfo, format: ConfigFormat, *, as_text: bo
 
 
 def days_among_results(tree: Any) -> Iterator[Any]:
-    """The parts that give the result of an expression as a text in format 1, and as a day in format 2."""
+    """Yields the subexpressions that give an expression's result as a text in format 1, but as a date in format 2."""
     return (node for node in _results(tree) if not isinstance(node, Constant) and _is_day_text(node))
 
 

@@ -86,8 +86,9 @@ class DoubtReview:
         call_with(WORK, work, work.report, replace(doubt.to_guess(), is_information=is_harmless))
 
     def report_refused(self, pending: Unplanned) -> None:
-        """Reports the doubts of a message that was refused to its sender. They give only notices, as there is nothing
-        to hold.
+        """Gives notices for the doubtful guesses that were made about a message which was refused to its sender.
+
+        They give only notices, as there is nothing to hold.
         """
         for doubt in pending.context.decisions.doubts:
             self.report(doubt, pending.message.uid, is_harmless=doubt.rows is not None)
@@ -128,7 +129,7 @@ class DoubtReview:
         return reads[-1].spec.options.codec_options if reads else {}
 
     def _has_read_option(self, option: str, value: str | int) -> bool:
-        """Whether an option of the read has this value, or is a list with it."""
+        """Whether an option of the route's `read` step has this value, or is a list that contains it."""
         written = self._read_options().get(option)
         return value in written if isinstance(written, list | tuple) else bool(written == value)
 

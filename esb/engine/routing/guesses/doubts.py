@@ -38,7 +38,10 @@ class Doubt(Struct, frozen=True, omit_defaults=True):
 
     @classmethod
     def of(cls, guess: Guess) -> Doubt:
-        """Makes the doubt of a guess, with plain strings for the store. Call it while the guess is made."""
+        """Converts a guess about the data into the record that is stored with its message, with plain strings.
+
+        Call it while the guess is made.
+        """
         with_origin = add_origin(guess)
         return cls(
             meaning=str(guess.meaning),
@@ -69,8 +72,9 @@ class Doubt(Struct, frozen=True, omit_defaults=True):
         return replace(self, rows=replace(self.rows, numbers=numbers))
 
     def repeat_rows(self, message: Message, times: int) -> Message:
-        """Returns the message with each doubtful row of its table repeated `times` times, or left out for 0. Raises an
-        error if the body is no table.
+        """Returns a test copy of the message with each suspicious table row `times` times, or not at all for 0.
+
+        Raises an error if the body is no table.
         """
         assert self.rows is not None
         rows = message.body["rows"]

@@ -141,10 +141,11 @@ def _build_warning(guess: Guess, mask: Mask) -> Problem:
 
 
 def _find_section(notice: MadeGuess, config: Config) -> Place:
-    """Finds the place of a guess that has no line of its own.
+    """Chooses the place in the configuration to show for a guess that belongs to no single line.
 
     That is the section that a text such as `lookup.countries` names, else the step or the route, else the line of the
-    format."""
+    format.
+    """
     path = tuple(notice.text.split("."))
     sections = config.raw_values.get(path[0])
     if len(path) > 1 and isinstance(sections, Mapping) and config.names.shown_place(path)[1] in sections:

@@ -123,8 +123,9 @@ class AbsenceWatch:
                 self.count_missing(key, run, scope)
 
     def count_missing(self, key: PointKey, run: NameRun, scope: BodyScope) -> None:
-        """Counts the current message as lacking the field that `run` tracks. That may make its point inspect messages
-        again.
+        """Counts the current message as lacking the field that `run` tracks, to detect that senders have dropped it.
+
+        That may switch the inspection of messages at this point of the route on again.
         """
         uid = WORK.get().uid
         if uid:
@@ -133,10 +134,10 @@ class AbsenceWatch:
             self.points[key] = self.watches[key]
 
     def note_list(self, scope: BodyScope, path: Keys, *, has_items: bool) -> None:
-        """Records the shape of a document in which an `each` has found items, or checks whether one without items is
-        suspicious.
+        """Helps to detect a list that is unexpectedly empty, by comparing the documents over which an `each` loops.
 
-        A list that has gone or has another name has a more exact notice.
+        It records the shape of a document with items, and checks whether one without items is suspicious. A list that
+        has gone or has another name has a more exact notice.
         """
         tree = scope.get("body")
         if has_items:

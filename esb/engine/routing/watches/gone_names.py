@@ -51,8 +51,9 @@ class NameRun:
 
     @property
     def is_awake(self) -> bool:
-        """Whether messages that have the tracked field must be counted: until many in a row have had it, and to end a
-        series of messages without it.
+        """Whether messages that have the tracked field still have to be counted.
+
+        That is needed until many in a row have had it, and to end a series of messages without it.
         """
         if self._short_runs >= _SHORT_RUNS_OF_OPTIONAL:
             return False
@@ -68,9 +69,10 @@ class NameRun:
         return not is_optional and self._run_length >= LONG_RUN and self._gap_length + 1 >= SEVERAL
 
     def count_present(self, owner: Iterable[str] | None) -> None:
-        """Counts a message that has the field. One without it is no evidence, as it may never reach the expression.
+        """Counts a message that has the tracked field, as evidence that senders still send it.
 
-        `owner` has the names of the object in which `find_owner` has found the field, or is None.
+        One without it is no evidence, as it may never reach the expression. `owner` has the names of the object in
+        which `find_owner` has found the field, or is None.
         """
         if owner is None:
             self._idle += 1
@@ -88,9 +90,10 @@ class NameRun:
             self._siblings.update(owner)
 
     def count_missing(self, tree: Any, rules: TreeRules, uid: str, *, counts: bool) -> None:
-        """Counts a message in which an expression has missed this name, and reports the name if it seems gone.
+        """Counts a message that lacks a field which an expression reads, and warns if senders seem to have dropped it.
 
-        With `strict` that holds the message, also when it is planned again."""
+        With `strict` that holds the message, also when it is planned again.
+        """
         work = WORK.get()
         is_new = counts and uid != self._last_uid
         if is_new:
@@ -176,7 +179,7 @@ class NameRun:
         return ""
 
     def _report_gap(self, guess: Guess) -> None:
-        """Reports each message of the present series without the field, unless a notice names it already."""
+        """Adds the recent messages without the tracked field to the notice about it, unless it names them already."""
         for uid in self._unreported.copy():
             self._report(guess, uid)
         self._unreported.clear()

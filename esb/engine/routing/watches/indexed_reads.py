@@ -87,7 +87,10 @@ def _paths(text: str) -> Iterator[Path]:
 
 
 def is_on_first_page(path: Path, message: Message) -> bool:
-    """Whether the path leads into an item that the message has, or to a single value beside the list."""
+    """Whether an expression's path can be read from the first page of a paged response, so that no other is needed.
+
+    That is so if the path leads into an item that the message has, or to a single value beside the list.
+    """
     value: Any = {"body": message.body, "local": message.local}
     for key in path:
         if isinstance(key, int):

@@ -29,7 +29,10 @@ class ListWatch:
         self._is_live = False
 
     def use_evidence(self, documents: KnownDocuments) -> None:
-        """Switches to the running bus's record of known documents, to which a preview adds nothing."""
+        """Makes the check for unexpectedly empty lists use the documents that the running bus has seen so far.
+
+        A preview adds nothing to that record.
+        """
         self._documents = documents
         self._is_live = True
 

@@ -43,7 +43,10 @@ class Missed(NamedTuple):
 
 
 class Listed(NamedTuple):
-    """The event that an `each` has found items. `owners` has the field names of the objects on the way to them."""
+    """A report from a pool process to the bus that an `each` loop has found items in the list at `path`.
+
+    `owners` has the field names of the objects on the way to them.
+    """
 
     path: Keys
     owners: Sequence[Names]
@@ -53,8 +56,9 @@ Event = Reached | Missed | Listed
 
 
 class RecordingWatch(AbsenceWatch):
-    """The AbsenceWatch of a pool process, which only records events for the bus. It raises NeedsBus for a message that
-    lacks its list.
+    """Records in a pool process which fields and lists messages have or lack, for the `AbsenceWatch` of the bus.
+
+    It only records events. It raises NeedsBus for a message that lacks its list.
     """
 
     def __init__(self, route: CompiledRoute) -> None:
@@ -107,8 +111,9 @@ class WatchTally:
         return events
 
     def can_add(self, events: list[Event]) -> bool:
-        """Whether the bus can update its watch on absent fields from these events alone, without the message. It cannot
-        if it must search the message, or may have to report it.
+        """Whether the events from a pool process are enough for the bus to update its counts of missing fields.
+
+        They are not if the bus must search the message itself, or may have to report it.
         """
         visits: dict[int, int] = {}
         for event in events:

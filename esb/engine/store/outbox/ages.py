@@ -110,8 +110,9 @@ def save_age(transaction: Transaction, uid: str, age: Age) -> None:
 
 
 def delete_expired(transaction: Transaction, limit: int) -> int:
-    """Deletes up to `limit` expired records of a message's age (its place in the order of arrival) whose messages are
-    gone, and renews the others. Returns how many it has handled.
+    """Prunes the saved places of messages in the order of arrival (their ages), up to `limit` expired records.
+
+    It deletes those whose messages are gone, and renews the others. Returns how many it has handled.
     """
     uids = transaction.db.execute(_RENEW_EXPIRED, (transaction.now + _LIFETIME_S, transaction.now, limit)).fetchall()
     transaction.db.executemany(_DELETE_UNUSED, uids)

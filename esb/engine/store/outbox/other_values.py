@@ -147,7 +147,9 @@ def _find_later(
 
 
 def _find_pruned(other: sqlite3.Connection, config: Config, times: Mapping[Write, float]) -> Findings:
-    """Yields the verdict "unknown" for each write whose target has had later deliveries that the other store has
+    """Finds the resent writes that may overwrite newer data, because another worker's store has pruned the evidence.
+
+    It yields the verdict "unknown" for each write whose target has had later deliveries that the other store has
     pruned. A store keeps the keys of pruned values only for its own older items.
     """
 

@@ -98,9 +98,10 @@ def without_repeats(transaction: Transaction, pending_writes: Sequence[PendingWr
 
 
 def _find_under_former_uids(db: sqlite3.Connection, read_again: Sequence[Acceptance]) -> dict[str, Stored]:
-    """Finds the messages that a later source of a route has stored before 0.9, and returns them by their present uids.
+    """Finds duplicates among messages that a route's second or later source stored before 0.9 under other uids.
 
-    They have the uids that only the first source gives now, so the body must be equal too.
+    Returns them by their present uids. They have the uids that only the first source gives now, so the body must be
+    equal too.
     """
     seeded = {item.source_uid: item for item in read_again if item.source_uid != item.message.uid}
     found = {}

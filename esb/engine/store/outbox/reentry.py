@@ -326,7 +326,10 @@ def _apply(
 
 
 def _release(transaction: Transaction, delivery: FoundDelivery, due: float, act: OperatorAction) -> str:
-    """Makes a held delivery due. If it has waited for a person's consent, it gets the mark of that consent."""
+    """Makes a held delivery due again, and records that in the journal of actions.
+
+    If the delivery was waiting for a person's consent, its parameters now record that consent.
+    """
     params = read_params(delivery.params)
     for cause, mark in _CONSENT_MARKS.items():
         marked = replace(params, values={**params.values, mark: ""})

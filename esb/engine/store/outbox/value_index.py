@@ -227,7 +227,10 @@ class ValueIndex:
         return self.judge_loaded(db, writes, ignored)
 
     def load(self, db: sqlite3.Connection, writes: Iterable[Write]) -> None:
-        """Reads the later values for these writes at once, for several calls of `judge_loaded`."""
+        """Prefetches what later deliveries have written to the same records as these writes.
+
+        It reads them at once, for several calls of `judge_loaded`.
+        """
         by_target = defaultdict(list)
         for write in writes:
             for target in (write.target, *self._list_neighbours(write.target)):

@@ -114,15 +114,16 @@ class IndexFilling:
         """The large deliveries whose wanted keys are added, each with the row of its message. They stay pending."""
 
     def rewind(self, since: int) -> None:
-        """Forgets which large deliveries were searched, from the message in this row on, so that they are searched
-        again for the keys of a new held item.
+        """Resets the search for newer values in large deliveries, from the message in the row `since` on.
+
+        So they are searched again for the keys of a new held item.
         """
         self._searched = {row: message for row, message in self._searched.items() if message < since}
 
     async def fill(self, writes: Sequence[Write]) -> int:
-        """Indexes the target's deliveries since the oldest of these writes.
+        """Adds the target's deliveries to the index that shows whether resending these writes overwrites newer data.
 
-        Returns roughly how many rows it has read.
+        It covers the deliveries since the oldest of the writes. Returns roughly how many rows it has read.
         """
         target = self._target
         since = min(write.age[0] for write in writes)
@@ -338,8 +339,9 @@ def _delete(transaction: Transaction, condition: str, rows: Collection[int]) -> 
 
 
 def _blur(transaction: Transaction, condition: str, rows: Collection[int]) -> None:
-    """Replaces entries in the index of newest values by one without a key for each target, so that it is "unknown"
-    whether older writes are outdated.
+    """Removes record keys from the index of newest values, and leaves one entry without a key for each target.
+
+    The check whether an older write would overwrite newer data then answers "unknown".
     """
     query = f"SELECT target, max(age), delivery, name FROM newest_value WHERE {condition} GROUP BY target"
     newest = transaction.db.execute(query, _listed(rows)).fetchall()

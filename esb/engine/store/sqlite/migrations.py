@@ -291,7 +291,7 @@ def _apply(db: sqlite3.Connection, number: int, cipher: Cipher) -> None:
 
 
 def _add_functions(db: sqlite3.Connection, cipher: Cipher) -> None:
-    """Adds the SQL functions that migrations and stand-ins use."""
+    """Registers the SQL functions needed to migrate an older store, or to query it as if it were migrated."""
     older_encodings.add_functions(db, cipher)
     db.create_function("folded_file_name", 1, lambda source: fold_text(received_name(unpack_values(source))))
     db.create_function("derived_cause", 3, lambda *record: _facts_of(cipher, *record).cause)

@@ -76,7 +76,7 @@ def has_any(db: sqlite3.Connection, hashed: Sequence[str]) -> bool:
 
 
 def remove_entries(db: sqlite3.Connection, rows: bytes) -> None:
-    """Removes the entries of messages, before their rows (a JSON array) are deleted."""
+    """Removes messages from the index of uids, before their rows (a JSON array) are deleted."""
     db.execute(_REMOVE, (rows,))
 
 

@@ -314,7 +314,7 @@ def find_planned(db: sqlite3.Connection, uids: Sequence[str]) -> set[str]:
 
 
 def has_passed_parts(db: sqlite3.Connection, whole: int) -> bool:
-    """Whether a part of this message went on without its group."""
+    """Whether a part of this split message has bypassed the aggregating step, instead of joining its group."""
     return db.execute(_PASSED, (whole,)).fetchone() is not None
 
 

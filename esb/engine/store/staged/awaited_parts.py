@@ -37,7 +37,7 @@ def count_parts(db: sqlite3.Connection, uid: str) -> PartCounts:
 
 
 def wake_group(transaction: Transaction, row: int) -> None:
-    """Makes the group due that waits for this message, if there is one."""
+    """Wakes the aggregation group that waits for the failed part in this row, if there is one."""
     for route, uid in transaction.db.execute(_SPLIT_OF, (row,)).fetchall():
         make_due(transaction, route, uid)
 

@@ -172,7 +172,9 @@ def _chunk(
     pending_write: PendingWrite | None,
     has_recipients: bool,
 ) -> Chunk:
-    """Checks one message's progress against its stored state, applies idempotency keys, and builds its new rows.
+    """Prepares the new parts and deliveries of a stored message for the commit.
+
+    It checks the message's progress against its stored state, applies idempotency keys, and builds the new rows.
     `before` has the states of its requests that have not ended.
     """
     message = progress.message
@@ -217,7 +219,7 @@ def _chunk(
 
 
 def _message_cells(transaction: Transaction, chunk: Chunk, notes: Mapping[int, str]) -> tuple[Any, ...]:
-    """The new values of a message's row; counts its end in the accounting."""
+    """Computes the new column values of a message's row after its progress, and counts its end in the accounting."""
     progress, parent, _, left, worst = chunk
     message = progress.message
     after = STATE_BY_SEVERITY[worst] if progress.state == "open" and not left else progress.state
@@ -322,8 +324,9 @@ def _check_position(progress: StageProgress, parent: Parent) -> None:
 
 
 def _mark_only_delivery(chunk: PendingWrite, row: int, *, alone: bool) -> None:
-    """Marks a message's new delivery with `is_only` if settling it closes the message. `alone` comes from the new plan,
-    because the message as it was read is outdated.
+    """Sets `is_only` on a message's new delivery if the outcome of that delivery alone closes the message.
+
+    `alone` comes from the new plan, because the message as it was read is outdated.
     """
     for delivery in chunk.rows:
         if delivery.message == row:

@@ -47,7 +47,10 @@ def has_pruned_writes(db: sqlite3.Connection, part: int | str) -> bool:
 
 
 def save_pruned_writes(transaction: Transaction, rows: str | bytes) -> None:
-    """Notes which failed parts have made writes, before the answers of these rows (a JSON array) are pruned."""
+    """Remembers which failed parts have changed another system, before the evidence of that is pruned.
+
+    The evidence is the answers of these rows (a JSON array).
+    """
     for row, uid in transaction.db.execute(_WITH_REQUESTS, (rows,)).fetchall():
         if has_written(transaction.db, row):
             mark_pruned_writes(transaction, str(row), uid)

@@ -198,7 +198,7 @@ def keep_earlier_requests(db: sqlite3.Connection, message: int, choice: WriteCho
 
 
 def add_earlier_requests(db: sqlite3.Connection, message: int, found: Sequence[EarlierRequest]) -> None:
-    """Saves requests behind the earlier ones that the message has."""
+    """Appends to the stored list of requests that a message has made in earlier runs, before its release."""
     lowest = min(select_value(db, "SELECT min(step) FROM answer WHERE message = ?", (message,)) or 0, SENDER_STEP)
     rows = [(message, lowest - at, item.target, item.about, pack(item)) for at, item in enumerate(found, 1)]
     db.executemany(_KEEP, rows)

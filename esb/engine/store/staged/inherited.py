@@ -62,7 +62,10 @@ def _shorten_source(whole: bytes | None, own: bytes | None) -> bytes | None:
 
 
 def copy_to_parts(db: sqlite3.Connection, parent: int, *columns: str) -> None:
-    """Replaces the marks in the parts of a message by its values, so that these can change."""
+    """Copies a message's values of these columns into its parts, which so far only refer to them.
+
+    Call it before the message's own values change.
+    """
     for column in columns:
         mark, value = _MARKED[column]
         db.execute(f"UPDATE message AS m SET {column} = {value} WHERE m.parent = ? AND {mark}", (parent,))

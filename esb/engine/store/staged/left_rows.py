@@ -37,10 +37,10 @@ _PLACE = "UPDATE delivery SET due = ?, seq = ?, line = ?, note = ? WHERE id = ?"
 
 
 def take_out(transaction: Transaction, item: Settlement) -> tuple[Settlement, list[StoredDelivery]]:
-    """Takes the rows that failed out of a delivered part, and makes a message with a delivery of each.
+    """Turns the rows that failed within a multi-row delivery into messages of their own, each with one delivery.
 
-    Returns the outcome of the part, and the deliveries that are due. In a line the rows get the place of their part,
-    so that no newer value overtakes them.
+    Returns the outcome of their part, and the deliveries that are due. In the queue of an order key the rows get the
+    place of their part, so that no newer value overtakes them.
     """
     db = transaction.db
     left = item.delivery.left_rows or {}
@@ -124,6 +124,9 @@ def keys_of_row(keys: BusinessKeys, rows: PartRows, at: int) -> BusinessKeys:
 
 
 def _share(values: str | list[str], at: int, rows: int) -> str | list[str]:
-    """Returns the values of the row `at`, from a key's list with equally many values for each of the `rows`."""
+    """Extracts one row's values of a business key from the joined list of a part with many rows.
+
+    The list has equally many values for each of the `rows`, and `at` is the position of the row.
+    """
     count = len(values) // rows
     return values[at] if count == 1 else values[at * count : (at + 1) * count]

@@ -146,7 +146,10 @@ def follow_broken_split(transaction: Transaction, progress: StageProgress) -> No
 
 
 def save_unsent(transaction: Transaction, rows: bytes) -> None:
-    """Notes which parts no recipient got, before their rows (a JSON array) are pruned."""
+    """Marks the idempotency keys of undelivered parts as unsent, so that a corrected row can still take them.
+
+    These are the parts that no recipient got. Call it before their rows (a JSON array) are pruned.
+    """
     transaction.db.execute(_BEFORE_PRUNING, (rows,))
 
 
@@ -258,7 +261,10 @@ class PartKeys:
         )
 
     def _find_same_conflict(self, key: PartKey, uid: str) -> Holder | None:
-        """An earlier part with this key and these values. Without one, this part is saved as the first."""
+        """Finds an earlier part that conflicted on the same idempotency key with the same values.
+
+        Without one, this part is saved as the first.
+        """
         name = (f"conflict:{self._scope}", f"{key.key} {key.payload.hex()}")
         first = self._find(name)
         if first is None:

@@ -44,7 +44,7 @@ def allow_held_repeat(transaction: Transaction, row: int) -> None:
 
 
 def may_repeat(transaction: Transaction, message: OpenMessage) -> bool:
-    """Whether a released message goes on even if another one has its key."""
+    """Whether a released message is exempt from the duplicate check, and goes on even if its key is taken."""
     is_allowed = find_entry(transaction, (HELD_SCOPE, message.uid)) is not None
     return is_allowed or bool(select_value(transaction.db, _HAS_PASSED_KEY, (message.row,)))
 

@@ -228,7 +228,7 @@ def _read_route(db: sqlite3.Connection, row: int) -> str:
 
 
 def _missing_reply_reason(db: sqlite3.Connection, called: int) -> str:
-    """Why no reply will come of a called message; "" while one may."""
+    """Returns why a route that was called with this message will never reply; "" while it still may."""
     family = db.execute(f"{WITH_SUCCESSORS} SELECT stage, state, reason FROM down", {"top": called}).fetchall()
     if any(stage for stage, _, _ in family):
         return ""

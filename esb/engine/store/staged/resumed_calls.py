@@ -78,8 +78,9 @@ def resume_call(
 
 
 def _pass_release_on(db: sqlite3.Connection, row: int, new: NewMessage) -> None:
-    """Copies the release marks of a new call to the stored message in the called route. So that message is checked for
-    newer values at its targets if its caller is, and only then.
+    """Makes the stored message in a called route check for newer values at its targets exactly if its caller does.
+
+    It copies the source fields that mark a release from the new call to that message.
     """
     stored = unpack_values(select_value(db, f"SELECT {inherited.SOURCE} FROM message m WHERE id = ?", (row,)))
     source = without_release(stored) | release_marks(new.source)

@@ -81,8 +81,9 @@ def _stem(name: str) -> str:
 
 
 def save_originals(transaction: Transaction, returned: OpenMessage) -> int:
-    """Saves the decision log of a returned file, which names the bad rows that it corrects. Returns a new number for
-    RELEASED_KEY.
+    """Saves which rejected rows a file corrects that their sender has sent back, as part of its decision log.
+
+    Returns a new number for RELEASED_KEY.
     """
     transaction.db.execute("UPDATE message SET trace = ? WHERE id = ?", (returned.trace, returned.row))
     return transaction.numbers.next_delivery()

@@ -181,7 +181,7 @@ class StagedMessages:
         return await self._readers.read(part_keys.find_repeated, chunk, self._clock.now())
 
     async def has_later(self, message: int, targets: Collection[str]) -> bool:
-        """Whether one of these targets overwrites, and has a value that came in after the message in this row."""
+        """Whether one of these targets overwrites records, and has data that is newer than the message in this row."""
         if self.new_guard is None:
             return False
         guard = self.new_guard()
@@ -196,8 +196,9 @@ class StagedMessages:
             event_ages.guard_accepted(transaction, pending_writes, self.new_guard)
 
     async def _mark_repeated(self, chunk: StageProgress) -> StageProgress:
-        """Marks a chunk that repeats or corrects a failed part, so that it is checked for newer values like a release.
+        """Keeps resent or corrected parts of a split from overwriting newer data at their targets.
 
+        It marks a chunk that repeats or corrects a failed part, so that it is checked for newer values like a release.
         Such a part keeps its old age, and the later values of its key are not sent again, because they are duplicates.
         """
         repeated = chunk.corrected
@@ -256,7 +257,7 @@ def _with_mark(new: NewMessage, mark: Mapping[str, int]) -> NewMessage:
 
 
 def _contents_of_files(made: Sequence[NewMessage], written: Sequence[NewMessage]) -> dict[str, bytes | None]:
-    """The bodies of the deliveries with many rows, by the files that they were written to."""
+    """Maps the file of each multi-row delivery's body to the bytes that were written to it."""
     contents: dict[str, bytes | None] = {}
     for part, saved in zip(made, written, strict=True):
         for item, same in zip(part.deliveries, saved.deliveries, strict=False):

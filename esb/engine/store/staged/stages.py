@@ -148,7 +148,7 @@ class KeyClaim(Struct, frozen=True, kw_only=True, tag="claim_key"):
 
 
 class KeyHolder(Struct, frozen=True):
-    """The earlier message that keeps an idempotency key which a released message has claimed."""
+    """The earlier message that already has the idempotency key which a released message wants to use."""
 
     uid: str
     state: str

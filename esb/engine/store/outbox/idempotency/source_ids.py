@@ -62,7 +62,10 @@ def find_row_keys(
 
 
 def find_row_key(transaction: Transaction, source: str, uid: str, rows: Sequence[int]) -> ScopedKey | None:
-    """Returns the key `SOURCE;ROW` that a source has for a uid. `rows` are from the index of uids."""
+    """Looks up the unexpired deduplication entry of a source for the message `uid`, and returns its key or None.
+
+    The key has the form `SOURCE;ROW`. `rows` are the candidates from the index of uids.
+    """
     for row in reversed(rows):
         key = (SOURCE_ID_SCOPE, row_key(source, row))
         expires = select_value(transaction.db, _EXPIRY, (*key, uid))
