@@ -21,8 +21,11 @@ T = TypeVar("T")
 
 
 class Stragglers:
-    """Runs code in tasks of its own, and reports abandoned tasks until they end. `owner` is the name of a component,
-    such as `target.erp`; `health` gets the reports under `plugin.OWNER`."""
+    """Runs plugin code in tasks of its own, and abandons a task that ignores its cancellation.
+
+    Abandoned tasks are reported until they end. `owner` is the name of a component, such as `target.erp`; `health` gets
+    the reports under `plugin.OWNER`.
+    """
 
     def __init__(self, health: Callable[[str, str, str], None], patience: float = GIVE_UP_S) -> None:
         self.patience = patience

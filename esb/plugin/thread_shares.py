@@ -82,9 +82,8 @@ class SharedThreads(ThreadPoolExecutor):
         self._threads.add(thread)
 
     def _serve_owners(self) -> None:
-        """Takes one owner after the other, and runs its calls until it has none.
-
-        This is the main function of each thread.
+        """The main function of each pool thread: runs the queued calls of one source or target, and then takes the next
+        one.
         """
         for owner in iter(self._owners_to_serve.get, None):
             has_run = True

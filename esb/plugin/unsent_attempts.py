@@ -49,9 +49,10 @@ POOLED_ATTEMPT: Final[ContextVar[PooledAttempt | None]] = ContextVar("pooled_att
 
 @contextmanager
 def waiting_unsent() -> Iterator[None]:
-    """Marks the current delivery attempt as not under way while the block waits for a client of a pool.
+    """Marks the current delivery attempt as unsent while the block waits for a client of a connection pool.
 
-    It does nothing if the attempt has had a client. Raises NotAttempted.
+    A crash during the wait then leaves no unknown outcome. It does nothing if the attempt has had a client. Raises
+    NotAttempted.
     """
     attempt = POOLED_ATTEMPT.get()
     if attempt is None or attempt.had_client or attempt.task is not asyncio.current_task():

@@ -217,7 +217,11 @@ class HarnessSettings(Struct, frozen=True):
     sources: bool = False
 
     def apply(self, config: Config, doubles: dict[str, Double]) -> Config:
-        """The configuration with these settings. A new target gets a double of its own."""
+        """Returns the configuration as a test runs it, with these settings for doubles, sources and the folder of the
+        store.
+
+        A new target gets a double of its own.
+        """
         for name in config.targets:
             doubles.setdefault(name, Double(name, self.clock))
         doubled = with_doubles(config, doubles)
@@ -336,7 +340,10 @@ class Harness:
 
 
 def _is_lane_idle(lane: Lane) -> bool:
-    """Whether every delivery that the lane has read is in progress or waits for the end of a pause."""
+    """Whether a target's dispatcher (its lane) has no delivery to start now.
+
+    That is so if every delivery that it has read is in progress, or waits for the end of a pause.
+    """
     return lane.flow.current_pause is not None or lane.queue.in_memory <= lane.waiting_for_batch
 
 
@@ -358,7 +365,7 @@ def _double_component(double: Double, real: Component[Any]) -> Component[Any]:
 
 
 class _WithoutRows(Struct, frozen=True):
-    """The traits of a real target without "rows", for its double.
+    """Wraps the function `traits` of a real target for its test double, and removes the trait "rows".
 
     The double then gets each row of a split with `size` alone, so that a test sees the outcome of each. Unlike a
     closure, this object is equal for the same target in another configuration.

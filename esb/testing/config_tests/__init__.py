@@ -178,7 +178,10 @@ async def dry_run_messages(
 
 
 def _list_errors(outcome: MessageOutcome, explained: Explanation) -> tuple[str, ...]:
-    """The errors of a run that its explanation lacks: those of deliveries, parts and later routes."""
+    """Lists the errors of a test run that the explanation of its routing does not show.
+
+    These are the errors of deliveries, of the parts of a split, and of later routes.
+    """
     errors = [f"{row.target}: {row.reason}" for row in outcome.deliveries if row.reason and row.state != "delivered"]
     errors += [
         f"{row.state} in route {row.route}: {row.reason}" for row in outcome.held if row.reason != explained.reason

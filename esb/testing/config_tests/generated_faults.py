@@ -144,7 +144,9 @@ def _sample_error(reason: str) -> ConfigError:
 
 
 def _field_faults(services: BusServices, route: RouteSpec, sample: bytes) -> Iterator[GeneratedFault]:
-    """Faults for each field of the contract: the message without the field, and with a value of another type."""
+    """Yields two invalid test messages for each field of the contract: one without the field, and one with another type
+    in it.
+    """
     read = next((step for step in route.do if step.effect.body == "read"), None)
     check = next((step for step in route.do if step.effect.is_check), None)
     if read is None or check is None:

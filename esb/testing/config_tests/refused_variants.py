@@ -158,7 +158,10 @@ def _describe_gaps(varier: _Varier, large: int, refused: int, lacks_reply: bool)
 
 
 class _Varier:
-    """Makes the valid variants of the fields that a route reads. A change is tried in the first sample that has it."""
+    """Generates valid variants of sample messages for tests, by changing the fields that a route reads.
+
+    A change is tried in the first sample that has it.
+    """
 
     def __init__(self, route: CompiledRoute, read: CompiledStep, contract: Contract) -> None:
         self._read = read.step

@@ -49,8 +49,9 @@ class XmlSample:
         self._field = shape.field(self._name.localname)
 
     def changes(self, along: Keys = ()) -> Iterator[DocumentEdit]:
-        """Yields the edits of the sample that its schema allows. With `along`, it descends only into the elements on
-        that path.
+        """Yields the changes that the schema allows in the XML sample, each of which makes a test variant.
+
+        With `along`, it descends only into the elements on that path.
         """
         if self._field is not None:
             yield from self._changes(self._root, self._field.shape, (self._field.name,), along)

@@ -50,7 +50,7 @@ def names_file(wanted: Any) -> bool:
 
 
 def name_wanted_file(file: str) -> dict[str, Any]:
-    """Returns the entry by which a new test expects the content of a file.
+    """Returns the `expect` entry of a generated test that compares a body with this file: `{ file = NAME }`.
 
     For XML and CSV it demands the same order.
     """
@@ -58,7 +58,9 @@ def name_wanted_file(file: str) -> dict[str, Any]:
 
 
 def split_content(wanted: Any) -> tuple[Any, bytes | None]:
-    """A wanted body as the test has written it, and the content of its file; None when it has no file."""
+    """Splits a test's expected body into the entry as it is written, and the content of the file that it names, or
+    None.
+    """
     if not isinstance(wanted, Mapping) or _CONTENT_KEY not in wanted:
         return wanted, None
     return {key: value for key, value in wanted.items() if key != _CONTENT_KEY}, base64.b64decode(wanted[_CONTENT_KEY])

@@ -65,7 +65,9 @@ Event = Finding | Loaded | Refused | Begun | Alive | Finished
 
 
 class Violation(Exception):
-    """The component breaks a rule: the one that is being tried, unless `rule` names another."""
+    """Raised when a component breaks a rule of `esb plugin check`: the one that is being tried, unless `rule` names
+    another.
+    """
 
     def __init__(self, detail: str, rule: str = "") -> None:
         super().__init__(detail)
@@ -73,7 +75,7 @@ class Violation(Exception):
 
 
 class Stuck(Violation):
-    """A violation after which nothing more can be tried, such as code that goes on running."""
+    """A broken rule after which the check of a plugin cannot go on, such as code that does not stop."""
 
 
 class NotTried(Exception):
@@ -85,8 +87,11 @@ class Abandoned(Exception):
 
 
 class Report:
-    """Reports each rule of one component once, if its name has the text `chosen`. `mask` hides secrets in details.
-    With `tries_all` the other rules are tried too."""
+    """Collects the results of `esb plugin check` for one component, and reports each rule once.
+
+    Only rules whose name has the text `chosen` are reported. `mask` hides secrets in details. With `tries_all` the
+    other rules are tried too.
+    """
 
     def __init__(self, component: str, emit: Callable[[Event], None], chosen: str = "") -> None:
         self.mask: Callable[[str], str] = str

@@ -31,7 +31,10 @@ _TAG: Final = re.compile(rb"esbcheck[0-9a-f]{12}")
 
 
 class Inbox(source_session.ScriptedAccept):
-    """An `accept` that takes only the messages of checks, so that all others stay at the server."""
+    """A test double for `accept` that takes only the messages which the plugin check has sent.
+
+    It refuses all others, so that they stay at the real server.
+    """
 
     def __init__(self, trial: ComponentTrial) -> None:
         super().__init__()
@@ -46,7 +49,7 @@ class Inbox(source_session.ScriptedAccept):
 
 
 async def check_read_back(trial: ComponentTrial) -> None:
-    """Sends through the target of the trial, and compares what the source receives."""
+    """Checks on a real server that a plugin's source receives unchanged what its target of the same name has sent."""
     if (source := trial.registry.components.get(("source", trial.component.name))) is None:
         return
     with trial.report.rule(RULE) as seen:
@@ -75,8 +78,9 @@ def _option_names(component: Component[Any]) -> set[str]:
 
 
 def _reader(trial: ComponentTrial, source: Component[Any]) -> ComponentTrial:
-    """Prepares the trial of the source that reads back what the target sends. It gets the target's options that it has
-    too. Raises NotTried.
+    """Prepares the check of the source that reads back what the target under check sends.
+
+    The source gets those options of the target that it has too. Raises NotTried.
     """
     target = Example(trial.component)
     names = _option_names(source)
@@ -123,7 +127,10 @@ async def _relay(sender: targets.TargetSession, reader: ComponentTrial, *, is_qu
 
 
 async def _send(sender: targets.TargetSession, sample: bytes) -> dict[bytes, bytes]:
-    """Delivers the sample with a new tag in it. Returns the body by its tag."""
+    """Delivers the sample body through the target, with a random tag in it by which it is recognised.
+
+    Returns `{tag: body}`.
+    """
     tag = f"esbcheck{secrets.token_hex(6)}".encode()
     body = with_letter(sample, tag)
     delivery = replace(sender.new_delivery(), content=body, size=len(body))

@@ -190,7 +190,7 @@ class SourceSession:
         return any(health.state != "up" for health in self.healths.values())
 
     def send(self, body: bytes | None = None) -> Sending:
-        """Lets the peer send this message, or the next one of the sample."""
+        """Lets the simulated sender send this body to the source under check, or else the next body of the sample."""
         assert self.peer is not None
         body = self._trial.body(len(self.sendings)) if body is None else body
         self.sendings.append(asyncio.ensure_future(self.peer.send(body)))
@@ -205,7 +205,7 @@ class SourceSession:
             raise Violation(self._with_failure(problem))
 
     def verdict(self, sending: Sending) -> Verdict | None:
-        """The response that the peer has received; None while it waits."""
+        """Returns the answer that the simulated sender has got from the source under check; None while it waits."""
         if not sending.done():
             return None
         if (error := sending.exception()) is not None:
@@ -213,7 +213,7 @@ class SourceSession:
         return sending.result()
 
     async def offered(self, sending: Sending, before: int = 0) -> None:
-        """Waits until the message of the peer has reached `accept`."""
+        """Waits until the source under check has passed the message of its simulated sender to `accept`."""
         offers = self.accept.offers
         await self.expect(lambda: len(offers) > before or sending.done(), "the message does not reach accept")
         verdict = self.verdict(sending) if len(offers) == before else None

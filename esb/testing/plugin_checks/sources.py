@@ -286,7 +286,10 @@ def _compare_ids(session: SourceSession, before: list[OfferedMessage], after: li
 
 
 async def _try_refusal(trial: ComponentTrial, error: EsbError) -> str:
-    """Makes `accept` raise the error for a while. The peer, or the source itself, must then repeat the message."""
+    """Checks that a source loses no message when `accept` raises this error for a while.
+
+    The simulated sender, or the source itself, must then repeat the message.
+    """
     async with open_session(trial) as session:
         accept = session.accept
         accept.error = error

@@ -95,7 +95,10 @@ def _find_ids(delivery_id: str, messages: Sequence[bytes]) -> set[str]:
 
 
 class TargetSession:
-    """An open target and the script of its peer. A result is the error of a delivery; None when it was delivered."""
+    """A target under `esb plugin check`: the open target, and the script of the simulated server to which it delivers.
+
+    A result is the error of a delivery; None when it was delivered.
+    """
 
     def __init__(self, trial: ComponentTrial, services: BusServices, target: Any, script: Script) -> None:
         self.target = target

@@ -39,8 +39,11 @@ class NotOpened(NotTried):
 
 
 class ComponentTrial:
-    """The check of one component. `secrets` are the values that it has read. `closings` counts how often it was
-    closed, and `resources` is the count of files and threads after the first time."""
+    """The state of `esb plugin check` for one component: configures, opens and closes it, and watches for leaks.
+
+    `secrets` are the values that it has read. `closings` counts how often it was closed, and `resources` is the count
+    of files and threads after the first time.
+    """
 
     def __init__(self, component: Component[Any], registry: Registry, request: Request, report: Report) -> None:
         self.component = component
@@ -129,7 +132,10 @@ class ComponentTrial:
 
     @asynccontextmanager
     async def opened(self, services: BusServices) -> AsyncIterator[Any]:
-        """The open component. Raises NotOpened when it cannot be opened here."""
+        """Opens the component under check for the block, and yields it.
+
+        Raises NotOpened when it cannot be opened here.
+        """
         found: list[Any] = []
         closing = asyncio.Event()
 
@@ -155,8 +161,10 @@ class ComponentTrial:
     async def running(
         self, services: BusServices, call: Coroutine[Any, Any, None], stop: Callable[[], object] | None = None
     ) -> AsyncIterator[asyncio.Task[None]]:
-        """Runs code that opens the component. Afterwards it is ended by `stop`, or cancelled, and must leave nothing
-        open."""
+        """Runs the coroutine `call`, which opens the component under check, in a task for the duration of the block.
+
+        Afterwards it is ended by `stop`, or cancelled, and must leave nothing open.
+        """
 
         async def run() -> None:
             async with services:

@@ -33,8 +33,10 @@ def find_listener(spec: TargetSpec, registry: Registry) -> Component[Any] | None
 
 
 class RecordedAnswers:
-    """An `accept` that stores nothing, and replies with the result of `answer` for the body. `reply` is the `reply` of
-    a source that passes these answers on."""
+    """A stand-in for `accept` that stores nothing, and answers each message with a recorded response.
+
+    `answer` finds the response for a body. `reply` is the option `reply` of a source that passes these responses on.
+    """
 
     def __init__(self, recording: Recording, answer: Callable[[bytes], Recorded]) -> None:
         self.reply = "202 after stored"

@@ -30,10 +30,11 @@ _decode_json = msgspec.json.Decoder().decode
 
 
 def type_of(field: bytes, text: str, *, is_header: bool) -> HeaderType:
-    """Returns the type of a received field, with which a target can send the same value again.
+    """Returns the type of a received AMQP header field, with which a target can send the same value again.
 
     With `is_header` the message has the value as a header with this `text`. Otherwise the type carries the value
-    itself."""
+    itself.
+    """
     if (known_type := _TYPES.get(field[0])) is not None:
         return known_type if is_header else HeaderType(known_type.kind, known_type.native, text)
     native = f"amqp:{chr(field[0])}"

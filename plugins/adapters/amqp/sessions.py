@@ -209,7 +209,10 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         return self._mark_open(messages)
 
     def _mark_open(self, messages: list[ReceivedMessage]) -> list[ReceivedMessage]:
-        """Returns the messages that must be stored, and keeps them out of the acknowledgements of later ones."""
+        """Returns the messages that must still be stored, and notes their delivery tags as outstanding.
+
+        So the acknowledgement of a later message does not include them.
+        """
         messages = self._skip_stored(messages)
         self.window.open_tags.update([message.tag for message in messages])
         return messages
@@ -228,7 +231,7 @@ class QueueSession(BrokerSession[ReceivedMessage]):
             raise Unavailable("a message has no id, and the route keeps an order: connecting with a smaller window")
 
     def _skip_stored(self, messages: list[ReceivedMessage]) -> list[ReceivedMessage]:
-        """Acknowledges the messages that `rescue` has stored, and returns the others."""
+        """Acknowledges the redelivered messages that are stored already (by `rescue`), and returns the others."""
         if self._unacknowledged.is_empty:
             return messages
         unstored = []
@@ -338,7 +341,10 @@ class StreamSession(QueueSession):
         self._stream.show_notice(is_replaced=not reason)
 
     async def fetch(self, limit: int, /) -> Sequence[ReceivedMessage]:
-        """Fetches messages as from a queue, and lets the stream check their offsets. A spare worker returns none."""
+        """Fetches messages of a RabbitMQ stream as from a queue, and checks their offsets for gaps.
+
+        Only the first worker of a machine returns them; a spare worker returns none.
+        """
         self._stream.show_notice()
         messages = await super().fetch(limit)
         if not messages or offset_of(messages[0]) is None:

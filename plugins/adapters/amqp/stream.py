@@ -190,7 +190,9 @@ def judge(found: Witnesses, late: int | None, position: int, witnesses: Witnesse
 
 
 class Stream:
-    """Finds where each connection of a source goes on in a stream, and reports the messages that were lost."""
+    """Tracks the offset of a source in a RabbitMQ stream: finds where each connection goes on, and reports lost
+    messages.
+    """
 
     def __init__(self, options: StreamOptions, context: Context) -> None:
         self._options = options
@@ -233,7 +235,9 @@ class Stream:
         self._memory = memory
 
     async def _save_notice(self, memory: Memory, notice: str) -> None:
-        """Logs a notice and saves it with the memory, so that the health shows it after a restart too."""
+        """Logs a warning about the stream, and saves it in the checkpoint, so that the health shows it after a restart
+        too.
+        """
         self._context.logger("amqp").warning("%s", notice)
         await self._save(replace(memory, notice=notice, notice_time=self._context.clock.now()))
 
@@ -283,7 +287,9 @@ class Stream:
         raise Unavailable(self._describe_doubt(position, verdict), code="D552")
 
     def _describe_doubt(self, position: int, doubt: Doubt) -> str:
-        """Returns the text that tells an operator why the source waits, and how to go on."""
+        """Returns the error text for a stream that may have been created again: why the source waits, and how an
+        operator goes on.
+        """
         memory = self._memory
         name = self._context.name.removeprefix("route.")
         when = f" at {datetime.fromtimestamp(memory.read_at, UTC):%Y-%m-%dT%H:%M:%SZ}" if memory.read_at else ""
@@ -325,10 +331,12 @@ class Stream:
         await self._save(self._memory)
 
     async def _sample(self, *starts: StreamOffset) -> dict[StreamOffset, tuple[int, str]]:
-        """Returns the offset and the digest of the first message from each start on, and from "first".
+        """Probes a RabbitMQ stream: returns the offset and the digest of the first message at each of `starts`, and at
+        "first".
 
         A start without a message is left out. The call waits while the stream is empty. The broker serves the consumers
-        of a channel together, so all answers are there one round trip after the answer for the last consumer."""
+        of a channel together, so all answers are there one round trip after the answer for the last consumer.
+        """
         queue = self._options.queue
         first_by_tag = dict[str, tuple[int, str]]()
         arrived = asyncio.Event()

@@ -120,7 +120,9 @@ class Window:
         self.prefetch = 1
 
     async def widen(self) -> None:
-        """Restores the prefetch after `begin_with_one`, while the one message is not yet acknowledged."""
+        """Restores the prefetch after `begin_with_one` has limited it to one message, while that message is not yet
+        acknowledged.
+        """
         if self._postponed_prefetch:
             self.prefetch = self._postponed_prefetch
             self._postponed_prefetch = 0
@@ -169,7 +171,9 @@ class Window:
         self._is_holding = False
 
     async def _resize(self) -> None:
-        """Replaces the consumer if the state of the queue allows a better prefetch, and then pauses."""
+        """Adapts the AMQP prefetch by replacing the consumer, if the state of the queue allows a better one. Then it
+        pauses.
+        """
         with suppress(ConnectionEnded, TimeoutError):  # the session reports the end of its connection
             queue = await self._client.call(DeclareQueue(queue=self._queue, passive=True), commands.Queue.DeclareOk)
             ready = queue.message_count or 0
@@ -180,9 +184,11 @@ class Window:
         await asyncio.sleep(RESIZE_INTERVAL_S)
 
     async def _replace_consumer(self, prefetch: int) -> None:
-        """Holds acknowledgements back until the whole window is stored, and then starts a consumer with this prefetch.
+        """Changes the AMQP prefetch by starting a new consumer, once all messages that the old one may get are stored.
 
-        Raises TimeoutError when the window does not fill, and ConnectionEnded when the connection ends."""
+        Acknowledgements are held back until then. Raises TimeoutError when the window does not fill, and
+        ConnectionEnded when the connection ends.
+        """
         self._is_holding = True
         try:
             while len(self._stored_tags) < self.prefetch:

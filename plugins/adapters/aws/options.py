@@ -37,7 +37,7 @@ class AwsOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class Place(Struct, frozen=True):
-    """A service in a region. Without an `endpoint` it is that of AWS."""
+    """The address of an AWS service: its name, region and endpoint. Without an `endpoint` it is that of AWS itself."""
 
     service: Literal["sqs", "events", "s3"]
     region: str

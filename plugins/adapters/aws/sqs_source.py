@@ -150,7 +150,10 @@ def refusing_pointers(queue: str, message: SqsMessage) -> Incoming:
 
 
 def _types(attributes: SqsMessage, headers: Mapping[str, str]) -> dict[str, HeaderType]:
-    """Returns the header types for the attributes whose name, type or value `headers` does not keep exactly."""
+    """Returns the original types of an SQS message's attributes, so that `pass_headers` can send them on unchanged.
+
+    It includes only the attributes whose name, type or value `headers` does not keep exactly.
+    """
     types = {}
     for name, attribute in attributes.items():
         own = attribute.get("DataType", "String")

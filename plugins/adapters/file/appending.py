@@ -31,7 +31,7 @@ _MAX_ROLL_SUFFIX_BYTES: Final = 40
 
 
 class Waiting(Struct):
-    """A delivery that waits for the next write, and then has its result."""
+    """A delivery whose lines wait to be appended to a file, and afterwards its result."""
 
     delivery: Delivery
     body: bytes
@@ -78,7 +78,9 @@ class AppendingTarget:
         await asyncio.shield(self._write_waiting(items[0]))
 
     async def _write_waiting(self, first_item: Waiting) -> None:
-        """Writes all waiting items, file by file, unless an earlier call has written the caller's `first_item`."""
+        """Appends the lines of all waiting deliveries, file by file, unless an earlier call has written the caller's
+        `first_item`.
+        """
         async with self._lock:
             if first_item.result is not None:
                 return

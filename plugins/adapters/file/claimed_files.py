@@ -115,7 +115,7 @@ def _claim_file(folder: Path, work: Path, item: FileState, new_id: Callable[[], 
 
 
 def list_claimed(work: Path) -> list[Path]:
-    """Returns the claimed files that an earlier run did not finish."""
+    """Returns the files that an earlier run has moved into the folder `work` (claimed), and did not finish."""
     if not work.is_dir():
         return []
     claimed: list[Path] = []
@@ -128,7 +128,7 @@ def list_claimed(work: Path) -> list[Path]:
 
 
 def has_claimed(work: Path) -> bool:
-    """Whether a work folder has claimed files. Changes nothing."""
+    """Whether the folder `work` has files that a source has moved there to read them (claimed). Changes nothing."""
     return any(_CLAIMED_NAME.fullmatch(path.name) for path in work.glob("*"))
 
 

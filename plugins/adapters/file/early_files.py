@@ -56,12 +56,16 @@ class EarlyFiles:
         return due
 
     def needs_refresh(self, bad: Path) -> bool:
-        """Whether `refresh` has anything to do for this folder. It is answered without access to the disk."""
+        """Whether `refresh` must update the list of incomplete files for this `bad` folder. It needs no access to the
+        disk.
+        """
         return bool(self.in_bad) or bad not in self._read_folders
 
     def refresh(self, bad: Path) -> None:
-        """Forgets the incomplete files that are no longer in their folder. Reads the incomplete files of earlier runs
-        from a `bad` folder once."""
+        """Updates the list of files that are in `bad` because they were read before their sender had finished them.
+
+        Forgets those that are no longer in their folder. Reads those of earlier runs from a `bad` folder once.
+        """
         self.in_bad = {path: reason for path, reason in self.in_bad.items() if path.exists()}
         if bad in self._read_folders:
             return

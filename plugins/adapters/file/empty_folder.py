@@ -31,8 +31,10 @@ Waiters = dict[Check, asyncio.Future[bool | None]]
 
 
 class SharedChecks:
-    """Runs the checks that are due together in one thread, because a change of threads costs more than the listing of
-    an empty folder. While that thread hangs, no check waits for it."""
+    """Runs the checks whether folders are still empty, for all file sources together in one thread.
+
+    A change of threads costs more than the listing of an empty folder. While that thread hangs, no check waits for it.
+    """
 
     def __init__(self) -> None:
         self._waiting: Waiters = {}
@@ -40,7 +42,9 @@ class SharedChecks:
         self._is_overdue = False
 
     async def run(self, check: Check) -> bool | None:
-        """Runs a check in the shared thread, and returns its result, or None if the caller has to run it itself."""
+        """Runs the check of an empty folder in the shared thread. Returns its result, or None if the caller has to run
+        it itself.
+        """
         if self._is_overdue:
             return None
         self._waiting[check] = asyncio.get_running_loop().create_future()
@@ -49,7 +53,7 @@ class SharedChecks:
         return await self._waiting[check]
 
     async def _run_waiting(self) -> None:
-        """Runs the waiting checks batch by batch, until none is left."""
+        """Runs the queued checks of empty folders in a thread, batch by batch, until none is left."""
         while self._waiting:
             batch = self._waiting
             self._waiting = {}
@@ -71,7 +75,10 @@ class SharedChecks:
                 results[check] = check()
 
     def _give_up(self, batch: Waiters, results: dict[Check, bool]) -> None:
-        """Stops all waiting for a thread that is overdue. Each check without a result goes back to its caller."""
+        """Stops waiting for the thread that checks empty folders, because it takes too long.
+
+        Each check without a result goes back to its caller.
+        """
         self._is_overdue = True
         _release(batch, results)
         _release(self._waiting, {})

@@ -92,7 +92,10 @@ class Handover:
         return self._unpack is not None and archives.archive_kind(claimed_files.split_claimed(path)[1]) is not None
 
     async def _read_items(self, paths: Sequence[Path], folder: Path) -> list[FileItem]:
-        """Reads files and returns their items. A file that cannot be read now stays in `work` and is retried."""
+        """Reads files from the folder `work`, and returns a message (`FileItem`) for each.
+
+        A file that cannot be read now stays in `work` and is retried.
+        """
         items = []
         contexts = await self._read_trace_contexts(paths)
         descriptions = await self._context.thread(_describe_files, paths, folder, self._root)
@@ -154,7 +157,10 @@ class Handover:
         return all(task.result() for task in settling)
 
     async def _settle(self, item: FileItem, outcome: Accepted | Exception, accept: Accept) -> bool:
-        """Retries one item until it is accepted or finally refused. Returns whether its file was moved accordingly."""
+        """Submits a file's message again until it is accepted or finally refused, and then moves the file.
+
+        Returns whether the file was moved accordingly.
+        """
         while True:
             try:
                 return await self._on_accepted(item, result_or_raise(outcome))
@@ -178,7 +184,10 @@ class Handover:
             return error
 
     async def _on_accepted(self, item: FileItem, accepted: Accepted) -> bool:
-        """Waits until all parts of an accepted item are planned, and moves its file. Returns whether that succeeded."""
+        """Moves the file of an accepted message to `done` or `bad`, and returns whether that succeeded.
+
+        It first waits until the route's steps have run for all parts of the message, and writes rejected rows to `bad`.
+        """
         if accepted.planned is not None:
             outcome = await accepted.planned()
             if outcome.rejected:
@@ -202,7 +211,7 @@ class Handover:
         )
 
     def resume_deletes(self, pending: Mapping[Path, Sequence[PendingDelete]]) -> None:
-        """Takes over the files of each folder that an earlier run has not deleted."""
+        """Schedules the deletion of the accepted files that an earlier run has left behind, in each folder."""
         known = self.early_files.paths()
         for folder, files in pending.items():
             for file in files:
@@ -210,7 +219,9 @@ class Handover:
                     self._recheck_later(file.path, file.name, folder, file.size)
 
     async def return_refused(self) -> None:
-        """Adds the rows that targets have refused since the last poll to the rejected rows of their files."""
+        """Writes the rows that targets have refused since the last poll into `bad`, with the other rejected rows of
+        their files.
+        """
         self.return_problem = ""
         try:
             async for file in self._context.refused_rows():

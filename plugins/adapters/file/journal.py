@@ -205,10 +205,12 @@ class Journal:
         return entries
 
     def _update_header_marker(self, lines: BodyLines, begin: bytes) -> bool:
-        """Records whether the file has a single header once it has these lines.
+        """Records whether all lines of the appended file belong under one header line, once it has these lines.
 
-        Returns True if it may have several. `begin` is the beginning of the file. The record is an empty file beside
-        the journal, which stands for a single header. So a file that an earlier release has filled counts as mixed."""
+        Returns True if it may have several headers. `begin` is the beginning of the file. The record is an empty file
+        beside the journal, which stands for a single header. So a file that an earlier release has filled counts as
+        mixed.
+        """
         marker = self._journal_path.with_suffix(".header")
         if lines.fits(begin):
             if not begin or self._last_entry is None:

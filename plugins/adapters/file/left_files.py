@@ -52,9 +52,10 @@ class ReadOnlyFolder:
         return entries
 
     def _list_folder(self, folder: Path) -> list[Entry]:
-        """Lists a folder without `work`, `done` and `bad`.
+        """Lists a folder without its subfolders `work`, `done` and `bad`.
 
-        Claimed files that no source reads are listed as a problem."""
+        Unfinished files in `work` that no source reads are listed as a problem.
+        """
         self._context.mounts.require(folder)
         entries = []
         listed = self._listed.setdefault(folder, {})
@@ -75,9 +76,10 @@ class ReadOnlyFolder:
         return entries
 
     def _list_lost(self, folder: Path) -> set[str]:
-        """Returns the names of the subfolders that have vanished with their share.
+        """Returns the names of the subfolders that are missing because their network share is not mounted.
 
-        They stay in the listing, so that their files are remembered."""
+        They stay in the listing, so that their files are remembered.
+        """
         lost = set()
         for share in self._context.mounts.list_below(folder):
             try:

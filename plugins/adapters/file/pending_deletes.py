@@ -26,7 +26,7 @@ class PendingDelete(Struct, frozen=True):
 
 
 def pending_name(claimed: Path, size: int) -> str:
-    """Returns the name under which a claimed file waits: `ID-SIZE.NAME`."""
+    """Returns the name under which an accepted file waits in `work` to be deleted: `ID-SIZE.NAME`."""
     claim_id, name = split_claimed(claimed)
     return fit_name(f"{claim_id}-{size}.{Path(name).stem}", Path(name).suffix)
 

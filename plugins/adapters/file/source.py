@@ -53,8 +53,9 @@ class ActiveFiles(Struct, eq=False):
 class Survey(Struct, frozen=True):
     """The folders and files that one poll has found.
 
-    `leftover` has the files that were claimed earlier. While there are any, `scan` is None: it would be out of date by
-    the time they are submitted."""
+    `leftover` has the unfinished files that were moved into `work` earlier. While there are any, `scan` is None: it
+    would be out of date by the time they are submitted.
+    """
 
     folders: Sequence[Path]
     leftover: Mapping[Path, Sequence[Path]]
@@ -153,7 +154,11 @@ class FileSource:
         return [file for file in owned if self.accepts(folder, file.name)]
 
     async def _submit_found(self, survey: Survey, accept: Accept) -> None:
-        """Submits the leftover files of earlier runs, then the settled ones, each in the order of the whole source."""
+        """Submits the files that a poll has found: first the unfinished ones of earlier runs, then those that have
+        stopped changing.
+
+        Each group is in the order of the whole source.
+        """
         await self._submit_claimed(survey.leftover, accept)
         present, ready = survey.scan or await self._context.thread(self._scan, survey.folders)
         waiting = [str((folder / item.name).relative_to(self._folder)) for folder, item in self._open_ended]
@@ -171,7 +176,9 @@ class FileSource:
             self._empty.note_empty()
 
     def _survey(self) -> Survey:
-        """Makes all listings of a poll, so that they need only one change of threads."""
+        """Lists the watched folders, their unfinished files and their new files for one poll, in one call that runs in
+        a thread.
+        """
         folders = self._watched_folders()
         leftover = self._list_each(folders, self._list_leftover)
         return Survey(folders, leftover, scan=None if any(leftover.values()) else self._scan(folders))
@@ -195,7 +202,9 @@ class FileSource:
         return listings
 
     async def _claim_released(self, trigger: Trigger, present: Listing, ready: Listing) -> dict[Path, list[Path]]:
-        """Claims the files whose marker has arrived, and returns their new paths for each folder."""
+        """Moves the data files whose marker file has arrived into `work`, and returns their new paths for each
+        folder.
+        """
         claimed: dict[Path, list[Path]] = {folder: [] for folder in ready if ready[folder]}
         for folder, paths in claimed.items():
             with self._skip_on_error(folder):
@@ -487,7 +496,9 @@ def open_source(options: FileOptions, context: Context) -> AbstractAsyncContextM
 
 @asynccontextmanager
 async def _open_claiming(options: FileOptions, context: Context) -> AsyncIterator[FileSource]:
-    """Opens a `FileSource`, and makes it known to the other file sources of this process."""
+    """Opens a `FileSource`, which moves the files that it reads, and makes it known to the other file sources of this
+    process.
+    """
     active = await context.shared("file sources", lambda: nullcontext(ActiveFiles()))
     source = FileSource(options, context, active)
     active.sources.append(source)

@@ -54,11 +54,11 @@ def _find_marker(folder: Path, names: Sequence[str]) -> FileState | None:
 def claim_release(
     folder: Path, work: Path, release: Release, on_error: OnError = claimed_files.raise_error
 ) -> list[Path]:
-    """Removes the marker and claims the files of a release.
+    """Removes a marker file, and moves the data files that it declares complete into `work`.
 
     Nothing happens if one of the files has changed since the scan. `on_error` gets the name of each file that cannot be
-    moved now. `finish_releases` claims such files later, and also completes the release if this function raises
-    OSError."""
+    moved now. `finish_releases` moves such files later, and also completes the release if this function raises OSError.
+    """
     if any(durable_files.read_state(folder, item.name) != item for item in release.files):
         return []
     work.mkdir(exist_ok=True)
@@ -79,7 +79,7 @@ def finish_releases(folder: Path, work: Path, on_error: OnError = claimed_files.
 
 
 def _claim_recorded(folder: Path, work: Path, release: Release, record: Path, on_error: OnError) -> list[Path]:
-    """Removes a marker file, and claims its data files, which are listed in the file `record`.
+    """Removes a marker file, and moves its data files, which are listed in the file `record`, into `work`.
 
     The record stays while one of them cannot be moved.
     """

@@ -42,7 +42,9 @@ class Request(Struct, frozen=True):
 
 
 class Attempt(Protocol):
-    """The session login as one request uses it: supplies its values, recognises its refusal, and renews it."""
+    """The login session as one HTTP request uses it: supplies its query and body values, detects its end, and logs in
+    again.
+    """
 
     def beside_headers(self) -> tuple[Mapping[str, str], Mapping[str, str], Sequence[str]]:
         """Returns what the login adds to a request besides headers: query parameters and body fields.
@@ -80,9 +82,10 @@ class CallAuth(Protocol):
         ...
 
     def attempt(self, headers: Mapping[str, str], /) -> Attempt | None:
-        """Returns the login of a request with these headers.
+        """Returns the object that applies the session login to one request with these headers.
 
-        It is None for a request without this login, such as one after a redirect to another host."""
+        It is None for a request without this login, such as one after a redirect to another host.
+        """
         ...
 
     def hidden_values(self) -> Sequence[str]:
@@ -156,7 +159,7 @@ class LoginSession:
         return self._echoes.compare(response, without_echo(response, sent)) if sent else response
 
     def _note_response(self, attempt: Attempt, response: Response) -> bool:
-        """Shows a response to the login, and returns whether it says that the session has ended."""
+        """Returns whether a response says that the login session has ended. The login also takes its cookies."""
         return attempt.is_refused(response.status, response.headers, partial(self._tree_of, response))
 
     async def _send_login_call(

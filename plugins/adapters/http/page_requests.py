@@ -21,7 +21,10 @@ _UNSTORED_HEADERS = ("set-cookie", "authorization", "www-authenticate", NUMBER_H
 
 
 def for_page(delivery: Delivery, own_call: str) -> Delivery:
-    """Returns the delivery with the method and the URL of its page. Raises Rejected for a page on another host."""
+    """Returns the delivery with the method and the URL that request the page of a list which `delivery.page` names.
+
+    Raises Rejected for a page on another host.
+    """
     if not delivery.page:
         return delivery
     page = _decode_page(delivery.page)

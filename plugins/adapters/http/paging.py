@@ -43,7 +43,10 @@ class Doubts(Struct, frozen=True, omit_defaults=True):
 
 
 class Progress(Struct, frozen=True, omit_defaults=True):
-    """The position of a source, which is committed with the last item of each page."""
+    """The checkpoint of the source `poll`: the page to continue with, its `state` and its time window.
+
+    It is committed with the last item of each page.
+    """
 
     count: int = 0
     """The number of pages that had items. It is part of the source message ids, so that an equal item of a later page

@@ -420,8 +420,9 @@ async def ping(options: HttpTarget, context: Context) -> tuple[bool, str]:
 
 
 def _choose_builder(options: HttpTarget) -> Callable[[HttpTarget, Context], Callable[[Delivery], BuiltRequest]] | None:
-    """Returns the factory of the function that shows a request without sending it, or None if the body is sent as it
-    is.
+    """Selects how the request of an `upload` or of a CloudEvent is previewed without sending it.
+
+    Returns the factory of that function, or None if the body is sent as it is.
     """
     upload = options.upload
     if upload is not None:
@@ -430,7 +431,10 @@ def _choose_builder(options: HttpTarget) -> Callable[[HttpTarget, Context], Call
 
 
 def _response_reader(options: HttpTarget, context: Context) -> Callable[[Reply, Delivery], Receipt]:
-    """Returns the function that judges the answer of a test by its status, `classes`, `later` and `ok`."""
+    """Returns the function that classifies a test's scripted response as the real target would.
+
+    It applies the status and the options `classes`, `later` and `ok`.
+    """
     classifier = OutcomeClassifier(options, context, only_reads=_only_reads(options))
 
     def read(reply: Reply, delivery: Delivery) -> Receipt:

@@ -53,9 +53,10 @@ class OffsetMark(Struct, frozen=True, tag="esb", array_like=True):
 
 
 class Beginning(Struct, frozen=True):
-    """The offset (`mark`) at which the source last began to read a Kafka partition, as its checkpoint saves it.
+    """The checkpoint's entry for one Kafka partition: the offset (`mark`) at which the source last began to read it.
 
-    Positions of the store up to `stale` are of other generations, so from before the offset was moved from outside.
+    Stored offsets up to `stale` no longer count: they are from before the offset was moved from outside, so of other
+    generations.
     """
 
     mark: OffsetMark | None = None
@@ -76,8 +77,10 @@ class Memory(Struct, frozen=True):
     notices: list[tuple[float, str]] = []
 
     def of(self, group: str, topic: Topic, positions: Mapping[int, int]) -> Memory:
-        """Returns this checkpoint if it belongs to this group and topic, and else a new one for which old positions are
-        stale.
+        """Returns the checkpoint to use for this consumer group and Kafka topic.
+
+        That is this one if it belongs to them, and else a new one, in which the stored offsets (`positions`) no longer
+        count.
         """
         is_same_name = (self.group, self.topic) == (group, topic.name)
         if is_same_name and self.topic_id == topic.id:
@@ -147,7 +150,8 @@ def decode_mark(commit: Commit) -> OffsetMark | None:
 
 
 def _any_mark(commit: Commit) -> OffsetMark | None:
-    """Decodes the mark in a commit's metadata, even if it is for another offset, or returns None.
+    """Decodes esb's own metadata of a committed Kafka offset, even if it was written for another offset, or returns
+    None.
 
     MirrorMaker copies the metadata, also beside an offset that it has translated.
     """
@@ -193,7 +197,8 @@ def _other_topic(topic: Topic, where: str) -> str:
 
 
 def _within_limits(number: int, mark: OffsetMark, facts: Facts, new_generation: str) -> Start:
-    """Moves the offset `mark` into the range that the partition still has, and returns it as the start of reading.
+    """Returns where reading of a Kafka partition starts: the offset of `mark`, limited to the range that the broker
+    still has.
 
     The result has a notice if records were lost.
     """

@@ -21,10 +21,10 @@ STALL_CHECKS: Final = 6
 
 
 class Partition:
-    """The progress of one owned partition, as the offsets that a record passes in turn.
+    """Tracks the offsets of one Kafka partition that is assigned to this consumer, from the fetch to the commit.
 
-    They are `fetched` from the broker, `mark` on disk, `released` for a commit, and `committed`. Each is the offset
-    behind the record.
+    A record passes them in turn: `fetched` from the broker, `mark` on disk, `released` for a commit, and `committed`.
+    Each is the offset behind the record.
     """
 
     def __init__(self, options: KafkaSource, number: int, mark: OffsetMark, prefix: str = "") -> None:

@@ -143,7 +143,10 @@ class Topics:
 
 
 class TopicContext(Context, frozen=True, kw_only=True):
-    """The context of the source, with the share of one topic in its checkpoint, positions and health."""
+    """The context for the consumer of one Kafka topic of a pattern.
+
+    It shows only that topic's part of the source's checkpoint, positions and health.
+    """
 
     topic: str
     topics: Topics
@@ -164,7 +167,10 @@ class TopicContext(Context, frozen=True, kw_only=True):
 
 
 async def _watch(readers: Mapping[str, asyncio.Task[None]]) -> None:
-    """Waits until the next look at the topics. Raises the error of a reader that has ended."""
+    """Sleeps until the list of Kafka topics is to be read again.
+
+    Raises the error of a topic's consumer that has ended.
+    """
     await asyncio.sleep(LIST_INTERVAL_S)
     for task in readers.values():
         if task.done():

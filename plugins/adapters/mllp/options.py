@@ -24,7 +24,10 @@ class Marks(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 def frames_of(marks: Marks | None) -> Frames:
-    """The frames of the option `frame`. A usual frame may lack its last byte. Raises OptionError."""
+    """Returns the bytes that begin and end an MLLP message, from the option `frame`.
+
+    A usual frame may lack its last byte. Raises OptionError.
+    """
     given = marks or Marks()
     start = read_bytes(given.start, "frame")
     end = read_bytes(given.end, "frame")

@@ -215,7 +215,7 @@ async def _true_size(session: Session, path: str, stored: int) -> int | None:
 
 
 async def _is_included(session: Session, path: str, content: bytes) -> bool:
-    """Whether these rejected rows include those of a file on the server."""
+    """Whether the file of rejected rows at `path` on the server has only rows that are in `content` too."""
     earlier = bytearray()
 
     async def add(chunk: bytes) -> None:

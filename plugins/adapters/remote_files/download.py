@@ -38,7 +38,10 @@ class Fetched(Struct, frozen=True):
     sha256: str
 
     def claimed_as(self, file: RemoteFile) -> Fetched:
-        """Returns this download as if the file had been read after its claim, with the claim id in its source ID."""
+        """Returns this download for the file as it is after the source has reserved it by a rename (its claim).
+
+        The source ID of its message then has the claim id.
+        """
         message = replace(self.message, source_id=f"{file.claim}/{self.name}/{self.sha256}", can_reject=True)
         return replace(self, file=file, message=message)
 

@@ -57,8 +57,11 @@ class Handover:
                 await self._store_files(session, list(group), accept)
 
     async def rescue(self, files: Sequence[Fetched], accept: Accept) -> None:
-        """Stores the first files of a batch whose session is lost: some servers let a file be read only once. A file
-        that is still there is the same message in the next poll, which finishes it as after a crash."""
+        """Stores the first downloaded files of a batch after the connection to the server was lost.
+
+        Some servers let a file be read only once. A file that is still there is the same message in the next poll,
+        which finishes it as after a crash.
+        """
 
         def needs_no_server(item: Fetched) -> bool:
             is_certain = item.size == item.file.size and item.file.has_state
@@ -84,7 +87,10 @@ class Handover:
         return replace(message, checkpoint=checkpoint)
 
     async def _commit(self, session: Session, files: Sequence[Fetched], accept: Accept) -> None:
-        """Submits files in one commit, and handles the outcome of each. Raises a temporary error afterwards."""
+        """Stores downloaded files in one commit, and then moves, deletes or remembers each by its outcome.
+
+        If one of them has met a temporary error, that is raised afterwards.
+        """
         outcomes = await accept.many([item.message for item in files]) if files else []
         for item, outcome in zip(files, outcomes, strict=True):
             if isinstance(outcome, Exception) and not _goes_back(item, outcome):
@@ -163,9 +169,10 @@ def _goes_back(item: Fetched, error: Exception) -> bool:
 
 
 async def _returned(item: Fetched, outcome: Accepted | Exception) -> Returned:
-    """Returns the parts of a file that must be written into `bad`.
+    """Returns the content of a file that must be written into `bad`: the whole file, its rejected rows, or nothing.
 
-    Waits until an accepted message is planned. Nothing goes back to a server on which files do not move.
+    For an accepted message it waits until the route's steps have run. Nothing goes back to a server on which files do
+    not move.
     """
     if isinstance(outcome, MessageError):
         return Returned(f"{outcome.code} {outcome}")

@@ -19,8 +19,11 @@ _LENGTH_BYTES: Final = 4
 
 
 class KnownFolder(Struct, frozen=True, array_like=True):
-    """A folder that the source has read: its path as configured, its real path, and the path in the keys of its files.
-    They are bytes, because a path need not be UTF-8."""
+    """A folder that the source has read, with the paths by which it is recognised after a change of the configuration.
+
+    These are its path as configured, its real path, and the path in the keys (digests) of its files. They are bytes,
+    because a path need not be UTF-8.
+    """
 
     written: bytes
     real: bytes

@@ -18,9 +18,12 @@ MAX_MISSING_PATHS: Final = 10_000
 
 
 class LastRead(Struct, frozen=True, array_like=True):
-    """The file that was read last at a path. No file that was read there has a later time than `newest`. `revision` is
-    in its ID unless it is 0, and `last_revision` is the highest one that the path has had. `content` is the beginning
-    of its digest, or empty if that is unknown."""
+    """Describes the file that was read last at a path, to tell a changed file there from a duplicate.
+
+    No file that was read there has a later time than `newest`. `revision` is in its source ID unless it is 0, and
+    `last_revision` is the highest one that the path has had. `content` is the beginning of its digest, or empty if that
+    is unknown.
+    """
 
     key: bytes
     newest: float

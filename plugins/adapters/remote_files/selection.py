@@ -38,10 +38,10 @@ class Selection:
         return sort_in_parts(files, key=lambda file: (not file.claim, file.name, file.mtime))
 
     def releases(self, files: Sequence[RemoteFile], unsettled: Sequence[RemoteFile]) -> list[Release]:
-        """Returns the marker files of one folder, each with the files that it releases.
+        """Pairs each marker file of one folder with the data files that it declares complete.
 
-        A marker waits until all its files are settled. A marker that is renamed already belongs to a release that was
-        interrupted; it does not release a second file of a name.
+        A marker waits until all its files have stopped changing. A marker that is renamed already belongs to a release
+        that was interrupted; it does not release a second file of a name.
         """
         if self.trigger is None:
             return []

@@ -66,9 +66,9 @@ def first_seen(files: Sequence[RemoteFile], before: Mapping[RemoteFile, float], 
 
 
 class Choice(Struct, frozen=True):
-    """The files of one folder, and which of them a poll reads.
+    """The files of one remote folder, and which of them a poll reads.
 
-    `ready` can be read now, and the files of `releases` when their marker is claimed.
+    `ready` can be read now. The data files in `releases` can be read once the source has renamed their marker file.
     """
 
     files: list[RemoteFile]
@@ -292,8 +292,11 @@ class RemoteSource:
                     await self._disposal.recheck_pending(session, file, name, size, now - self._since[file])
 
     async def _return_refused(self, session: Session) -> None:
-        """Adds the rows that targets have refused since the last poll to the rejected rows of their files. Nothing goes
-        back to a server on which files do not move."""
+        """Writes the rows that targets have refused since the last poll into `bad`, with the other rejected rows of
+        their files.
+
+        Nothing goes back to a server on which files do not move.
+        """
         with self._problems.reporting(self._root, "cannot get the files with the refused rows"):
             async for item in self._context.refused_rows():
                 if self._options.moves:
@@ -356,8 +359,11 @@ class RemoteSource:
         return Choice(choice.files, ready + [file for file in choice.ready if file.claim not in unfinished])
 
     async def _claim_release(self, session: Session, release: Release) -> list[RemoteFile]:
-        """Renames the marker, then its files, and deletes the marker last. So a crash in between neither leaves files
-        without their marker, nor a marker that releases later files."""
+        """Reserves the data files that a marker file declares complete, by renaming them, and returns them.
+
+        It renames the marker, then its files, and deletes the marker last. So a crash in between neither leaves files
+        without their marker, nor a marker that releases later files.
+        """
         marker = await self._claim(session, release.marker, new_claim())
         claimed = []
         for file in release.files:
@@ -371,7 +377,10 @@ class RemoteSource:
         return claimed
 
     async def _claim(self, session: Session, file: RemoteFile, claim: str) -> RemoteFile:
-        """Renames a file to a name with the claim id, unless it has one or the source renames no files."""
+        """Reserves a file on the server for this source, by renaming it to a name with the id `claim`.
+
+        Does nothing if the file has such an id already, or the source renames no files.
+        """
         if file.claim or not self._options.renames:
             return file
         claimed = replace(file, claim=claim)

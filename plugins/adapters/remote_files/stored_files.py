@@ -63,15 +63,18 @@ class StoredFiles:
         return all(file in self._listed for file in files)
 
     def has_any_below(self, root_in_keys: str, root: str, files: Iterable[RemoteFile]) -> bool:
-        """Whether one of the files below `root` was stored while their folder was written as `root_in_keys`."""
+        """Whether one of these files was read before, when the configuration named the folder `root` as
+        `root_in_keys`.
+        """
         states = {key[:_STATE_BYTES] for key in self._keys}
         keys = (file.key_at(_respell(file.path, root, root_in_keys)) for file in files)
         return bool(states) and any(key[:_STATE_BYTES] in states for key in keys)
 
     def enter_folder(self, root: str, real: str, first_spelling: str) -> None:
-        """Notes the folder that the source lists, by its configured and its real path.
+        """Selects the folder that the source lists, so that its files are recognised however its path is written.
 
-        For a folder that is not known yet, `first_spelling` is the path that goes into the keys (digests) of its files.
+        `root` is its configured path and `real` its real one. For a folder that is not known yet, `first_spelling` is
+        the path that goes into the keys (digests) of its files.
         """
         folder = KnownFolder(os.fsencode(root), os.fsencode(real), os.fsencode(first_spelling))
         same = [known for known in self._folders if known.written == folder.written or known.real == folder.real]
@@ -137,9 +140,10 @@ class StoredFiles:
         return encode_checkpoint([*self._others(file), self._key(file, sha256)], Appendix(self._folders, revisions))
 
     def _note_first_listing(self) -> None:
-        """Counts the stored files that the first listing lacks, because they may have been replaced.
+        """Compares the first listing after a start with the checkpoint, to notice files that were replaced meanwhile.
 
-        If the checkpoint has no revision records yet, the newest stored files get one.
+        It counts the stored files that the listing lacks. If the checkpoint has no revision records yet, the newest
+        stored files get one.
         """
         self._has_listed = True
         states = {key[:_STATE_BYTES] for key in self._listed.values()}
@@ -150,7 +154,9 @@ class StoredFiles:
             self.must_save = self.must_save or not self._is_saved
 
     def _record_unrecorded(self, files: dict[RemoteFile, bytes]) -> None:
-        """Adds a revision record for each stored file whose path has none."""
+        """Adds a `LastRead` record for each file that was read and whose path has none, so that a later change is
+        recognised.
+        """
         for file, key in files.items():
             if file.has_state and key in self._keys and self._revisions.find(self._path_digest(file)) is None:
                 self._revisions.put(self._path_digest(file), self._first_record(key, file))
@@ -170,7 +176,7 @@ class StoredFiles:
                 self.must_save = self.must_save or not self._is_saved
 
     def _forget_missing(self) -> None:
-        """Forgets the keys of the files that are no longer listed."""
+        """Forgets that files were read if they are no longer in the listing of the server."""
         states = {key[:_STATE_BYTES] for key in self._listed.values()}
         present = {key for key in self._keys if key[:_STATE_BYTES] in states}
         if len(present) < len(self._keys) and self._revisions.replaced:
@@ -193,9 +199,9 @@ class StoredFiles:
         return self._first_record(key, file, content) if last is None else last.followed_by(key, file.mtime, content)
 
     def _first_record(self, key: bytes, file: RemoteFile, content: bytes = b"") -> LastRead:
-        """Returns the revision record for a path that has none. Its time is now at the earliest.
+        """Builds the first `LastRead` record for a path, by which a later change of its file is recognised.
 
-        Files that are forgotten may have been read at this path until now.
+        Its time is now at the earliest: files that are forgotten may have been read at this path until now.
         """
         return LastRead(key, newest=max(file.mtime, self._clock.now()), content=content)
 
@@ -210,7 +216,10 @@ class StoredFiles:
         return {key for key in self._keys if not key.startswith(state)}
 
     def _key(self, file: RemoteFile, sha256: str) -> bytes:
-        """Returns the key under which a file is stored. For a file without a time it includes the content's digest."""
+        """Returns the digest by which the checkpoint remembers that this file was read.
+
+        For a file without a modification time it includes the digest of the content.
+        """
         key = self._state_key(file)
         return key if file.has_state or not sha256 else key[:_STATE_BYTES] + bytes.fromhex(sha256)[:_STATE_BYTES]
 

@@ -58,7 +58,9 @@ class Receipts:
         return join(resolve(self._folder, session.home, upload.folder), upload.token + RECEIPT_ENDING)
 
     async def _sweep(self, session: Session, folder: str) -> None:
-        """Removes some old receipts. A refusal does not concern the delivery."""
+        """Deletes some expired receipts, the empty files that record uploads. A refusal by the server does not fail the
+        delivery.
+        """
         now = self._context.clock.now()
         with suppress(Refused):
             if now >= self._next_sweep and not self._old:

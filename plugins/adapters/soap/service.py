@@ -26,7 +26,7 @@ class Bodies:
         self._encoding = RpcEncoding(documents if any(shape.encoding for shape in shapes) else ())
 
     def obstacle(self, shape: Shape) -> str:
-        """The reason why a body cannot be checked although it should be, or ""."""
+        """Returns why this SOAP request or response cannot be validated although validation is on, or ""."""
         return "" if self._schemas is None else self._schemas.obstacle(shape)
 
     def can_check(self, shape: Shape) -> bool:

@@ -54,8 +54,9 @@ class PollDocuments:
         return self._context.documents.is_waived(self._config_path)
 
     def find_unexpected(self, response: Response, tree: Any, *, has_items: bool) -> UnexpectedPage | None:
-        """Returns the description of a page that is not the expected document. From any other page it learns, and
-        returns None.
+        """Detects a response that differs in kind from the API's usual pages, such as an error with the status 200.
+
+        Returns its description. For any other page it returns None, and learns from it what is usual.
         """
         media_type = response.headers.get("content-type", "")
         reason = self._partner.check_response(response.body, media_type) if response.body else ""

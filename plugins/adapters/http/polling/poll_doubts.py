@@ -37,7 +37,7 @@ def with_poll(doubts: Doubts, poll: DoubtedPoll) -> Doubts:
 
 
 def _beginning(position: Progress) -> object:
-    """Returns the state or the time at which a poll began, which identifies that poll."""
+    """Returns a value that identifies a poll: the start of its time window, or else its `state` when it began."""
     return position.begun if position.window is None else position.window.start
 
 

@@ -23,10 +23,10 @@ def uses_item(program: Program) -> bool:
 def state_after(
     programs: Mapping[str, Program], scope: Mapping[str, Any], items: Sequence[Any], begun: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """Returns the state after a page with these items. `begun` is the state at the beginning of the poll.
+    """Evaluates the `state` expressions after a page with these items, and returns the values that the poll remembers.
 
-    An expression with `item` is evaluated for each item, and the latest value wins: an API may give the newest item
-    first. Raises ExpressionError.
+    `begun` is the state at the beginning of the poll. An expression with `item` is evaluated for each item, and the
+    latest value wins: an API may give the newest item first. Raises ExpressionError.
     """
     state = dict(scope["state"])
     for name, program in programs.items():
@@ -64,7 +64,8 @@ def state_after_empty_page(
 
 
 def _reliable_variables(scope: Mapping[str, Any], items: Program | None, *, has_had_items: bool) -> tuple[str, ...]:
-    """Returns which of `body`, `header` and `Link` may change the poll's `state` after a page without items.
+    """Returns which parts of a response without items (`body`, `header`, `Link`) are trusted to update the poll's
+    `state`.
 
     A response without the list is trusted less: it may be an error with the usual headers, or `items` may be misspelt.
     """
@@ -91,7 +92,10 @@ def kind_of(value: Any) -> str:
 
 
 def _values_of_items(program: Program, scope: Mapping[str, Any], items: Sequence[Any]) -> list[Any]:
-    """Returns the value of each item that has the field. Raises MissingField if none has it."""
+    """Evaluates a `state` expression for each item of a page, and returns the values.
+
+    An item that lacks the field is skipped. Raises MissingField if none has it.
+    """
     values = []
     missing: MissingField | None = None
     for item in items:

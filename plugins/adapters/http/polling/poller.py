@@ -183,7 +183,8 @@ class HttpPoller:
         note_guess(meaning, remedy, is_notice=True, is_information=is_guarded or not route.is_ordered)
 
     def _note_items_without_age(self) -> None:
-        """Reports that the items of a repeated poll without an end time may overwrite newer values unnoticed.
+        """Notes for the operator that the items of a repeated poll without an end time may overwrite newer values
+        unnoticed.
 
         It is only information, because many APIs give the present values.
         """
@@ -282,8 +283,10 @@ class HttpPoller:
             raise
 
     async def _rewind(self) -> None:
-        """Lets the next poll begin where this one did, since the address of a later page may expire. A window without
-        items gets a new end: if its page means "empty", only a longer one has another answer."""
+        """Resets the position to the first page of this poll, since the address of a later page may expire.
+
+        A time window without items gets a new end: if its page means "empty", only a longer one has another answer.
+        """
         self.progress = self.progress.restarted()
         window = self.progress.window
         if window is not None and self.is_window_unread and self._regular_progress is None:
@@ -349,10 +352,11 @@ class HttpPoller:
         return self.is_window_unread and (has_room or is_endless)
 
     def _count_after(self, page: Page, next_url: str) -> int:
-        """Returns the count of pages after this page, which is a part of the source message ids.
+        """Returns the value of the page counter after this page. The counter is a part of the source message ids.
 
-        A position from another node may be below the counts that this store knows. So a complete poll moves on to a
-        number that no node has used."""
+        A checkpoint from another node may be below the counts that this store knows. So a complete poll moves on to a
+        number that no node has used.
+        """
         count = self.progress.count + bool(page.items)
         is_complete = count > self.progress.first and not next_url and page.problem is None
         unused = int(self._context.clock.now() * 1e6) if is_complete and self._context.runs_on_other_nodes else 0

@@ -146,7 +146,11 @@ class Router(Generic[T]):
         return allowed
 
     def _shapes(self, segments: list[str]) -> Iterator[Shape]:
-        """Yields the shapes that a path can have, in the order of precedence: whole paths come before prefixes."""
+        """Yields the keys under which the route for a request path is looked up: its segments, with None for
+        parameters.
+
+        They come in the order of precedence: whole paths before prefixes.
+        """
         path_masks = self._masks.get(len(segments), [])
         for masks, end in (path_masks, ()), (self._prefix_masks, (...,)):
             for mask in masks:
