@@ -28,7 +28,7 @@ def require_bus() -> None:
 
 
 class Tally(Protocol[C]):
-    """A count over messages that the processes of the planner pool can contribute to.
+    """A counter over messages that stays correct when child processes (the planner pool) process some of them.
 
     After each message a process of the pool takes the counts of its copy, and the bus adds them to its own.
     """
@@ -37,8 +37,9 @@ class Tally(Protocol[C]):
         """Returns the counts since the last call, or a false value if there are none."""
 
     def can_add(self, counts: C, /) -> bool:
-        """Whether these counts can simply be added. False if the message causes more than counting, so the bus must
-        plan it.
+        """Whether the counts that a child process has made for a message can be merged into the bus's counter.
+
+        It is false if the message causes more than counting, so the bus must plan it itself.
         """
 
     def add(self, counts: C, /) -> None:

@@ -371,7 +371,10 @@ DIFFERENCES: Final[Mapping[str, FormatDifference]] = {
 
 
 def describe_difference(name: str, place: str) -> str:
-    """Returns a plain sentence which says that a place depends on the format, with the example from `DIFFERENCES`."""
+    """Returns the sentence which tells a user that a setting behaves differently with `esb = 1` and `esb = 2`.
+
+    It has the example from `DIFFERENCES`.
+    """
     item = DIFFERENCES[name]
     example = f"{item.example} (format 1: {item.in_format_1}; format 2: {item.in_format_2})"
     return f"{place} depends on the format, like {example.replace('`', '')}"

@@ -243,9 +243,10 @@ def without_guesses(call: Callable[..., T], *arguments: Any) -> T:
 
 
 def call_for_sent(call: Callable[..., T], *arguments: Any) -> T:
-    """Calls a function whose guesses concern messages that were passed on already.
+    """Calls a function about messages that were passed on already, so that its assumptions about unclear data cannot
+    hold a message.
 
-    Such a guess is reported as a problem, and holds no message, also with `strict`.
+    Such a guess is only reported as a problem, also with `strict`.
     """
     return call_with(WORK, replace(WORK.get(), keep_doubt=None), call, *arguments)
 

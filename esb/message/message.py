@@ -402,9 +402,10 @@ _OF_ONE_ROW: Final = ("raw", "part", "message")
 
 
 def _marked_cells(lines: Any, message: Message) -> Any:
-    """Gives the head or foot lines of a file the same decimal mark as the cells of its rows.
+    """Tags the head or foot lines of a file with the decimal separator of its rows, so that their numbers are parsed
+    alike.
 
-    If the mark is declared, the read has noted their doubts already.
+    If the separator is declared, the read has reported their ambiguous numbers already.
     """
     marked = with_decimal_mark(lines, message.key_mark)
     is_doubted = message.origin is not None and message.origin.found_mark == "?"
@@ -466,8 +467,10 @@ class MessageScope(BodyScope):
         return self._message.key_mark
 
     def refuses_thousands(self) -> bool:
-        """Whether a text such as 1.075 that is not from the file is refused. Format 1 reads it by the decimal comma of
-        the file, and notes that."""
+        """Whether `decimal()` must refuse an ambiguous text such as 1.075 that does not come from the message's file.
+
+        With `esb = 1` it is read by the decimal comma of the file, and that difference is noted.
+        """
         if self._format is None:
             return False
         self._format.note("foreign thousands", "decimal()")

@@ -71,7 +71,9 @@ class Names(Struct, frozen=True, dict=True):
         return self.targets.get(stored, stored)
 
     def stored(self, kind: PartKind, written: str) -> str:
-        """Returns the stored name for the written name of a route or target."""
+        """Returns the original name under which a renamed route or target is stored, given its name in the
+        configuration.
+        """
         return self.inverse.shown(kind, written)
 
     def join_routes(self, stored: Iterable[str]) -> str:
@@ -100,7 +102,9 @@ class Names(Struct, frozen=True, dict=True):
         return self.inverse.shown_place(place)
 
     def in_source(self, source: Mapping[str, Any]) -> Mapping[str, Any]:
-        """The `source` of a message, with written names in the fields that the bus has set."""
+        """Returns a message's metadata (`source`) with the present names of renamed routes and targets, in the fields
+        that the bus has set.
+        """
         if not self:
             return source
         shown = dict(source)

@@ -125,8 +125,11 @@ def _check_message(message: Incoming) -> None:
 
 
 def _may_pass(message: Incoming, in_order: bool) -> bool:
-    """Whether a message can be stored while an earlier item stays at the broker. A cursor would skip that item. In a
-    session with an order the message stays there too, so its repeat must be recognised."""
+    """Whether a message can be stored safely while an earlier, unreadable item stays unacknowledged at the broker.
+
+    A cursor would skip that item. In a session with an order the message stays there too, so its repeat must be
+    recognised.
+    """
     has_cursor = message.position is not None or message.checkpoint is not None
     return not has_cursor and (not in_order or message.source_id is not None)
 
@@ -272,7 +275,9 @@ class _Flow(Generic[Item]):
         return reader.done() or self._session.lost is not None
 
     async def _read(self) -> None:
-        """Fetches while less than a batch is unread, and the items in memory are small enough."""
+        """Keeps fetching items from the broker, and pauses while a whole batch waits or the items in memory are too
+        large.
+        """
         await self._start()
         await self._read_unacknowledged()
         while not self._is_ending:  # a library may swallow the cancellation

@@ -27,8 +27,10 @@ _current_follower: ContextVar[Follower | None] = ContextVar("activity", default=
 
 
 class Follower(Protocol):
-    """An observer through which the tasks and thread calls of some code are run, so that it sees when they are
-    active."""
+    """An observer that sees when the code of a delivery is running and when it waits.
+
+    The tasks and thread calls of that code are run through it.
+    """
 
     async def follow(self, coroutine: Coroutine[Any, Any, R]) -> R:
         """Awaits a coroutine, and observes when its code runs and when it waits."""
@@ -93,7 +95,9 @@ class Activity:
 
 @types.coroutine
 def step_through(coroutine: Coroutine[Any, Any, R], call: Callable[[Any, Any], Any]) -> Generator[Any, Any, R]:
-    """Awaits a coroutine, and runs its code between two waits by `call`."""
+    """Awaits a coroutine, and passes each of its resumptions through `call`, so that an observer sees when its code
+    runs.
+    """
     value: Any = None
     error: BaseException | None = None
     while True:
@@ -110,13 +114,13 @@ def step_through(coroutine: Coroutine[Any, Any, R], call: Callable[[Any, Any], A
 
 
 def current_follower() -> Follower | None:
-    """Returns the follower that observes the running code, or None if there is none."""
+    """Returns the observer (`Follower`) that tracks when the calling code runs and waits, or None if there is none."""
     return _current_follower.get()
 
 
 @contextmanager
 def followed_by(follower: Follower) -> Iterator[None]:
-    """Lets the follower observe the `asyncio.to_thread` calls of the block.
+    """Installs an observer that tracks when the `asyncio.to_thread` calls of the block are running.
 
     It also observes the tasks that the block starts, if `follow_tasks` was called for the loop.
     """
@@ -134,7 +138,9 @@ def _read_peak_kb() -> int:
 
 
 def as_followed(code: Callable[[], R]) -> Callable[[], R]:
-    """Wraps a call for another thread, so that the current follower observes it there, if there is one."""
+    """Wraps a call for another thread, so that the present observer of running code (`Follower`), if any, sees it run
+    there.
+    """
     follower = _current_follower.get()
     return code if follower is None else lambda: follower.call(code)
 
@@ -149,7 +155,11 @@ def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any
 
 
 def follow_tasks(loop: asyncio.AbstractEventLoop) -> None:
-    """Lets followers observe the new tasks of the loop. A loop that already has a task factory keeps it."""
+    """Installs the task factory by which observers of running code (`Follower`) also see the new tasks of an event
+    loop.
+
+    A loop that already has a task factory keeps it.
+    """
     if loop.get_task_factory() is None:
         loop.set_task_factory(_create_task)
 

@@ -76,7 +76,10 @@ class Text(Protocol):
 
 
 class MappedRequest:
-    """Makes a map usable as the `Text` of a request. Filling it gives a tree, so it cannot serve as a key."""
+    """Adapts a `[map.NAME]` to the interface of a template (`Text`), so that it can build the body of a step's request.
+
+    Filling it gives a tree, so it cannot serve as a key.
+    """
 
     def __init__(self, request: RequestMap, mapping: Any) -> None:
         self.text: str = request

@@ -99,7 +99,11 @@ class PoolWaits:
 
     @contextmanager
     def watch(self, future: asyncio.Future[Any], *, is_unsent: bool = True) -> Iterator[None]:
-        """Tracks a wait during the block. `is_unsent` says that its attempt has sent nothing yet."""
+        """Registers an attempt's wait for a pooled connection during the block, so that the wait can be ended when the
+        target closes.
+
+        `is_unsent` says that its attempt has sent nothing yet.
+        """
         self._is_unsent_by_wait[future] = is_unsent
         self._end_if_due(future)
         try:

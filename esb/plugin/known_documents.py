@@ -138,7 +138,9 @@ class Partner:
             self._update_evidence(with_names(self._evidence, place))
 
     def note_empty(self, reason: str, place: str = "") -> None:
-        """Gives the running message a notice that its unexpected document counts as an empty list."""
+        """Raises a notice for the current message: a partner's document is not the expected one, and is treated as an
+        empty list.
+        """
         meaning = f"a document counts as empty, but is not the expected one: {reason}"
         note_guess(meaning, "get the document again, or correct the name of the list", place, is_notice=True)
 
@@ -169,7 +171,7 @@ class KnownDocuments:
         return self._cached_partner(place, settings)
 
     def clear(self) -> None:
-        """Forgets the evidence in memory, so that one test does not depend on another."""
+        """Forgets all that was learned about the partners' documents, so that one test does not depend on another."""
         self.evidence.clear()
         self._cached_partner.cache_clear()
 

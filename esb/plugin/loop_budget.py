@@ -19,11 +19,12 @@ _UNSTOPPABLE_PACKAGES: Final = frozenset({"importlib", "logging", "threading", "
 
 
 def can_give_up(frames: Sequence[FrameType], plugin_packages: Collection[str]) -> bool:
-    """Returns whether it is safe to end the code of these frames with an exception.
+    """Returns whether a long call on the event loop can safely be interrupted by an exception, to begin again in a
+    thread.
 
-    It is not safe in these cases:
+    `frames` are its stack. It is not safe in these cases:
 
-    - The call has met unmarked code, so it could not begin again in a thread.
+    - The call has met third-party code without `blocking`, so it could not begin again in a thread.
     - A finalizer or a callback of the garbage collector is running, which is no part of the call.
     - A plugin or one of `_UNSTOPPABLE_PACKAGES` is running. It may be filling a cache, and would go on with half of it.
     """

@@ -265,10 +265,10 @@ _NEEDED_BY_BODY: Final = {
 
 
 def step_members(step: object, effect: StepEffect, *, trusted: bool) -> StepMembers:
-    """Reads the optional attributes of an opened step. One that is not `trusted` counts as `foreign`, and a foreign
-    step stores bodies unless it says otherwise.
+    """Reads and checks the optional attributes by which a step of a plugin describes itself to the bus.
 
-    Raises OptionError when the step lacks a member that its effect needs.
+    One that is not `trusted` counts as `foreign`, and a foreign step stores bodies unless it says otherwise. Raises
+    OptionError when the step lacks a member that its effect needs.
     """
     needed = ("contract",) if effect.is_check else _NEEDED_BY_BODY.get(effect.body, ())
     if missing := [name for name in needed if getattr(step, name, None) is None]:

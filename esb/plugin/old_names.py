@@ -45,7 +45,9 @@ def renamed(**names: str) -> Callable[[C], C]:
 
 
 def move_old_fields(value: Struct, kind: type) -> None:
-    """Moves the values that were given under old names to the present fields."""
+    """Copies the arguments that a plugin has given to a Struct under their former names into the renamed fields, and
+    clears the old ones.
+    """
     for old, new in OLD_NAMES[kind].items():
         if (given := getattr(value, f"_{old}", UNSET)) is not UNSET:
             force_setattr(value, new, given)

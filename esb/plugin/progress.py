@@ -47,7 +47,9 @@ class Progress:
             self._step_count += 1
 
     def read_mark(self) -> list[int]:
-        """Returns a value that stays the same for as long as no code runs."""
+        """Returns a snapshot of a source's activity, for detecting a hang: it stays the same for as long as none of its
+        code runs.
+        """
         mark = [self._step_count]
         for clock in self._thread_clocks.copy():
             with suppress(OSError):  # the thread has just ended

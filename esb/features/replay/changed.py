@@ -80,7 +80,11 @@ class ChangedList(TypedDict):
 
 
 class ChangeScope(Struct, frozen=True):
-    """Limits the search to the effect of one change: the planners before it, and the routes that it may affect."""
+    """Limits the search for outdated deliveries to the effect of one change of a table.
+
+    `before` processes messages with the configuration from before the change, and `routes` are those that it may
+    affect.
+    """
 
     before: Replanner
     routes: Collection[str]

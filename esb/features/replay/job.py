@@ -379,7 +379,10 @@ async def find_halts(control: ControlBus, targets: Iterable[str]) -> list[Target
 def _read_troubles(
     db: sqlite3.Connection, sent: Sequence[str], outdated: set[tuple[str, str]]
 ) -> dict[str, FailedReplayItem]:
-    """The sent items that have not arrived. An item is the id of a message, or the ids of deliveries with spaces."""
+    """Returns the replayed items that have not reached their targets, each with its failure.
+
+    An item is the id of a message, or the ids of deliveries with spaces between them.
+    """
     found = {}
     for item in sent:
         own = [one for name in item.split() for one in _troubles_of(db, name) if (name, one.target) not in outdated]

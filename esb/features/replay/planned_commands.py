@@ -91,7 +91,9 @@ class _Trials(TypedDict):
 
 
 class _BusUpdate(TypedDict, total=False):
-    """The fields that the output gets when the bus has made the update itself."""
+    """The additional JSON fields of a command's output when the running bus has updated the waiting deliveries
+    itself.
+    """
 
     has_more: bool
     update: UpdateReport

@@ -212,7 +212,11 @@ def begin_run(transaction: Transaction, run: ReplayRun) -> bool:
 def send_step(
     transaction: Transaction, name: str, repair: Callable[[Transaction, OperatorAction], list[str]]
 ) -> list[str] | None:
-    """Applies repairs and counts them. Returns the ids to wait for; None if the replay is over, and nothing is sent."""
+    """Runs one batch of a replay: calls `repair`, which queues the items for sending, and adds them to the replay's
+    count.
+
+    Returns the ids to wait for; None if the replay is over, and nothing is sent.
+    """
     run = read_running(transaction.db, name)
     if run is None:
         return None

@@ -159,7 +159,8 @@ class RepeatFilter:
 
 
 def count_marks(trials: Iterable[DeliveryTrial]) -> Counter[str]:
-    """Counts what is outdated or out of order in these trials, under the field names of `ReplayRun`.
+    """Counts the deliveries of a replay's dry run that are outdated or out of order, under the field names of
+    `ReplayRun`.
 
     `replaced` counts values, and the others count deliveries.
     """

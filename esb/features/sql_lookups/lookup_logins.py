@@ -34,7 +34,7 @@ class LookupLogin:
         """
 
     def proceed(self, *, is_renewed: bool) -> None:
-        """Makes a failed lookup due, because its login may work again."""
+        """Has a lookup whose last read failed be read again, because its database login may work now."""
         if self._has_failed:
             self._make_due(self.query.name)
 

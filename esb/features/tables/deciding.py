@@ -39,9 +39,11 @@ async def accept_file(control: ControlBus, request: DecisionRequest) -> TableOut
 
 
 def _build_rows(table: Table, decision: Decision) -> tuple[DraftRows, str]:
-    """Builds the draft's rows that restore the edits which a deployed file lacks, or that accept the file.
+    """Builds the rows of the draft that resolves a conflict between a deployed table file and the users' edits that it
+    lacks.
 
-    Returns them with the sentence for the history. Raises BadRequest and TableConflict.
+    By `decision` the rows restore the edits, or accept the file. Returns them with the sentence for the history. Raises
+    BadRequest and TableConflict.
     """
     known = read_all_edits(table.config).get(table.name)
     if known is None or not known.undecided:
@@ -56,7 +58,10 @@ def _build_rows(table: Table, decision: Decision) -> tuple[DraftRows, str]:
 
 
 async def _decide(control: ControlBus, request: DecisionRequest, decision: Decision) -> TableOutcome:
-    """Creates and submits the draft that restores the lost edits, or that accepts the deployed file."""
+    """Resolves the conflict when a deployed table file lacks edits that users have made.
+
+    It creates and submits the draft that restores the lost edits, or that accepts the deployed file.
+    """
     await notice_deployments(control)
     async with control.require_bus().parts[ChangeState].files_lock:
         table = await open_table(control, request, request["table"])

@@ -39,7 +39,9 @@ async def read_earlier_edits(bus: Bus, table: Table) -> OpenEdits:
 
 
 async def _read_before_start(bus: Bus, table: Table) -> TableFile:
-    """Returns the table as it was before this start, which may have brought an upgrade and a deployment."""
+    """Returns a table's content from before the present start of the bus, which may have brought an upgrade and a newly
+    deployed file.
+    """
     for last in await bus.store.query(read_history, 1):
         if last.what == "start" and last.at >= bus.started and last.plan.before:
             content = await read_table_file(bus, table.name, last.plan.before)
@@ -74,7 +76,10 @@ def _read_summary(table: Table, change: TableChange) -> Iterator[RowEdit]:
 
 
 def _without_replaced(table: TableFile, edits: list[RowEdit]) -> list[RowEdit]:
-    """Leaves out the edits whose cells a deployment had replaced before their row was edited again."""
+    """Removes the obsolete entries from a table's history of row edits.
+
+    An edit is obsolete if a deployed file had replaced its cells before their row was edited again.
+    """
     by_key: dict[Key, list[RowEdit]] = {}
     for edit in edits:
         own = by_key.setdefault(key_of_edit(table, edit), [])

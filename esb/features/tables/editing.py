@@ -282,7 +282,11 @@ def based_on(table: Table, base: Sequence[Cells], rows: Sequence[Cells]) -> Draf
 
 
 def _merge(table: Table, content: DraftRows, other: bytes, prefer: str | None) -> DraftRows:
-    """The draft with the changes of another version, based on the running table. Raises TableConflict."""
+    """Merges the changes of another version of a table into a draft, and returns the draft rebased on the running
+    table.
+
+    Raises TableConflict.
+    """
     theirs = read_version(table, other)
     rows, clashes = merge_rows(table, content.base, content.rows, theirs, prefer_draft=prefer == "draft")
     if clashes and prefer is None:
@@ -347,8 +351,9 @@ async def _read_recorded(control: ControlBus, table: Table, change: str) -> list
 
 
 def _pair_changed(content: DraftRows, recorded: Sequence[RowChange]) -> DraftRows:
-    """Gives a row whose condition was changed the same id in a draft and in its base. By their keys they would be two
-    rows.
+    """Makes a draft show a row whose condition was edited as one changed row, and not as a removed and an added one.
+
+    The row gets the same id in the draft and in its base. By their keys they would be two rows.
     """
     present = dict(content.rows)
     removed = {tuple(cells): id for id, cells in content.base if id not in present}

@@ -85,10 +85,10 @@ class OpenEdits(Struct, frozen=True, kw_only=True):
         return replace(self, contained=[replace(edit, contained_at=edit.contained_at or now) for edit in kept])
 
     def after_deployment(self, table: TableFile, restored: Restored, now: float) -> OpenEdits:
-        """Returns the record after a table's file was deployed: the edits that it has move to `contained`, the rest to
-        `edits`.
+        """Returns this record of users' edits, updated for a newly deployed file of the table.
 
-        An edit that the file lacks is open again, even if an earlier file contained it.
+        The edits that the file has move to `contained`, and the rest to `edits`. An edit that the file lacks is open
+        again, even if an earlier file contained it.
         """
         lacking = {(edit.change, key_of_edit(table, edit)) for edit in restored.open}
         edits = [*self.contained, *self.edits]
@@ -213,9 +213,10 @@ def record_change(config: Config, change: TableChange, before: bytes, after: byt
 
 
 def _order_after(known: OpenEdits, table: TableFile, edits: list[RowEdit]) -> list[NamedCells]:
-    """Returns the order of a table's rows after these edits, including the rows that a deployment has taken back.
+    """Returns the order in which users want a table's rows after these edits, so that it can be restored later.
 
-    It is empty for a table without conditions, whose order has no meaning.
+    It includes the rows that a deployed file has reverted. It is empty for a table without conditions, whose order has
+    no meaning.
     """
     if not table.has_conditions:
         return []

@@ -38,7 +38,9 @@ def _open_column(table: Table, rows: Sequence[Row], name: str, reader: CellReade
 
 
 def _searches_of(table: Table, rows: Sequence[Row]) -> dict[str, Callable[[str], MisreadCell | None]]:
-    """Returns a function for each compared column that finds out whether a cell of it is misread."""
+    """Returns a checker for each condition column of a table, which finds a cell that looks like a condition but is
+    read as plain text.
+    """
     searches: dict[str, Callable[[str], MisreadCell | None]] = {
         name: _open_column(table, rows, name, reader).find_misread for name, reader in _readers_of(table).items()
     }

@@ -133,7 +133,7 @@ class DeliveredRequest(ChangeRequest, ListingChanged):
 
 
 class IncludingEarlier(TypedDict, total=False):
-    """The option to include the messages from before the replaced rows.
+    """The request field `earlier`, which extends the follow-up of a table change to older messages.
 
     Without `earlier` or `since`, the messages from before the replaced rows came into force are only counted.
     """

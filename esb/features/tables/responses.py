@@ -208,7 +208,10 @@ class RowChange(TypedDict):
 
 
 class Clash(TypedDict):
-    """A cell that both sides have changed. Without a column, one side has removed the row."""
+    """A merge conflict in a table: a cell that both the draft and another version have changed.
+
+    Without a column, one side has removed the row.
+    """
 
     key: str
     column: str

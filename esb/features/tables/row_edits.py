@@ -85,7 +85,10 @@ class Restored(Struct, frozen=True):
 
 
 def name_changes(edits: Iterable[RowEdit]) -> str:
-    """Names the changes and their authors, but no cell: a cell may be hidden."""
+    """Summarises row edits for a person by change and author, as in `3 changes by anna`.
+
+    It names no cell, because a cell may be hidden.
+    """
     by_authors = group_by(edits, lambda edit: " and ".join(edit.authors))
     names = []
     for authors, own in by_authors.items():
@@ -226,7 +229,10 @@ def _count_contained(table: TableFile, edits: Sequence[RowEdit], found: dict[int
 
 
 def _find_undone(edits: Sequence[RowEdit]) -> set[str]:
-    """Returns the columns whose edits cancel out. A deployed file may give these columns a new text."""
+    """Returns the columns of a row that a series of edits has changed, and then changed back.
+
+    A deployed file may give these columns a new text.
+    """
     first = {name: text for edit in reversed(edits) for name, text in edit.before.items()}
     last = {name: edit.cells[name] for edit in edits for name in edit.before}
     return {name for name in first if first[name] == last[name]}

@@ -150,7 +150,9 @@ class TracedAccept:
         return results
 
     async def many_after(self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /) -> Results:
-        """Plans nothing ahead, so that no span includes the wait for the batch before."""
+        """Accepts a batch with tracing, but begins only when the batch before it is committed, so that no span includes
+        that wait.
+        """
         await earlier()
         return await self.many(messages)
 
@@ -196,7 +198,7 @@ class TracingWrapper(AcceptWrapper, frozen=True, kw_only=True):
 
 @contextmanager
 def trace_stage(tracer: Tracer, block: AbstractContextManager[None], row: OpenMessage) -> Iterator[None]:
-    """Runs one step of the staged work on a message in a span."""
+    """Wraps one background step in the processing of a stored message in a tracing span."""
     name = _SPAN_NAMES.get(Stage.parse(row.stage).kind, "plan")
     route = tracer.names.shown("route", row.route)
     attributes = {"esb.route": route, "messaging.message.id": row.uid}

@@ -80,10 +80,11 @@ class FileEdit(Struct, frozen=True):
 
 
 class Desk:
-    """Opens, tries and prepares the edits of the workbench for one configuration, with or without a bus.
+    """The back end of the workbench, the editor for maps in the browser.
 
-    `read_texts` returns the files by their names, the main file first. In a bus the rules of drafts hold, and existing
-    tables are edited on their own pages.
+    It opens, tries and prepares the edits for one configuration, with or without a bus. `read_texts` returns the files
+    by their names, the main file first. In a bus the rules of drafts hold, and existing tables are edited on their own
+    pages.
     """
 
     def __init__(

@@ -83,8 +83,12 @@ class MessageForwarding:
         return self._unless_own(self._ownership.owner_after_planning(route, message, key))
 
     async def claim_at_owner(self, progress: StageProgress) -> StageProgress:
-        """Claims the key of a released message at the worker that has it, or else owns it. The message stays in this
-        store. Raises StoreError while such a worker is away."""
+        """Reserves the idempotency key of a message that was released from hold, at the worker that is responsible for
+        the key.
+
+        That is the worker that has the key, or else the one that owns it. The message stays in this store. Raises
+        StoreError while such a worker is away.
+        """
         if (claim := progress.claim) is None:
             return progress
         try:
@@ -140,7 +144,11 @@ class MessageForwarding:
         return [self._to_accepted(owner, message, result) for message, result in zip(messages, results, strict=True)]
 
     async def _watch_caller(self, owner: int, ticket: str, is_abandoned: Callable[[], bool]) -> None:
-        """Tells the owner when the caller has gone. A large message may reach the owner after the first try."""
+        """Tells the worker that got a forwarded message (`owner`) when the message's sender stops waiting for the
+        reply.
+
+        It tries repeatedly, because a large message may reach that worker after the first try.
+        """
         with suppress(Busy, StoreError):
             while not (is_abandoned() and await self._workers.request(owner, CallerGone(ticket), bool)):
                 await self._store.clock.sleep(CHECK_INTERVAL_S)

@@ -14,7 +14,11 @@ from esb.plugin.sources import Incoming
 
 
 def describe_divided_groups(config: Config, owners: Owners) -> str:
-    """The warning for the groups that an earlier release has divided among workers; "" if there are none."""
+    """Returns the warning for related routes that an earlier release has assigned to different workers, so that their
+    messages can overtake each other.
+
+    It is "" if there are none.
+    """
     groups = [group for group in list_groups(config) if is_apart(owners, config, group)]
     lenient = [name for group in groups for name in group.routes if not config.is_strict(name)]
     names = sorted(config.names.shown("route", name) for name in lenient)
@@ -28,14 +32,14 @@ def describe_divided_groups(config: Config, owners: Owners) -> str:
 
 
 class Ownership:
-    """The owner of each message among `count` workers.
+    """Decides which of `count` worker processes must accept each message. That worker is the message's owner.
 
     Some resources must be handled by one worker: ordered targets and topics, the line to a device, the state that steps
     keep between messages, and the idempotency keys of routes that other routes send to. Routes that lead to the same
-    resource form a group, and `owners` has its store. Other messages are distributed by their idempotency key.
-    Messages without a key that their source may read again are distributed by their source message id, so that the same
-    worker recognises the repeat. Messages with a position stay where they are read, and a repeat is looked up in the
-    other stores (`RepeatFinder`).
+    resource form a group, and `owners` has its store. Other messages are distributed by their idempotency key. Messages
+    without a key that their source may read again are distributed by their source message id, so that the same worker
+    recognises the repeat. Messages with a position stay where they are read, and a repeat is looked up in the other
+    stores (`RepeatFinder`).
     """
 
     def __init__(self, config: Config, count: int, owners: Owners) -> None:
@@ -85,7 +89,11 @@ class Ownership:
         return None if self.is_planned_first(route) else self._by_key(route, message, message.once)
 
     def owner_after_planning(self, route: str, message: Incoming, key: str | None) -> int | None:
-        """The owner of a planned message, given its idempotency key."""
+        """Returns the worker that must store a message of a route that is distributed by idempotency key, once that key
+        is computed.
+
+        It is None for any other route.
+        """
         return self._by_key(route, message, key) if self.is_planned_first(route) else None
 
     def owner_of_key(self, route: str, caller: str, key: str) -> int:

@@ -84,9 +84,13 @@ class Spreader:
         return [results[index] for index in range(len(messages))]
 
     async def _spread(self, messages: Sequence[Incoming]) -> Sequence[Accepted | Exception]:
-        """Accepts a batch that keeps its order, although several workers own its messages. No target needs their order:
-        such a route has one owner. The positions are saved after the commits, up to the first message that is not
-        stored. The messages behind that one count as refused; those that are stored come again as duplicates."""
+        """Distributes an ordered batch of a source over the workers that own its messages, and saves the source's
+        offsets in order.
+
+        No target needs the order of these messages: such a route has one owner. The positions are saved after the
+        commits, up to the first message that is not stored. The messages behind that one count as refused; those that
+        are stored come again as duplicates.
+        """
         results = await self.many(
             [replace(item, in_order=False, position=item.position and SAVED_ELSEWHERE) for item in messages]
         )
@@ -104,7 +108,10 @@ class Spreader:
         return results
 
     async def _accept_here(self, messages: Sequence[Incoming]) -> Sequence[Accepted | Exception]:
-        """Plans messages in this worker. The committer still forwards one whose key belongs to another worker."""
+        """Processes and commits messages in this worker, without choosing another worker first.
+
+        The committer still forwards one whose idempotency key belongs to another worker.
+        """
         started = self._context.clock.now()
         prepared = await self._preparer.prepare_all(messages, started)
         return await self._committer.commit_all(messages, prepared, started)

@@ -114,7 +114,10 @@ class RequestHandler:
 
 
 def _to_result(accepted: Accepted | Exception) -> AcceptResult:
-    """The result of a forwarded message. A repeat names the third worker that has its first message."""
+    """Builds the reply to the worker that has forwarded a message here.
+
+    For a duplicate whose original is at a third worker, the reply names that worker.
+    """
     result = to_result(accepted)
     if isinstance(accepted, Accepted) and isinstance(accepted.planned, OutcomeAtWorker):
         return replace(result, worker=accepted.planned.worker)
@@ -232,8 +235,8 @@ def _switch_owners(bus: Bus, config: Config) -> None:
 
 
 def _renew_leases(bus: Bus, before: Owners, owners: Owners) -> None:
-    """Restarts each source that one worker runs if its route has moved, so that it follows the route to another
-    store.
+    """Restarts the sources that run in only one worker when their route is assigned to another worker's store, so that
+    they move with it.
     """
     for state in bus.inbound.sources:
         name = state.route.name
@@ -264,7 +267,9 @@ class RefusalRequest(Struct, frozen=True, tag="refused"):
 
 
 def share_refusals(bus: Bus) -> None:
-    """Lets a source that runs in one worker return the refused rows of all workers."""
+    """Lets a source that runs in only one worker learn which rows of its files the targets have refused, whichever
+    worker has stored them.
+    """
     group = bus.parts[WorkerGroup]
     read = bus.staged.splitter.next_refused
 

@@ -48,7 +48,9 @@ class WorkerGroup:
         self.handlers: dict[type, Callable[..., Awaitable[object]]] = {}
 
     def find_retired(self) -> list[int]:
-        """The other workers whose stores are from a run without workers, or with more of them."""
+        """Returns the numbers of the other workers that only serve a leftover store, from a run without workers or with
+        more of them.
+        """
         return sorted(find_stores(self.folder).keys() - {self.number, *self.others})
 
     def find_all_others(self) -> list[int]:

@@ -232,7 +232,10 @@ def _is_same_value(wanted: Any, got: Any) -> bool:
 
 
 def _with_frame(decoded: Decoded) -> Any:
-    """The tree with the content that a table has outside its rows: head, foot, and the columns when there is no row."""
+    """Returns a decoded table for comparison, extended by its content outside the rows.
+
+    That is its head, its foot, and the columns when there is no row.
+    """
     if not isinstance(decoded.tree, Mapping) or "rows" not in decoded.tree:
         return decoded.tree
     frame = {name: value for name, value in decoded.about.items() if value and name in ("head", "foot")}

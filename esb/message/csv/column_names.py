@@ -9,7 +9,7 @@ from esb.message.guesses import note_guess
 
 
 class SetName(str):
-    """The name of a field that the configuration only sets, and never reads.
+    """A column name that the configuration only writes and never reads, which is matched to a CSV header more strictly.
 
     It may be meant as a new field beside a column in another letter case. So it matches that column only in a header
     whose other names differ in their letter case too.

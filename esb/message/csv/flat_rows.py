@@ -56,7 +56,9 @@ class KeptRows:
             self.take(next(iter(self._parts)))
 
     def move(self, body: bytes, file: str) -> None:
-        """Records that the store has written a body to a new file."""
+        """Keys the cached rows of a body by the file to which the store has written that body, in place of its
+        bytes.
+        """
         if len(body) <= self._size and body in self._parts:
             self._parts[file] = self._parts.pop(body)
 

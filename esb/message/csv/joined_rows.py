@@ -135,7 +135,9 @@ class DeliveryRows(Struct, frozen=True, array_like=True):
         return None if text is None else msgspec.msgpack.decode(zlib.decompress(b64decode(text)), type=cls)
 
     def added_to(self, values: Mapping[str, str], key: str = ROWS_KEY) -> dict[str, str]:
-        """Returns the values of a delivery with this record encoded under `key`."""
+        """Returns a copy of a delivery's stored values, with this list of its rows serialised and compressed under
+        `key`.
+        """
         return {**values, key: b64encode(zlib.compress(msgspec.msgpack.encode(self))).decode()}
 
 

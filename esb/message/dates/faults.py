@@ -79,7 +79,9 @@ def _hint_for_pattern(text: str) -> str:
 
 
 def _translate(text: str) -> str:
-    """A pattern with the directive for each run of letters; "" when a run is not known."""
+    """Converts a date pattern such as `dd.MM.yyyy` to a format such as `%d.%m.%Y`; "" when a run of letters is not
+    known.
+    """
     meant = ""
     end = 0
     for run in _PATTERN_RUN.finditer(text):

@@ -146,7 +146,7 @@ def read_date(
 
 
 def meaning_of(part: FormatPart) -> str:
-    """The letter of the usual directive that reads the same: `d` for `%e`."""
+    """Returns the canonical letter of a date directive that has synonyms for parsing: `d` for `%e`."""
     return _SAME_AS.get(part.letter, part.letter)
 
 

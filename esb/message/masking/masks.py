@@ -235,7 +235,9 @@ class Mask:
         return mask
 
     def _find_origins(self, tree: Any, nesting: int) -> Iterator[tuple[str, Any]]:
-        """The hidden fields of a tree with their values, also those of documents in its texts."""
+        """Yields the name and the value of each field of a tree that must be masked, also in documents that are
+        embedded in its strings.
+        """
         waiting = [tree]
         while waiting:
             item = waiting.pop()

@@ -134,7 +134,9 @@ class _JsonShapes:
         )
 
     def _has_only_names(self, schema: Any, base: str, depth: int) -> bool:
-        """Whether the schema and its parts evaluate no field besides those of their `properties`."""
+        """Whether a JSON Schema and its subschemas describe only the fields in their `properties`, and none by patterns
+        or the like.
+        """
         if not isinstance(schema, Mapping) or depth > _MAX_NESTED_PARTS or not _MORE_NAMES.isdisjoint(schema):
             return False
         if schema.get("additionalProperties", False) is not False or schema.get("unevaluatedProperties"):

@@ -89,9 +89,10 @@ class Shape(Struct, frozen=True, eq=False, kw_only=True):
         return self.closed and self.field(name) is None and all(shape.closed for shape in self.subtypes().values())
 
     def open_choices(self, given: Collection[str]) -> Iterator[Branches]:
-        """Yields the required choices of which the `given` field names complete no branch.
+        """Yields the mandatory choices of this schema type that an object with the `given` field names does not satisfy
+        yet.
 
-        The branches are yielded without the fields that all of them need.
+        Of such a choice no branch is complete. The branches are yielded without the fields that all of them need.
         """
         declared = self.fields()
         for choice in self.choices():

@@ -131,7 +131,9 @@ def without_indexes(names: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def declared_field(scope: Any, names: tuple[str, ...]) -> TreeTypes | None:
-    """The declarations of the read step for the field at a path; None when it has none."""
+    """Returns the types that the read step declares for the body's field at a path in an expression; None when it
+    declares none.
+    """
     if (types := body_scope(scope).types) is None:
         return None
     keys = [name for name in full_names(scope, names) if name != ONE_ITEM]

@@ -45,7 +45,10 @@ _PREFIX: Final[_Rewrite] = (r"(?<![^.])[\w-]+:(?![^\[]*\])", "")
 
 
 class FormatNames(Struct, frozen=True, kw_only=True):
-    """The facts about the names in the trees of a format. The default is a format that allows any name."""
+    """Describes which field names a data format such as XML or HL7 can have, to recognise misspelt paths.
+
+    The default is a format that allows any name.
+    """
 
     is_xml: bool = False
     has_prefixes: bool = False

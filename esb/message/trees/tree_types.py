@@ -41,7 +41,7 @@ _OF_SHAPE: Final[Mapping[str, FieldType]] = {
 
 
 class TypeReading(Struct, frozen=True, eq=False):
-    """The settings by which one read step gives types to its trees.
+    """The settings by which one read step converts the values of a parsed body to their declared types.
 
     - `has_numbers`: the format writes a number otherwise than a text.
     - `keeps_spelling`: the types are only for the route, and an unchanged document is sent as it came.
@@ -65,8 +65,9 @@ class TypeReading(Struct, frozen=True, eq=False):
     def place(
         self, shape: Shape, paths: Paths, repeats: bool | None = None, name: str = "", arrays: Arrays = _NO_ARRAYS
     ) -> TreeTypes:
-        """Returns the `TreeTypes` for a place in a tree. Equal places share one object, since a shape can contain
-        itself.
+        """Returns the cached `TreeTypes`, which converts one field and its children to their declared types.
+
+        Fields with equal declarations share one object, since a shape can contain itself.
         """
         key = (shape, paths, repeats, name, arrays)
         return self.places.get(key) or self.places.setdefault(key, TreeTypes(self, *key))

@@ -40,8 +40,9 @@ def sent_spellings(value: Any, keys: Container[Any]) -> list[Any]:
 
 
 def choose_key(own: K, others: list[K], rows: Mapping[K, Any], typed_from: TypedFrom) -> K:
-    """Chooses the key of `rows` that the sender has probably written: a value's `own` key, or one of the `others`.
+    """Chooses the key of a lookup table for a typed value that fits several spellings, such as `100` and `0100`.
 
+    It takes the key of `rows` that the sender has probably written: the value's `own` key, or one of the `others`.
     Raises ExpressionError if these keys have different rows. A number of JSON takes its own key, if the table has it.
     """
     if not others or (own in rows and typed_from != "texts"):
@@ -75,8 +76,9 @@ def sent_key(value: Any, rows: Mapping[Any, Any], typed_from: TypedFrom) -> Any:
 
 
 def note_missed_key(remedy: str = "write decimal(x) or string(x)", place: str = "") -> None:
-    """Reports that a value which is declared as a string has missed a key that it would match as a number: 1.1 for
-    1.10.
+    """Notes for the user that a value has matched no key only because it is declared as a string.
+
+    As a number, `1.10` would match the key `1.1`.
     """
     meaning = "a declared string does not find the key of the same number, such as 1.1 for 1.10"
     note_guess(meaning, remedy, place, is_information=True)

@@ -146,7 +146,11 @@ def declared_text(text: str) -> DeclaredText:
 
 
 def declared_as(kind: type[DeclaredText], text: str) -> DeclaredText:
-    """Returns a string as an instance of `kind`, a class of `DeclaredText`. It keeps its decimal mark."""
+    """Converts a string to `kind`, a class of `DeclaredText`, so that it is never taken for a number, a date or a
+    boolean.
+
+    It keeps its decimal mark.
+    """
     declared = kind(text)
     if type(text) is not str and hasattr(text, "mark"):
         declared.mark = text.mark
@@ -155,9 +159,9 @@ def declared_as(kind: type[DeclaredText], text: str) -> DeclaredText:
 
 
 def undeclared(value: Any) -> Any:
-    """Turns a `DeclaredText` back into the string that a read without `shape` and `types` gives.
+    """Removes the declared type "text" from a string, so that it may be taken for a number or a date again.
 
-    Any other value is unchanged.
+    A `DeclaredText` becomes the string that a read without `shape` and `types` gives. Any other value is unchanged.
     """
     return with_decimal_mark(str(value), getattr(value, "mark", "")) if isinstance(value, DeclaredText) else value
 
@@ -251,7 +255,8 @@ def decimal_mark_of(value: Any) -> str:
 
 
 def with_repeat(value: Any, repeats: bool) -> Any:
-    """Returns a single text or element with a mark that says whether its field may repeat. `may_repeat` reads it.
+    """Tags a single text or element with whether its schema allows the field to occur several times. `may_repeat` reads
+    the tag.
 
     Give a text its type first. Any other value is unchanged: it has no characters or keys that could be counted in its
     place.
@@ -266,7 +271,9 @@ def with_repeat(value: Any, repeats: bool) -> Any:
 
 
 def may_repeat(value: Any) -> bool | None:
-    """Whether the field of a single text or element may repeat; None when no shape has said it."""
+    """Whether the schema allows the field of this text or element to occur several times; None when no schema has said
+    it.
+    """
     if isinstance(value, dict):
         name = next(iter(value), None)
         return name.repeats if type(name) is _FieldName else None

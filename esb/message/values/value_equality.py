@@ -79,7 +79,8 @@ def _are_equal_strings(left: str, right: str, zone: tzinfo) -> bool:
 
 
 def _equals_declared(text: str, other: Any, zone: tzinfo) -> bool:
-    """Whether a declared string equals another value. It never equals a string with other characters.
+    """Compares a string whose type is declared as text with another value. It never equals a string with other
+    characters.
 
     Raises UnclearValue if it is only another spelling of the value, because one of the two types is then a mistake.
     """

@@ -79,8 +79,8 @@ def order_keys(values: Sequence[Any], zone: tzinfo, operator: str) -> Sequence[A
 
 
 def is_limit_of_letters(limit: Any) -> bool:
-    """Whether a limit in the configuration is a word such as `M`, with which a text is compared only by its
-    characters.
+    """Whether the constant in a comparison such as `name < "M"` is a plain word, so that a text is compared with it
+    only by its characters.
     """
     return isinstance(limit, str) and (limit.isalpha() or readings.is_word(limit))
 
@@ -102,7 +102,7 @@ def _read_all(read: Any, values: Sequence[Any]) -> list[Any] | None:
 
 
 def _declared_letters(values: Sequence[str], zone: tzinfo, operator: str) -> list[str]:
-    """Returns the sort keys for strings of which some are declared: their trimmed characters.
+    """Returns the sort keys for strings of which some have the declared type "text": their trimmed characters.
 
     Raises ExpressionError for a date beside a declared string in another form, since `20260115` would sort behind
     `2026-06-01`.
@@ -120,7 +120,7 @@ def _declared_letters(values: Sequence[str], zone: tzinfo, operator: str) -> lis
 
 
 def _schema_letters(values: Sequence[str], zone: tzinfo, operator: str) -> list[str]:
-    """Returns the sort keys for strings of a schema: their trimmed characters.
+    """Returns the sort keys for values that only a schema declares as strings: their trimmed characters.
 
     They may be codes, amounts or times, so it raises ExpressionError unless all these readings give the same order.
     Only a sort may take `6.00` and `6.0000` in any order.
@@ -216,7 +216,9 @@ def _is_amount(text: str) -> bool:
 
 
 def _begin_alike(texts: Sequence[str] | set[str]) -> bool:
-    """Whether all texts begin with the year, and have their parts at the same places."""
+    """Whether texts are dates or times of one layout with the year first, so that they can be sorted by their
+    characters.
+    """
     shapes = {text.translate(_TO_ZEROS) for text in texts}
     longest = max(shapes, key=len)
     return _YEAR_FIRST.fullmatch(longest) is not None and all(

@@ -31,10 +31,10 @@ _MAX_USUAL_DECIMALS: Final = 6
 
 
 class SharedKey(str):
-    """The normal form (`key_of`) that a declared string would have as a number, and that the store may have: `1.1` for
-    `1.10`.
+    """An alternative spelling of an idempotency key, which is ambiguous because other messages can have it too.
 
-    Other messages have this key too, so a stored one counts only with the same payload.
+    It is the normal form (`key_of`) that a declared string would have as a number, and that the store may have: `1.1`
+    for `1.10`. So a stored one counts only with the same payload.
     """
 
     __slots__ = ()
@@ -122,9 +122,10 @@ def letters_of(value: Any) -> str:
 
 
 def guessed_key(value: Any, decimal_mark: str = "", place: str = "") -> str:
-    """Returns a value's normal form like `key_of`, where it decides something.
+    """Normalises a value for use as a key like `key_of`, and records for `esb explain` when that takes a string for a
+    number or a time.
 
-    Records the guess that the text `1.10` is 1.1.
+    An example is the text `1.10` as 1.1. It is for keys that decide something.
     """
     key = key_of(value, decimal_mark)
     if isinstance(value, str) and key != value and key != value.strip() and not isinstance(value, TimeText):

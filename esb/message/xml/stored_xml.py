@@ -15,9 +15,11 @@ from esb.message.xml.xml_losses import Losses, Markup, XmlLoss, confirm_losses
 
 
 class StoredTree(XmlDocument, kw_only=True, eq=False):
-    """An `XmlDocument` for a tree that was stored as JSON: it has the possible `losses` in place of the XML.
+    """Stands in for the original XML of a body that was stored as JSON, to detect lost namespaces and element order in
+    its copies.
 
-    The tree may have objects and JsonML side by side.
+    It is an `XmlDocument` that has the possible `losses` in place of the XML. The tree may have objects and JsonML side
+    by side.
     """
 
     losses: Losses = ()

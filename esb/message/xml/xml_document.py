@@ -149,7 +149,7 @@ class XmlDocument(Struct, kw_only=True, eq=False):
 
 
 class _NameIndex:
-    """Recognises the names that another tree has copied from this one, by the identity of their string objects.
+    """Finds out which field names of another tree were copied from this tree, by the identity of their string objects.
 
     The identities are collected only when the other tree has an equal name.
     """

@@ -43,10 +43,11 @@ _DECIDING_ATTRIBUTE: Final = re.compile(rb"(?:\sxmlns(?::[^\s=]*+)?|[\s:]type)=\
 
 
 class _Place(Struct, eq=False):
-    """The cached renaming and sort rank of an XML element below certain start tags, or of the document itself.
+    """A cache entry for fitting XML to its schema: the new tags and the sort position of an element below certain start
+    tags.
 
-    `path` has these tags and its own, with blank attribute values. `start` and `end` are its new tags; `start` has
-    blank values too. `uris` need new prefixes.
+    The document itself has one too. `path` has these tags and its own, with blank attribute values. `start` and `end`
+    are its new tags; `start` has blank values too. `uris` need new prefixes.
     """
 
     parent: _Place | None = None
@@ -63,7 +64,8 @@ class _Place(Struct, eq=False):
 
 
 class _Step(Struct, eq=False):
-    """The cached output for an XML tag that follows a certain other tag, or for a run of tags.
+    """A cache entry for fitting XML to its schema: the output for a tag that follows a certain other tag, or for a run
+    of tags.
 
     `place` is its element, and `inside` the element that is open behind it: the same one, or its parent. `is_in_turn`
     says that it certainly needs no move before the preceding element. A run has the places of its last tag.
@@ -155,8 +157,8 @@ class KnownTags:
         return steps
 
     def _fill(self, last: _Step, tag: bytes, walk: _Walk) -> _Step:
-        """Returns the cached output for a tag, which has blank attribute values, with the values of this tag filled
-        in.
+        """Rewrites an XML tag from the cache: takes the cached output for the tag with blank attribute values, and
+        fills in this tag's values.
         """
         form, values = _split_values(tag)
         step = self._step_of(last, form, walk)

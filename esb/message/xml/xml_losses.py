@@ -76,7 +76,10 @@ class Markup:
 
     @property
     def parents(self) -> dict[Names, list[Any]]:
-        """The elements that have at least three children, and so may be interleaved, by the names of their children."""
+        """Indexes the XML elements that have at least three children, by the names of their children.
+
+        Only such children can be interleaved, as in A, B, A.
+        """
         if self._parents is None:
             parents = defaultdict(list)
             for element in self._walk():
@@ -127,9 +130,10 @@ def find_lost_element_namespaces(
 def confirm_losses(
     possible: Losses, result: Markup, copied: Collection[str], inherited: Collection[str]
 ) -> Iterator[XmlLoss]:
-    """Yields those `possible` losses of namespaces or element order that the `copied` names really have in `result`.
+    """Yields the namespaces and element orders that copying XML into `result` has really lost, out of the `possible`
+    losses.
 
-    It is for a source whose XML is gone, and of which only these are known.
+    Only the `copied` names count. It is for a source whose XML is gone, and of which only these losses are known.
     """
     plain = {name for (name, _), uris in result.attributes.items() if "" in uris}
     for loss in possible:

@@ -40,7 +40,9 @@ class Naming(Struct, frozen=True):
 
 
 class NewPrefixes:
-    """The prefixes that the root of one document must declare besides its own. `usual` are those of the schemas."""
+    """Allocates the XML namespace prefixes that must be added to the root of one document. `usual` are those of the
+    schemas.
+    """
 
     def __init__(self, usual: Mapping[str, str], document: bytes) -> None:
         self.added: dict[str, str] = {}
@@ -98,10 +100,10 @@ class Renamer:
     def start(
         self, at: int, tag: str, attributes: Mapping[str, str], content: Content | None, scope: Scope, declared_as: str
     ) -> tuple[str, Node | None]:
-        """Handles the start tag at an offset. Returns its right tag, and the complex type that its attribute `type`
-        names.
+        """Corrects the namespaces in the XML start tag at an offset.
 
-        `content` is that of its parent. Raises EncodeError if the schema has the name in several namespaces there.
+        Returns its right tag, and the complex type that its attribute `type` names. `content` is the content model of
+        its parent. Raises EncodeError if the schema has the name in several namespaces there.
         """
         parent = self._open[-1]
         given = _namespace_of(tag)
@@ -166,7 +168,10 @@ class Renamer:
         return given
 
     def _is_unplaced(self, at: int, given: str) -> bool:
-        """Whether an element has no namespace, or only the default one around it, in which no schema declares it."""
+        """Whether an XML element lacks a namespace that somebody has chosen for it.
+
+        That is so if the element has no namespace, or only the default one around it, in which no schema declares it.
+        """
         name, rest = start_tag(self._document, at).groups()
         tag = f"{{{given}}}{name.decode()}"
         node = self._contents.find("element", tag)
@@ -184,7 +189,10 @@ class Renamer:
         return names
 
     def _type_named(self, attributes: Mapping[str, str], shape: Shape) -> str:
-        """The tag of the type that an undeclared attribute `type` names, as a tree spells `xsi:type`; else ""."""
+        """Returns the qualified name of the schema type that a plain attribute `type` refers to, or "".
+
+        A tree spells `xsi:type` that way. It counts only if the schema declares no attribute `type` there.
+        """
         if "type" not in attributes or XSI_TYPE in attributes or "@type" in shape.fields():
             return ""
         name = attributes["type"].strip().rpartition(":")[2]
@@ -211,7 +219,7 @@ class Renamer:
         element.renaming = None if rest.endswith("/") else (found[1], name.encode())
 
     def _prefix_of(self, uri: str, scope: Scope) -> str:
-        """A prefix with its colon: one of the document, else a new one."""
+        """Returns the XML prefix for a namespace, with its colon: one that the document declares, else a new one."""
         known = next((prefix for prefix, uris in scope.items() if prefix and uri in uris[-1:]), "")
         return f"{known or self._new_prefix(uri)}:" if uri else ""
 

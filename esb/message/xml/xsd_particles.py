@@ -49,16 +49,22 @@ class Particle(Struct, frozen=True):
         return Particle(kind, least, most, tuple(parts), dict(names), required)
 
     def room(self, name: str) -> float:
-        """Returns how often a name can occur in all occurrences of this particle."""
+        """Returns the most times that this part of an XML Schema allows an element of this name, counting its own
+        repetitions.
+        """
         return self.names[name] * self.most
 
     def need(self, name: str) -> int:
-        """Returns how often a name must occur in all occurrences of this particle."""
+        """Returns the fewest times that this part of an XML Schema requires an element of this name, counting its own
+        repetitions.
+        """
         return self.required.get(name, 0) * self.least
 
     @property
     def is_one_element(self) -> bool:
-        """Whether each occurrence is one element: of one name, or of a choice of names."""
+        """Whether this part of an XML Schema matches exactly one element each time: it is an element, or a choice of
+        elements.
+        """
         return self.kind == "element" or (self.kind == "choice" and all(part.is_one_element for part in self.parts))
 
 
@@ -134,7 +140,7 @@ def _share(parts: Sequence[Particle], children: list[Child]) -> list[list[Child]
 
 
 def _rounds(sequence: Particle, children: list[Child]) -> list[list[Child]]:
-    """The children of each occurrence of a repeated sequence: Key, Key, Value, Value are two pairs."""
+    """Divides XML child elements among the repetitions of an `xs:sequence`: Key, Key, Value, Value are two pairs."""
     columns = _by_name(children)
     room = dict(sequence.names)
     for part in sequence.parts:

@@ -161,8 +161,9 @@ class Choices:
             yield _Fork(step, whole, own - {name}, other if fits else "", is_read, is_alike)
 
     def _is_read(self, place: _Place, own: Keys, other: Keys) -> bool:
-        """Whether the maps read a field's counterpart `other` already: in the rule at `place`, or in a rule that takes
-        its value and does not read `own`.
+        """Whether the maps already read `other`, a field's counterpart in the alternative branch of a schema's choice.
+
+        It counts in the rule at `place`, or in a rule that takes its value and does not read `own`.
         """
         reads = self._paths.reads
         both = {read.place for read in reads if own in read.paths}
@@ -174,7 +175,10 @@ class Choices:
 
 
 def _list_rivals(owner: Shape, name: str) -> Iterator[tuple[set[str], set[str]]]:
-    """Yields a pair for each other branch of a field's choices: the names only in its own branch, and only there."""
+    """Compares a field's branch of a schema's choice (`xs:choice`, `oneOf`) with each alternative branch.
+
+    Yields a pair for each: the names that only the field's own branch has, and those that only the alternative has.
+    """
     shapes = (owner.branches, list(owner.subtypes().values()))
     choices = [*(_list_choices(owner.content) if owner.content else owner.choices())]
     for branches in (*choices, *([list(one.fields()) for one in some] for some in shapes)):

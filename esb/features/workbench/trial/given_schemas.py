@@ -21,9 +21,10 @@ from esb.features.workbench.trial.job import Job
 
 
 def open_given_schema(job: Job) -> TargetSchema | None:
-    """Makes a contract of the uploaded files. The main schema is the one that no other refers to.
+    """Builds a contract from the schema files that a user has uploaded to the workbench.
 
-    Returns None if the files are samples. Raises UnusableSample and BadRequest.
+    The main schema is the one that no other refers to. Returns None if the files are samples. Raises UnusableSample and
+    BadRequest.
     """
     files = {f"/main/main/{item.name}": item.content for item in job.work.schemas}
     schemas = [path for path, content in files.items() if find_schema_kind(content)]

@@ -147,7 +147,11 @@ def _find_part(node: Any, offset: int) -> Any:
 
 
 def _list_ways(text: str, node: Any, path: str, named: Sequence[tuple[str, str]] = ()) -> Iterator[tuple[Any, ...]]:
-    """Yields each chain of syntax nodes from `node` down to a use of `path`, also through the `named` values."""
+    """Finds the uses of a field's `path` in an expression, and yields for each the chain of syntax nodes from `node`
+    down to it.
+
+    It also follows variables into their definitions, which `named` has.
+    """
     if text[node.start : node.end] == path:
         yield (node,)
     below = [(text, child, named) for child in children(node)]

@@ -285,7 +285,7 @@ class _TrialView:
         return add_prefixes(tree, find_prefixes(self._config, self._trial.route, target))
 
     def _describe_unwritten(self, map: str, tree: Any) -> Output:
-        """Describes a map's result that reaches no target.
+        """Builds the workbench's view of a map's result that is not sent to any target.
 
         Its values are not in the wanted format yet, so only missing fields are marked as differences.
         """

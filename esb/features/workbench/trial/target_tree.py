@@ -93,7 +93,8 @@ def _list_items(values: Sequence[Any]) -> list[Any]:
 
 
 class _Walk:
-    """Walks the shape of a contract together with a result, to describe its fields and find the missing ones.
+    """Traverses a target's schema together with a map's result, to describe the schema's fields and find those that the
+    result lacks.
 
     `prefixes` are the XML prefixes by namespace, and None for another format. `opened` paths need no prefixes.
     """
@@ -165,7 +166,7 @@ class _Walk:
 
 
 def _list_rivals(shape: Shape, name: str) -> list[str]:
-    """Returns the names in the other branches of a field's choices, which this field makes unnecessary."""
+    """Returns the fields that are alternatives to this one in a schema's choice, and so are unnecessary beside it."""
     branches = [branch for choice in shape.choices() if any(name in one for one in choice) for branch in choice]
     own = {other for branch in branches if name in branch for other in branch}
     return [other for branch in branches for other in branch if other not in own]

@@ -52,8 +52,9 @@ _COPIED = [name for name in AskedKeys.__struct_fields__ if name in Acceptance.__
 
 
 def to_asked(acceptance: Acceptance, *, has_body: bool) -> AskedKeys:
-    """Converts an acceptance into the fields by which another worker can recognise a repeat. With `has_body` the
-    acceptance must come from `with_compared_body`.
+    """Extracts from an incoming message the fields that another worker needs to check whether it is a duplicate.
+
+    With `has_body` the acceptance must come from `with_compared_body`.
     """
     message = acceptance.message
     return AskedKeys(
@@ -78,7 +79,9 @@ async def with_compared_body(store: Store, acceptance: Acceptance) -> Acceptance
 
 
 class KeyRequest(Struct, frozen=True, tag="has_key"):
-    """Asks `worker` for the first message with each of these keys."""
+    """A duplicate check at another worker: asks `worker` for the first message that it has stored with each of these
+    idempotency keys.
+    """
 
     worker: int
     messages: Sequence[AskedKeys]

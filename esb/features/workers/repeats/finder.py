@@ -83,7 +83,10 @@ class RepeatFinder:
         return await self._in_turn(route, acceptances) if must_wait else acceptances
 
     async def _in_turn(self, route: str, acceptances: Sequence[Acceptance]) -> Sequence[Acceptance]:
-        """Asks the other stores at once, but returns only after the earlier calls for this route."""
+        """Runs the duplicate check in the other workers' stores, and keeps the order of a route's messages.
+
+        It asks at once, but returns only after the earlier calls for this route.
+        """
         asking = asyncio.ensure_future(self._with_findings(acceptances))
         try:
             async with self._turns[route]:
@@ -92,7 +95,11 @@ class RepeatFinder:
             asking.cancel()
 
     def outcome_of(self, first: FirstElsewhere) -> OutcomeAtWorker:
-        """Returns the callback `Accepted.planned` for a repeat of this message."""
+        """Returns the callback by which a duplicate gets the outcome of its original from the worker that has stored
+        it.
+
+        It serves as `Accepted.planned`.
+        """
         return OutcomeAtWorker(self._workers, first.worker, first.uid)
 
     async def wait_for_reply(self, route: str, first: FirstElsewhere) -> Reply:
@@ -130,10 +137,11 @@ class RepeatFinder:
         return by_store
 
     def _former_stores(self, acceptance: Acceptance) -> set[int]:
-        """Returns the stores that would have got this message under earlier assignments of its route, and may still
-        remember it.
+        """Returns the stores to ask in a duplicate check because the message's route was assigned to other workers
+        earlier.
 
-        The present assignment counts too then: during a change, a message can reach a worker that does not own it.
+        These would have got the message then, and may still remember it. The present assignment counts too in that
+        case: during a change, a message can reach a worker that does not own it.
         """
         message = acceptance.message
         now = self._store.clock.now()
@@ -150,9 +158,11 @@ class RepeatFinder:
         return self._existing & stores
 
     def _stores_of_format_1(self, acceptance: Acceptance) -> set[int]:
-        """Returns the worker that owns a message's idempotency key in the spelling of configuration format 1.
+        """Returns the store to ask in a duplicate check because `esb = 1` spelled the message's idempotency key
+        differently.
 
-        The set is empty unless the text of a key decides the owner.
+        It is that of the worker that owns the old spelling. The set is empty unless the text of a key decides the
+        owner.
         """
         message = acceptance.message
         if acceptance.other_key is None or not acceptance.is_by_value:
