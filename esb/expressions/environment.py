@@ -242,7 +242,10 @@ class Environment:
             return ExpressionProgram(text, tree, self.functions, self.budget, start, mask=self._mask)
 
     def compile_cases(self, texts: Sequence[str | None], *, is_strict: bool = False) -> Cases:
-        """Compiles a case list; None is `otherwise`. Raises ExpressionProblems for the first case with findings."""
+        """Compiles the conditions of a route's `cases`, to be evaluated together. None stands for `otherwise`.
+
+        Raises ExpressionProblems for the first condition with findings.
+        """
         cases = Cases([None if text is None else self.compile(text) for text in texts], is_strict=is_strict)
         self.add_group(cases)
         return cases

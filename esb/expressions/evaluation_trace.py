@@ -35,7 +35,7 @@ class Leaf(Struct, frozen=True, kw_only=True):
 
 
 class Trace(Struct, frozen=True, kw_only=True):
-    """The value or the error of an expression, and its leaves in the order of the text."""
+    """The explanation of one evaluation: the expression's value or error, and its sub-conditions in written order."""
 
     value: Any
     error: str | None
@@ -131,14 +131,14 @@ def leaves_of(node: Any, depth: int = 0) -> Iterator[Any]:
 
 
 class LeafResult(Struct, frozen=True):
-    """One leaf of an expression that was evaluated earlier, and whether it was true."""
+    """One sub-condition of an expression that was evaluated earlier, and whether it was true."""
 
     text: str
     true: bool
 
 
 def deciding_leaves(program: TraceableProgram, bits: int) -> tuple[LeafResult, ...]:
-    """The leaves that decided an earlier value, read from its recorded bits."""
+    """Returns the sub-conditions that decided an earlier result. `bits` has the recorded truth value of each."""
     values = RecordedParts(program.tree, bits)
     return tuple(
         LeafResult(program.text[node.start : node.end], values.value_of(node)[0])
@@ -147,7 +147,10 @@ def deciding_leaves(program: TraceableProgram, bits: int) -> tuple[LeafResult, .
 
 
 class RecordedParts:
-    """The values of the parts of an expression, read from recorded bits. The first leaf has the lowest bit."""
+    """Reconstructs the values of a condition's parts from an earlier evaluation.
+
+    That evaluation has recorded one bit for each sub-condition. The first one has the lowest bit.
+    """
 
     def __init__(self, tree: Any, bits: int) -> None:
         self._true = {id(node): bool(bits >> number & 1) for number, node in enumerate(leaves_of(tree))}

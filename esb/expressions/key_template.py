@@ -43,9 +43,12 @@ class RespelledKey(str):
 
 
 class FilledKey(Struct, frozen=True, gc=False):
-    """A key in the format of the configuration. `other` is its text in the other format, if that differs: the store may
-    have it so from before a change of the format. `is_by_value` is true in format 2, and `is_declared` for an
-    idempotency key with a declared text. The `other` of such a key may be a SharedKey."""
+    """The evaluated key that identifies, orders or groups a message, spelled by the configuration's format (1 or 2).
+
+    `other` is its text in the other format, if that differs: the store may have it so from before a change of the
+    format. `is_by_value` is true in format 2, and `is_declared` for an idempotency key with a declared text. The
+    `other` of such a key may be a SharedKey.
+    """
 
     text: str
     other: str | None = None
@@ -139,8 +142,9 @@ class KeyTemplate:
 
     @cached_property
     def _are_in_payload(self) -> list[bool]:
-        """For each placeholder, whether it reads only `body` and `parent`. Then the payload tells its `1.1` from
-        `1.10`, which it does not for a header.
+        """For each placeholder, whether its value comes from the payload alone: it reads only `body` and `parent`.
+
+        Two messages with the values `1.1` and `1.10` then differ in their payloads, which they need not for a header.
         """
         return [set(map(root_of, program.fields)) <= {"body", "parent"} for program in self._programs]
 

@@ -47,7 +47,10 @@ def is_field(node: Any) -> bool:
 
 
 def check_lost_letters(scope: Any, names: Names, place: str = "") -> None:
-    """Reports a field whose text is not the sender's, because a shape has made a number of it."""
+    """Reports a field that is used as a text after its schema has made a number of it, such as 3 of `03`.
+
+    The text is then not the one that the sender wrote.
+    """
     field = declared_field(scope, names)
     if field is not None and field.has_lost_letters:
         meaning = "a string is made from a field whose shape has removed a zero or a plus, such as 3 from 03"

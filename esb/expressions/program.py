@@ -363,7 +363,7 @@ class ExpressionProgram:
         return MATCHES if is_selection(self.tree) else variable_type(self.tree)
 
     def deciding_leaves(self, bits: int) -> tuple[LeafResult, ...]:
-        """The leaves that decided an earlier value, read from its recorded bits (see `as_condition`)."""
+        """Returns the sub-conditions that decided an earlier result, from its recorded `bits` (see `as_condition`)."""
         return deciding_leaves(self, bits)
 
     def trace(self, scope: Mapping[str, Any]) -> Trace:

@@ -107,8 +107,10 @@ def as_list(scope: Any, value: Any, use: ListUse) -> Any:
 
 
 def _note_meaning(value: Any, use: ListUse, rules: TreeRules, names: tuple[str, ...], *, is_one: bool) -> None:
-    """Notes a guess about a repeatable field that came once: it is taken for a list of one, for its fields or for its
-    characters, and only a name or a literal has decided that.
+    """Reports that an expression is ambiguous for a repeatable field that came only once.
+
+    The value is taken for a list of one, for its fields or for its characters, and only a name or a literal has decided
+    that.
     """
     is_element = rules.xml and not is_attribute(names[-1]) and names[-1] != TEXT_KEY
     has_fields = type(operand_text(value)) is dict

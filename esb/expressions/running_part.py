@@ -27,7 +27,10 @@ class GeneratedLine(Struct, frozen=True):
 
     @property
     def can_guess(self) -> bool:
-        """Whether the line calls a function for a part that reads the message."""
+        """Whether this line may have to guess what a value of the message means.
+
+        That is so if it calls a function for a part of the expression that reads the message.
+        """
         return self.node is not None and self.node.rules is not None and "(" in self.text
 
 

@@ -151,7 +151,10 @@ def _noted_place(node: Call) -> str:
 def _add_call(
     compiler: CallCompiler, node: Call, function: Function, called: str, before: list[str], arguments: list[str]
 ) -> str:
-    """Adds the lines around the code `called`, and returns its value. `before` are the arguments that esb adds."""
+    """Generates the lines that run the function call `called`, and returns the name of its result.
+
+    In format 2 a refused call may be repeated with converted arguments. `before` are the arguments that esb adds.
+    """
     if not is_new(node) or not function.argument_types or function.call in BY_VALUE:
         result = compiler.assign(called, node)
         _charge_size(compiler, node, function, result)

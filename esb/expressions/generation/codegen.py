@@ -449,7 +449,10 @@ class ExpressionCompiler:
         return self._record_leaf(node, name)
 
     def _record_leaf(self, node: Any, text: str) -> str:
-        """Returns the same value. If the node is a leaf, adds a line that records its truth bit."""
+        """Generates a line that records in a bit whether a sub-condition was true, so that the result can be explained.
+
+        Returns code for the same value as `text`. Adds nothing if the node is no recorded sub-condition.
+        """
         bit = self._leaf_bits.get(id(node))
         if bit is None:
             return text

@@ -182,7 +182,10 @@ def _is_loop(node: Any) -> bool:
 
 
 def compile_once(compiler: InvariantCompiler, node: Any, variables: frozenset[str], compute: Callable[[], str]) -> str:
-    """Returns a name for the value that `compute` generates, which is taken from the memo if it is there."""
+    """Generates code that computes a loop-invariant value once and caches it, and returns the value's name.
+
+    `compute` generates the computation, which is skipped if the memo has the value.
+    """
     names = [compiler.locals.get(name) or compiler.assign(f"value_in(s, {name!r})", None) for name in sorted(variables)]
     memo = compiler.memo()
     key = compiler.constant(object())

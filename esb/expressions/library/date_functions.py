@@ -368,7 +368,10 @@ def _text_of(value: Any, function: str) -> str:
 
 
 def _sound_formats(form: Any, *, is_read: bool) -> list[ParsedFormat]:
-    """A format, or a list of them. Raises ExpressionError for a fault, also in format 1, which notes it for a value."""
+    """Validates and parses a date format, or a list of them.
+
+    Raises ExpressionError for a fault, also in configuration format 1, which only notes that fault for a value.
+    """
     forms = form if isinstance(form, list) else [form]
     if not all(isinstance(one, str) and find_fault(one, is_read=is_read) is None for one in forms):
         raise ExpressionError("the date format has a fault", code="M460")

@@ -23,8 +23,10 @@ GIVE_UP_S: Final = 7 * 86400.0
 def date_findings(
     findings: Iterable[AlertFinding], before: Mapping[FindingKey, AlertFinding], now: float, *, is_partial: bool = False
 ) -> list[AlertFinding]:
-    """The findings with the time since which each holds without a break. While a member is missing they keep their
-    causes, which would otherwise seem new when it returns."""
+    """Sets on each finding of an alert the time since which its condition holds without a break.
+
+    While a worker or node is missing, the findings keep their causes, which would otherwise seem new when it returns.
+    """
     pairs = [(item, before.get(item.key) or replace(item, since=now)) for item in findings]
     return [
         replace(new, since=old.since, causes=new.causes.union(old.causes if is_partial else ())) for new, old in pairs

@@ -178,7 +178,10 @@ class AlertWatcher:
                 tasks.create_task(self._send_due(channel, config))
 
     def _adopt_copies(self, copies: Sequence[Mapping[str, str]]) -> set[str]:
-        """Takes the newest copy of each incident. Returns the ids of which a member has none, or an older one."""
+        """Merges the incidents that all workers and nodes have stored, and keeps the newest copy of each.
+
+        Returns the ids of the incidents of which a worker or node has no copy, or an older one.
+        """
         of_members = [{item.id: item for item in _decode(copy["incidents"])} for copy in copies]
         for item in (item for incidents in of_members for item in incidents.values()):
             if item.id not in self._incidents or item.revised > self._incidents[item.id].revised:

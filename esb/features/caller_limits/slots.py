@@ -40,7 +40,8 @@ class Allowance(Struct, frozen=True):
 
 
 class SlotGrant(Struct, frozen=True, gc=False):
-    """The result of asking to pass messages: `count` of them may pass, and `tokens` and `quota` are left then.
+    """The rate limiter's answer to a caller: `count` messages may pass, and `tokens` and `quota` are left then.
+
     `is_shared` is set if the caller has no slot of its own.
     """
 

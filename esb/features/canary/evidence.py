@@ -77,8 +77,10 @@ class CanaryEvidence:
         return self._comparison.impact
 
     def compare(self, row: OpenMessage, sent_by: str) -> ComparedMessage | None:
-        """Plans a message with both configurations. Returns None when it cannot be compared. Raises Unanswered when
-        replies are missing."""
+        """Compares what the running and the canary configuration would do with a message.
+
+        Returns None when it cannot be compared. Raises Unanswered when replies are missing.
+        """
         return self._comparison.compare(row, sent_by)
 
     def add(self, comparison: ComparedMessage | None) -> None:

@@ -68,7 +68,5 @@ def read_outcomes(db: sqlite3.Connection, after: int, routes: Iterable[str]) -> 
 
 
 def count_sent(db: sqlite3.Connection, after: int, config_hash: str) -> list[TargetMessages]:
-    """Counts, by route and target, the messages after the row `after` that the configuration with this hash has
-    planned.
-    """
+    """Counts, by route and target, the messages that one configuration has processed after the row `after`."""
     return [TargetMessages(*row) for row in db.execute(_SENT, (after, config_hash))]

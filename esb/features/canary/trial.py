@@ -52,8 +52,10 @@ async def _share_with_nobody(seen: Evidence) -> None:
 
 
 class TrialGroup(Struct, frozen=True):
-    """The connection to the other members: `share` sends them the evidence, `undo` ends their trials, `promote` makes
-    them run the tried configuration."""
+    """The callbacks by which a canary trial reaches the other workers and nodes.
+
+    `share` sends them the results, `undo` ends their trials, and `promote` makes them run the tried configuration.
+    """
 
     share: Callable[[Evidence], Awaitable[None]] = _share_with_nobody
     undo: Callable[[OperatorAction], None] = lambda act: None
@@ -159,8 +161,10 @@ class CanaryTrial:
         return self.state == "tried" and over and is_enough
 
     def choose(self, planner: Planner, message: Message, size: int, *, compared: bool) -> Planner:
-        """The planner that really routes this message. The message is compared later, unless it was `compared` by
-        another worker."""
+        """Chooses whether the running or the canary configuration routes a message, and returns its planner.
+
+        The message is compared later, unless it was `compared` by another worker.
+        """
         tried = self._configs.tried.planners.get(message.route)
         if self.state != "tried" or tried is None or message.route not in self.routes:
             return planner
@@ -181,7 +185,7 @@ class CanaryTrial:
             self._enqueue(uid, "")
 
     def planner(self, route: str) -> Planner | None:
-        """The planner of the tried configuration, None when the trial has ended."""
+        """Returns the planner that processes a route by the canary configuration; None when the trial has ended."""
         return self._configs.tried.planners.get(route) if self.state == "tried" else None
 
     def _enqueue(self, message: OpenMessage | str, sent_by: str) -> None:
@@ -224,15 +228,21 @@ class CanaryTrial:
             self.idle = True
 
     async def _read_message(self, uid: str, sent_by: str) -> OpenMessage | None:
-        """The stored message. None when it was compared at its arrival or with its caller, or is too large."""
+        """Reads a message from the store, to compare the two configurations on it.
+
+        Returns None when it was compared at its arrival or with its caller, or is too large.
+        """
         row = await self._store.read(message_with_answers, uid, self._store.bodies.file)
         if row is None or row.size > MAX_BODY_BYTES or row.made == "call":
             return None
         return row if sent_by or row.answers or row.made == "gathered" else None
 
     async def _enqueue_stored(self) -> None:
-        """Queues the messages that nothing reports: those whose parts or following routes have waited for replies, and
-        new responses and copies of dead letters."""
+        """Queues for comparison the stored messages of which the trial is not notified.
+
+        These are the messages whose parts or following routes have waited for replies, and new responses and copies of
+        dead letters.
+        """
         while self._unanswered:
             self._enqueue(*self._unanswered.popleft())
         routes = self.evidence.successor_routes
@@ -337,7 +347,7 @@ class CanaryTrial:
             log.warning("%s could not be written to the audit log: %s", act.what, describe(error))
 
     async def _save(self) -> None:
-        """Stores the evidence. After an error the next call stores it."""
+        """Saves the trial's results so far in the store. After an error the next call saves them."""
         self._unsaved = 0
         if self.state != "tried":
             return

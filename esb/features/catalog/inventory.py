@@ -203,7 +203,10 @@ def list_routes(
 
 
 def _host_or_address(bus: str, spec: ComponentSpec) -> str:
-    """The host of an address, which is the same in each bus. Any other address belongs to its bus."""
+    """Returns the name under which the catalog lists the system behind a source or target.
+
+    That is the remote host of its address, which is the same in each bus. Any other address gets the name of its bus.
+    """
     text = without_logins(str(spec.main_value))
     with suppress(ValueError):
         address = urlsplit(next((word for word in text.split() if "://" in word), ""))
@@ -221,7 +224,7 @@ def _name_among_buses(bus: str, system: System) -> str:
 
 
 def _list_levels(route: RouteSpec, targets: Sequence[str], config: Config) -> Iterator[str]:
-    """The times and the rates that the configuration sets or watches for a route."""
+    """Yields a route's service levels in words: the time limits and rates that the configuration sets or watches."""
     for source in route.sources:
         if source.reply.kind != "stored":
             yield f"a reply within {source.reply.timeout:g}s"

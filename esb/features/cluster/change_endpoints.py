@@ -46,7 +46,7 @@ class ChangeNodesRequest(ChangeRequest, total=False):
 
 
 async def plan_nodes(control: ControlBus, request: PlanRequest) -> NodeChanges:
-    """Plans the configuration files of this node, and returns the plan as this node's entry."""
+    """Previews what this node's configuration files would change, as its part of `esb plan --all-nodes`."""
     return await _respond(control.require_bus(), partial(_plan, control, request))
 
 
@@ -56,7 +56,10 @@ async def plan_rollbacks(control: ControlBus, request: EarlierOfNodesRequest) ->
 
 
 async def change_nodes(control: ControlBus, request: ChangeNodesRequest) -> NodeChanges:
-    """Carries out the command, if it names this node. A change goes on when the connection to the broker is lost."""
+    """Applies or rolls back a configuration on this node, if the request for several nodes names it.
+
+    A change goes on when the connection to the broker is lost.
+    """
     bus = control.require_bus()
     if (planned := request["hashes"].get(_node_name(bus))) is None:
         return {"nodes": []}
@@ -69,8 +72,9 @@ def _node_name(bus: Bus) -> str:
 
 
 async def _respond(bus: Bus, work: Callable[[], Awaitable[NodeChange]]) -> NodeChanges:
-    """Runs `work` on the first worker, and returns its result or its refusal as this node's entry. Other workers return
-    no entry.
+    """Builds this node's part of the response to an `--all-nodes` command: the result of `work`, or its refusal.
+
+    Only the first worker runs `work`. Other workers return no entry.
     """
     if bus.cluster.workers.number != 1:
         return {"nodes": []}

@@ -26,7 +26,10 @@ _WORDS: Final = {
 
 
 def describe_loss(node: str, name: str, mark: StoreVersion | None, names: Names = NO_NAMES) -> LossJson:
-    """Describes what a node's store held at its last mark, and is lost with the node."""
+    """Describes the messages and audit records that are lost when a node is removed from the cluster.
+
+    The counts come from `mark`, the last record of its store that the node gave to the broker.
+    """
     if mark is None or mark.counts is None:
         return {"id": node, "node": name, "at": None, "counts": [], "journal_records": None, "summary": "not known"}
     counts = [_with_written_name(item, names) for item in mark.counts]

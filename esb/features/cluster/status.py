@@ -50,7 +50,7 @@ def dead_node_problems(bus: Bus) -> list[ProblemJson]:
 
 
 async def list_homes(bus: Bus | None, *, only_down: bool = False) -> list[HomeJson]:
-    """Each group of routes with its home, and the messages in its inbox."""
+    """Lists each group of routes that is bound to one node, with that node and the messages that wait for it."""
     node = find_node(bus)
     if bus is None or node is None:
         return []
@@ -68,8 +68,10 @@ async def list_homes(bus: Bus | None, *, only_down: bool = False) -> list[HomeJs
 
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
-    """Lists the group's problems that leave this node ready: lost or stuck messages of inboxes, missing marks, and
-    absent homes.
+    """Lists the cluster's problems that leave this node ready.
+
+    These are forwarded messages that are lost or stuck, missing version marks of stores, and absent nodes that own
+    routes.
     """
     losses = await control.query(deposits.read_losses)
     lost = [_lost_deposits(loss, control.node_name(""), control.names) for loss in losses]
@@ -117,7 +119,10 @@ async def count_unstored(control: ControlBus) -> dict[str, int]:
 
 
 async def list_inboxes(control: ControlBus) -> list[InboxJson]:
-    """The messages that this node has left in inboxes, by route. A loss counts until it is acknowledged."""
+    """Counts, by route, the messages that this node has forwarded to other nodes and that wait or are lost.
+
+    A loss counts until it is acknowledged.
+    """
     saved = await control.query(deposits.read_waiting)
     waiting = Counter(deposit.route for deposit in saved.values())
     lost = Counter({loss.route: loss.count for loss in await control.query(deposits.read_losses)})
@@ -174,6 +179,6 @@ def _list_node_states(bus: Bus | None) -> list[NodeStatus]:
 
 
 async def read_fields(control: ControlBus) -> dict[str, object]:
-    """The nodes, and the number of queues that have disappeared from the broker since this start."""
+    """Returns the cluster's fields of the status: the nodes, and how many queues have disappeared since this start."""
     node = find_node(control.bus)
     return {"nodes": _list_node_states(control.bus), "queues_gone": 0 if node is None else node.broker.lost_queue_count}

@@ -50,7 +50,10 @@ class DeploymentWatch:
 
 
 async def notice_deployment(bus: Bus) -> None:
-    """Checks the running configuration for lost edits, unless that was done already. Ignores errors."""
+    """Checks whether a deployment has overwritten edits that were applied through drafts.
+
+    Each running configuration is checked once. Ignores errors.
+    """
     watch = bus.parts.find(DeploymentWatch)
     if watch is not None:
         with suppress(EsbError, OSError):  # the maintenance tries again, and reports it

@@ -39,8 +39,10 @@ def subject() -> None:
 
 
 def _find(file: Path | None, subject: str, also: Sequence[str] = ()) -> Found:
-    """Searches all stores for a subject, again and again until they give no new links. A single store has followed its
-    links itself.
+    """Finds one person's messages in the stores of all workers and nodes.
+
+    The search is repeated until the stores give no new links to related messages. A single store has followed its links
+    itself.
     """
     links = [f"origin:{uid}" for uid in also]
     for _ in range(MAX_ROUNDS):

@@ -184,7 +184,10 @@ async def save_keys(control: ControlBus, request: KeysRequest) -> SavedKeys:
 
 
 async def list_unseen(control: ControlBus, key: str, late: LateKeys, value: str = "") -> list[Place]:
-    """The routes with messages that the key does not find, each with the cause. `value` is the sought one."""
+    """Lists the routes whose messages a search for a person by this business key would miss, each with the cause.
+
+    `value` is the sought one.
+    """
     sources = describe_sources(control.config, control.access.bodies)
     reached = {*sources.keyed_routes.get(key, ()), *sources.subscribers}
     stored = await control.query(lambda db: db.execute(_ROUTES).fetchall())
@@ -256,8 +259,9 @@ async def export_subject(control: ControlBus, request: ExportRequest) -> Exporte
 
 
 async def _list_inboxes(control: ControlBus) -> list[Place]:
-    """Lists the inboxes with messages that no store has yet. Call it before the store is read, or a message that moves
-    there meanwhile would be in neither.
+    """Lists the broker's queues with forwarded messages that no store has yet, and that a search therefore misses.
+
+    Call it before the store is read, or a message that moves there meanwhile would be in neither.
     """
     return [
         {"name": f"inbox.{control.names.shown('route', name)}", "what": INBOX_NOT_SEARCHED}

@@ -100,7 +100,7 @@ def _read_names(response: bytes) -> set[str]:
 
 
 def describe_sources(config: Config, bodies: BodyFiles) -> Sources:
-    """Tells the search for a subject which routes and targets need special care."""
+    """Collects what the search for a person's data needs to know about the configured routes and targets."""
     routes = config.routes
     graph = RouteGraph(routes)
     reached = {name: graph.reached([name]) for name in routes}
@@ -215,7 +215,10 @@ class Erasures:
             return ErasureOutcome(plan, effects, in_flight, self._store.bodies.removal_problem or self._not_purged)
 
     async def _notify(self, plan: ErasureScope, effects: Effects) -> Counter[str]:
-        """Wakes all that waits for the erased messages. Returns the attempts that have begun before, by target."""
+        """Wakes the dispatchers and splitters that wait for messages which were just erased.
+
+        Returns, by target, the number of their delivery attempts that had already begun.
+        """
         if self._running is None:
             return Counter()
         outbound = self._running.outbound

@@ -292,7 +292,7 @@ def _rank(terms: Sequence[Term], wanted: Wanted) -> list[Term]:
 
 
 def _rests_on_one_value(term: Term, wanted: Wanted) -> bool:
-    """Whether a term is more than a copy, and the samples have only one value or one item to show it."""
+    """Whether a candidate rule does more than copy, while the samples have only one value or item to support it."""
     return _is_total_of_one(term) or (len(wanted.distinct) == 1 and not term.keeps_values)
 
 

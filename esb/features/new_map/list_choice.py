@@ -64,9 +64,10 @@ class ListChooser:
         self._known_keys: dict[int, tuple[Any, frozenset[str]]] = {}
 
     def choose(self) -> Arrangement | None:
-        """Returns the arrangement whose items share most values with the wanted items, or None if none does.
+        """Chooses the source list for the wanted list, with its filter, order or grouping.
 
-        The values in lists within the wanted items count only if no source list has any of their other values.
+        That is the candidate whose items share most values with the wanted items, or None if none shares any. The
+        values in lists within the wanted items count only if no source list has any of their other values.
         """
         own = {place: list(leaves_of(self._wanted[place[0]][place[1]], 0)) for place in self._probes}
         every = {place: list(leaves_of(self._wanted[place[0]][place[1]])) for place in self._probes}
@@ -200,7 +201,10 @@ class ListChooser:
     def _list_orders(
         self, source: Arrangement, fields: ItemFields, items: Sequence[Any], numbers: Numbers
     ) -> Iterator[Arrangement]:
-        """Yields a list in each candidate order. Many items prove an order, unless a second key gives it too."""
+        """Yields a source list in each sort order that may explain the wanted list.
+
+        An order is a guess unless the samples have many items, and no second sort key gives it too.
+        """
         orders = list(fields.list_orders(numbers))
         for order in orders:
             is_alone = sum(other.numbers == order.numbers for other in orders) == 1

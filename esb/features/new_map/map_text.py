@@ -280,7 +280,10 @@ def _list_fields(node: Fields, above: Keys) -> Iterator[tuple[Keys, Node]]:
 
 
 def _is_gap(node: Node) -> bool:
-    """Whether a node gives no value. The map of a list is written also if it has only gaps."""
+    """Whether a part of a suggested map has no rule that gives a value, so that only a GAP comment is left.
+
+    The map of a list is written also if it has only gaps.
+    """
     if isinstance(node, Each):
         return not isinstance(node.item, Fields) and _is_gap(node.item)
     if isinstance(node, (Fields, Wrapped)):

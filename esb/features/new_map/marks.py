@@ -41,7 +41,7 @@ def join_reasons(first: str, second: str) -> str:
 
 
 def shorten(reason: str) -> str:
-    """Cuts each part of a mark's reason to at most 80 characters."""
+    """Cuts each reason of a GUESS or GAP comment to at most 80 characters."""
     return _BETWEEN_REASONS.join(
         part if len(part) <= _MAX_REASON_CHARS else f"{part[: _MAX_REASON_CHARS - 3]}..."
         for part in reason.split(_BETWEEN_REASONS)

@@ -38,9 +38,10 @@ MAX_FIELDS: Final = 1000
 
 
 def find_outline(source: Side, wanted: Side, zone: tzinfo, tables: Sequence[CodeTable] = ()) -> Node:
-    """Finds the tree of rules that makes the wanted samples. Raises UnusableSample for too many fields.
+    """Infers the mapping rules that turn the source samples into the wanted ones, as a tree.
 
-    If an element that came once turns out to be a list, matching runs again, because the other rules depend on that.
+    Raises UnusableSample for too many fields. If an element that came once turns out to be a list, matching runs again,
+    because the other rules depend on that.
     """
     first = _Matcher(source, wanted, zone, frozenset(), tables)
     outline = first.match_document()
@@ -49,7 +50,10 @@ def find_outline(source: Side, wanted: Side, zone: tzinfo, tables: Sequence[Code
 
 @dataclass(eq=False, repr=False)
 class _Matcher:
-    """One pass over the wanted documents, which builds the outline. `_repeating` are elements known to be lists."""
+    """Infers a mapping rule for each field and list of the wanted documents, in one pass over them.
+
+    `_repeating` are elements known to be lists.
+    """
 
     _source: Side
     _wanted: Side
@@ -65,7 +69,7 @@ class _Matcher:
         return self._match(chooser, (), self._wanted.trees)
 
     def _match(self, chooser: FieldChooser, path: Keys, nodes: Sequence[Any]) -> Node:
-        """Returns the outline node for the wanted values at a path. `chooser` belongs to the enclosing map."""
+        """Infers the mapping rules for the wanted values at a path. `chooser` belongs to the enclosing map."""
         if any(isinstance(node, list) for node in nodes):
             return self._match_list(chooser, path, nodes)
         if each := self._match_each(chooser, path, nodes, self._find_hidden_list(chooser.scope, path, nodes)):
@@ -84,7 +88,7 @@ class _Matcher:
         return prefer_table(chooser.choose(wanted), wanted, chooser.scope, self._tables)
 
     def _match_fields(self, chooser: FieldChooser, path: Keys, nodes: Sequence[Any], keys: Sequence[str]) -> Fields:
-        """Returns the outline node of a wanted object.
+        """Infers a mapping rule for each field of a wanted object.
 
         A constant that only some cases have gets a condition on a source field that its neighbours read.
         """

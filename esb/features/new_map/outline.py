@@ -62,7 +62,10 @@ class Each(Struct, frozen=True):
 
 
 class Wrapped(Struct, frozen=True):
-    """A list of one item that no list of the source gives. With a `condition` it is empty unless that holds."""
+    """The mapping rule that wraps one item in a list, where the source has no list to loop over.
+
+    With a `condition` the list is empty unless that holds.
+    """
 
     item: Node
     doubt: str = ""

@@ -63,8 +63,10 @@ def _free_name(wish: str, is_taken: Callable[[str], bool]) -> str:
 
 
 def _list_tests(route: str, target: str, folder: str, sources: Given, results: Given) -> Iterator[tuple[str, bytes]]:
-    """The samples and a test for each input. It expects the whole wanted sample, or else a result that the target
-    accepts."""
+    """Yields the test files of a suggested route: the samples, and a TOML file with a test for each input.
+
+    A test expects the whole wanted sample, or else a result that the target accepts.
+    """
     tests = []
     for at, (source, wanted) in enumerate(zip_longest(sources.samples, results.samples), 1):
         number = str(at) if at > 1 else ""

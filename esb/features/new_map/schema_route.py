@@ -34,7 +34,7 @@ _MAX_GAPS: Final = 1000
 
 
 class Given(Struct, frozen=True):
-    """The samples and the schema of the input, or those of the result."""
+    """The sample documents and the schema that the user has given for one side of a map: the input or the result."""
 
     samples: Sequence[SampleDocument] = ()
     schema: TargetSchema | None = None
@@ -117,7 +117,10 @@ class _GapWriter:
         self._field_count = 0
 
     def suggest(self, source: Side | None, shape: TargetSchema | None) -> Suggestion:
-        """The maps of gaps, and the steps for an input with these samples and this schema."""
+        """Suggests a route's steps, and skeleton maps with a GAP comment for each required field of the result.
+
+        `source` and `shape` are the samples and the schema of the input.
+        """
         read: dict[str, Any] = {"read": shape.format, **shape.options} if shape else {"read": "json"}
         read = (make_read_step(source) if source else read) | ({"shape": shape.contract} if shape else {})
         schema = self._schema

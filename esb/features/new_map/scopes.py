@@ -84,7 +84,10 @@ class SourceList(Struct, frozen=True, eq=False, kw_only=True):
 
 
 class SourcePath(Struct, frozen=True):
-    """A path in the source, with the cost and the doubt that have accumulated along it."""
+    """The path to a field of the source samples, with what counts against using it in a mapping rule.
+
+    `cost` grows with its complexity, and `doubt` says why it is a guess. Both accumulate along the path.
+    """
 
     ref: Ref
     keys: Keys

@@ -176,9 +176,9 @@ class Term(Struct, frozen=True, kw_only=True):
 
 
 def fit(term: Term, wanted: Wanted) -> Term | None:
-    """Returns the term if it gives the wanted value in each case, and otherwise None.
+    """Tests a candidate rule on the samples: returns it if it gives the wanted value in each case, and else None.
 
-    If a source has no value in some cases, the returned term has a default for them.
+    If a source has no value in some cases, the returned rule has a default for them.
     """
     misses = 0
     for case in wanted.probes:

@@ -75,7 +75,7 @@ def render_plan(
     moves: list[str],
     **values: Any,
 ) -> web.Response:
-    """The page of a plan, for the files on disk or for a draft."""
+    """Renders the page that previews a change of the configuration, for the files on disk or for a draft."""
     made = cast(SignedPlan, plan) if plan.get("hash") else None
     return page_request.render(
         template,

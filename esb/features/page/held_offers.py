@@ -47,8 +47,9 @@ class OfferedActions(Struct, frozen=True, kw_only=True):
 def make_offer(
     selection: HeldSelection, members: Sequence[GroupJson | HeldItemJson], count: int, example: str
 ) -> OfferedActions:
-    """Builds the offer of the actions that work for all these groups or items. Send anyway passes one rule or doubt, so
-    it needs a common cause.
+    """Chooses the action buttons that work for all these held items, or groups of them.
+
+    "Send anyway" overrides one rule or doubt, so it needs a common cause.
     """
     first = members[0]
     if len({(item["group"], item.get("hold")) for item in members}) > 1:

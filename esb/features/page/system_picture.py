@@ -180,7 +180,10 @@ def _count_deliveries(arrows: Sequence[Arrow], overview: Overview, uncounted: Co
 
 
 def _count_messages(arrows: Sequence[Arrow], overview: Overview, main_ways: Collection[tuple[str, str]]) -> _Count:
-    """Counts today's messages on these arrows, at the last route of each. The count may be only an upper limit."""
+    """Counts today's messages between systems, for these arrows of the picture.
+
+    They are counted at the last route of each arrow. The count may be only an upper limit.
+    """
     targets = {target for arrow in arrows for target in arrow.targets}
     last_routes = {route for arrow in arrows for route in arrow.last_routes}
     counted = [row for row in overview.routes if row.name in last_routes and row.traffic.get("today")]

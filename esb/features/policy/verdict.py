@@ -36,7 +36,7 @@ class Checked(NamedTuple):
 
     @property
     def at(self) -> str:
-        """Its name in a waiver: `route.orders`, `target.erp` or `bus`."""
+        """The name by which a waiver refers to the checked object: `route.orders`, `target.erp` or `bus`."""
         return ".".join(map(str, self.place))
 
 

@@ -85,7 +85,10 @@ class DriftDetector:
         self._sorted_for = config
 
     async def _learn(self, known: dict[str, field_profile.Baseline], now: float) -> dict[str, field_profile.Baseline]:
-        """Adds new messages to the baselines, and returns the changed baselines."""
+        """Samples new messages into each route's statistics of usual fields (its baseline).
+
+        Returns the changed baselines.
+        """
         last_row = await self._store.query(step_requests.last_message_row)
         newest = await self._store.query(read_newest, MAX_MESSAGES, self._checked_row)
         rows = _choose_rows(newest, known)

@@ -34,8 +34,10 @@ async def store_frames(bus: Bus, frames: Sequence[InboxFrame], messages: Sequenc
 
 
 async def _store_messages(bus: Bus, frame: InboxFrame, messages: Sequence[Incoming]) -> list[str]:
-    """Stores messages of the frame's source in their order, also beyond a full backlog, and holds invalid ones. Returns
-    their ids."""
+    """Stores messages that another node has accepted and forwarded to this one, and returns their ids.
+
+    They are stored for the frame's source in their order, also beyond a full backlog. Invalid ones are held.
+    """
     uids = []
     if frame.route not in bus.config.routes:
         for message in messages:

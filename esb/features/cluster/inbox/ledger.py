@@ -87,7 +87,9 @@ class DepositLedger:
         return counts
 
     def admit(self, route: str) -> None:
-        """Raises Busy if the messages waiting in inboxes alone fill the backlog of one of the route's targets. Raises
+        """Applies backpressure to a route whose messages this node forwards to another node's queue (its inbox).
+
+        Raises Busy if the messages waiting in inboxes alone fill the backlog of one of the route's targets. Raises
         StoreError too.
         """
         backlog = self._store.backlog.copy_limits()
@@ -193,9 +195,9 @@ class DepositLedger:
             log.error("queue %s has lost %s of route %s. See esb status", queue, counted(len(lost), "message"), route)
 
     async def _settle_without_tickets(self, waiting: Mapping[str, Deposit]) -> None:
-        """Stops tracking the inbox messages that a home stored before its upgrade, when it saved no tickets as proof.
+        """Stops tracking the forwarded messages that another node has stored while it ran an older version.
 
-        Raises Busy if a node does not answer.
+        That version saved no tickets (proofs of storage). Raises Busy if a node does not answer.
         """
         for uids in batched(list(waiting), MAX_OPEN_QUESTIONS):
             found = await asyncio.gather(*(self._make_up_ticket(uid, waiting[uid]) for uid in uids))

@@ -68,8 +68,9 @@ async def mark_if_overtaken(bus: Bus, queue: str, frame: InboxFrame, message: In
 
 
 def read_keys(db: sqlite3.Connection, queue: str) -> list[str]:
-    """Reads the saved order keys of messages that may have overtaken an inbox. There are none once the home has seen
-    this inbox empty.
+    """Reads the saved order keys of messages that may have overtaken the forwarded ones waiting in `queue`.
+
+    There are none once the node that reads this queue has seen it empty.
     """
     return list(cursor_table.read_all(db, f"inbox {queue}"))
 
@@ -84,7 +85,10 @@ def _save(queue: str, keys: set[OrderKey], transaction: Transaction) -> None:
 
 
 def _has_any(db: sqlite3.Connection, queue: str, keys: set[OrderKey]) -> bool:
-    """Whether one of these order keys collides with a key that is saved for the inbox."""
+    """Whether a message with one of these order keys may have been overtaken while it waited in `queue`.
+
+    That is so if one of them collides with a key that is saved for this queue.
+    """
     rivals = ([place] if key == ANY_KEY else [_name(place, key), _name(place, ANY_KEY)] for place, key in keys)
     return any(cursor_table.read(db, f"inbox {queue}", name) for names in rivals for name in names)
 
@@ -95,7 +99,7 @@ def _name(place: str, key: str) -> str:
 
 
 def _keys_of(config: Config, planned: NewMessage) -> Iterator[OrderKey]:
-    """Yields the order keys under which a planned message may write, each with its target or route.
+    """Yields the order keys of all that a processed message may write, each with its target or route.
 
     With further steps, or as an event, it may write any key.
     """

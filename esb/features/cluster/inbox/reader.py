@@ -148,7 +148,7 @@ class Inbox:
 
     @property
     def may_have_deposits(self) -> bool:
-        """Whether the inbox that this process reads may have messages that are not stored yet."""
+        """Whether this process reads the queue of forwarded messages, and some of them may not be stored yet."""
         return self.is_behind or (not self._has_lease and self._is_read_here())
 
     @property
@@ -323,7 +323,7 @@ class Inbox:
             await asyncio.gather(*map(self._channel.answer, [frame.reply_to for frame in frames], answers))
 
     async def _carry_out(self, frame: InboxFrame) -> None:
-        """Accepts the messages of a frame after the sending node has confirmed that their caller still waits.
+        """Accepts messages that another node has forwarded, once that node confirms that their caller still waits.
 
         This is for a request, or an offer that may be old. A second answer of that node says that the caller has left.
         """

@@ -295,7 +295,10 @@ class DeliveryConsumer:
                 self._key_order.add(item.order_key, row)
 
     async def _local_states(self, content: DeliveryFrame, queue: str) -> Mapping[int, SendingState]:
-        """The states of this node's own deliveries; empty for a frame from another node."""
+        """Looks up in this node's outbox whether each delivery of a received frame is still to be made.
+
+        The result is empty for a frame from another node.
+        """
         if content.node != self._store.node:
             return {}
         return await self._sent_deliveries.read_states(
@@ -385,7 +388,7 @@ class DeliveryConsumer:
         )
 
     def _repeat_outcome(self, row: StoredDelivery, receipt: DeliveryReceipt) -> Settlement:
-        """The outcome of a known receipt, to be reported once more."""
+        """Rebuilds the outcome of a delivery that was handled before from its receipt, to report it once more."""
         row.left_rows = receipt.left_rows
         row.deletion = receipt.deletion
         return Settlement(
@@ -452,8 +455,10 @@ class DeliveryConsumer:
 def split_blocked(
     deliveries: Sequence[WireDelivery], states: Sequence[SendingState]
 ) -> tuple[Sequence[WireDelivery], Sequence[WireDelivery]]:
-    """Splits the deliveries into ready and blocked ones. A delivery is blocked while an earlier one of its order key is
-    open again at its origin node."""
+    """Splits received deliveries into those that may start, and those that would break the order of their key.
+
+    A delivery is blocked while an earlier one of its order key is open again at its origin node.
+    """
     fresh: list[WireDelivery] = []
     blocked: list[WireDelivery] = []
     stopped_keys: set[str] = set()

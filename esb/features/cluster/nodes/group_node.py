@@ -90,12 +90,14 @@ class QueueDrain:
     _consumers: list[DeliveryConsumer] = field(init=False, default_factory=list)
 
     def attach(self, consumer: DeliveryConsumer) -> None:
-        """Marks the queues of a consumer as used by a lane, until `detach`."""
+        """Marks the queues of a target's consumer as in use, so that they are not drained until `detach`."""
         self._consumers.append(consumer)
 
     async def detach(self, consumer: DeliveryConsumer) -> None:
-        """Drains the queues of an ended lane that no other lane uses. Returns when they have no delivery of this
-        node."""
+        """Unregisters a target's ended consumer, and drains those of its queues that no other consumer uses.
+
+        Returns when they have no delivery of this node.
+        """
         self._consumers.remove(consumer)
         await asyncio.gather(*(self.drain(consumer.target, queue) for queue in consumer.queues))
 
@@ -153,7 +155,10 @@ def join_group(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clust
 
 
 class GroupNode:
-    """Connects the parts of one node. It is created while the bus is built; `start` runs it, targets first."""
+    """One node of a cluster: connects its broker, its member list, and the publishers and consumers of its targets.
+
+    It is created while the bus is built; `start` runs it, targets first.
+    """
 
     is_clustered = True
 
@@ -227,8 +232,10 @@ class GroupNode:
         return (self.has_other_nodes or self.lost_keys.may_exist(route)) and route not in self._routes_with_own_keys
 
     def lane_source(self, spec: TargetSpec) -> LaneSource:
-        """Provides the deliveries of a target from the broker. The origin node notifies the sender when the receipt
-        arrives, so that the lane has no pending replies."""
+        """Returns the input of a target's dispatcher (its lane): a consumer of the target's queues at the broker.
+
+        The origin node notifies the sender when the receipt arrives, so that the lane has no pending replies.
+        """
         consumer = self.consumer(spec)
         return LaneSource(
             queue=consumer,
@@ -257,7 +264,7 @@ class GroupNode:
         self.partitions.apply_homes(config.bus.has_homes)
 
     def consumer(self, spec: TargetSpec) -> DeliveryConsumer:
-        """A new consumer, which provides the deliveries for the lane of a target."""
+        """Creates and registers the consumer that receives a target's deliveries from the broker."""
         self.windows.setdefault(spec.name, PrefetchWindow(spec.name, self._store, self._clock))
         self.consumers[spec.name] = self._make_consumer(spec.name, self._queue_names(spec))
         return self.consumers[spec.name]
@@ -283,8 +290,10 @@ class GroupNode:
         return self.topology.target_queues(spec.name, spec.partitions).names
 
     def _attach_lane(self, lane: Lane) -> None:
-        """Connects a new lane to its consumer. Frames on their way to the broker continue; later ones go to the queues
-        of this lane."""
+        """Connects a target's new dispatcher (its lane) to the target's consumer and publisher.
+
+        Frames on their way to the broker continue; later ones go to the queues of this lane.
+        """
         consumer = self.consumers[lane.name]
         publisher = self._publishers.get(lane.name)
         consumer.attach_lane(
@@ -336,8 +345,11 @@ class GroupNode:
             self._publishers[target].stop()
 
     async def stop_publishing(self) -> None:
-        """Stops all publishers, and returns when the broker has confirmed or refused the last frames and the last
-        mark."""
+        """Stops publishing deliveries to the broker.
+
+        Returns when the broker has confirmed or refused the last frames, and the last version record (mark) of this
+        store.
+        """
         for publisher in self._publishers.values():
             publisher.stop()
         with suppress(TimeoutError):
@@ -396,8 +408,10 @@ class GroupNode:
         self.removed_targets.discard(target)
 
     async def recover_sent(self, absent_targets: Collection[str]) -> None:
-        """Requeues the deliveries that an earlier run sent to another group. Deliveries of removed targets keep
-        waiting."""
+        """Requeues the deliveries that an earlier run has published to the queues of another cluster.
+
+        Deliveries of removed targets keep waiting.
+        """
         for target, queue in await self._store.query(list_queues):
             if not (target in absent_targets or self.recover_queue(target, queue)):
                 await reclaim_all(self._store, target, queue)
@@ -421,7 +435,10 @@ class GroupNode:
         self._forget_if_empty(target)
 
     async def _check_connection(self) -> None:
-        """Checks the store's mark and updates the homes, before a new connection to the broker is used."""
+        """Checks that this store is no outdated copy, and updates which node owns each route with state.
+
+        It runs before a new connection to the broker is used.
+        """
         await self.mark.check()
         self.register.has_reached_broker = True
         self._local_deliveries.on_mark_checked()
@@ -572,7 +589,9 @@ class LostFrames:
 
 
 def _find_routes_with_own_keys(config: Config) -> set[str]:
-    """The routes that do not register their idempotency keys with the group.
+    """Returns the routes that detect duplicates at one node, without registering their keys with the cluster.
 
-    Without homes, an order behind a copy, a request or an event is not worth a duplicate at another node."""
+    Where no route is bound to one node (its home), an order behind a copy, a request or an event is not worth a
+    duplicate at another node.
+    """
     return set(find_home_groups(config)) or find_grouped_by_main_resources(config)

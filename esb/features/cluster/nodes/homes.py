@@ -49,10 +49,10 @@ FROZEN_AFTER_S = 4.0
 
 
 class Homes:
-    """Finds, takes and moves the homes of routes, and knows which node is each route's home.
+    """Assigns each route with state to the one node that stores all its messages, which is called its home.
 
-    `groups` has the group of each route that needs a home. With workers a home is a machine, which has the id of its
-    first worker.
+    It finds, takes and moves these homes. `groups` has the group of each route that needs a home. With workers a home
+    is a machine, which has the id of its first worker.
     """
 
     def __init__(self, setup: Setup, broker: RabbitMQBroker, topology: Topology, membership: Membership) -> None:
@@ -75,12 +75,13 @@ class Homes:
         membership.message_handlers["homes"] = self._on_news
 
     def home_of(self, route: str) -> str | None:
-        """The id of a route's home. None if the route needs none, or has none yet."""
+        """The id of the node that stores all messages of a route. None if the route needs none, or has none yet."""
         return next(iter(self.find_homes(self.groups[route])), None) if route in self.groups else None
 
     def find_homes(self, group: RouteGroup) -> dict[str, list[str]]:
-        """Returns the resources of a group of routes, such as `target erp`, by the id of their home node. Forgotten
-        nodes are left out.
+        """Returns the resources of a group of routes, such as `target erp`, by the id of the node that owns them.
+
+        Nodes that were removed from the cluster are left out.
         """
         by_home = group_by(group.resources, lambda resource: self._claims.get(resource, HomeClaim()).home)
         return {
@@ -94,7 +95,7 @@ class Homes:
         return self._is_own(self.home_of(route))
 
     def is_up(self, route: str) -> bool:
-        """Whether the home of a route is another node that sends heartbeats."""
+        """Whether the node that stores all messages of a route is another node, and sends heartbeats."""
         member = self._members.members.get(self.home_of(route) or "")
         return member is not None and self._membership.state_of(member) == "up"
 
@@ -146,9 +147,9 @@ class Homes:
                 await self.wait_until(lambda: bool(self.groups))
 
     async def update(self) -> None:
-        """Brings this node's record of the homes up to date with the locks at the broker. Raises ConnectionError.
+        """Updates which node owns each route with state, from the locks at the broker. Raises ConnectionError.
 
-        A new connection awaits this first, so that a former home neither accepts nor publishes anything.
+        A new connection awaits this first, so that a former owner neither accepts nor publishes anything.
         """
         await self._membership.is_loaded.wait()
         async with self._updating:
@@ -227,8 +228,9 @@ class Homes:
         return replace(claim, holders=tuple(holders))
 
     async def _settle(self, group: RouteGroup, resource: str) -> None:
-        """Gives a resource, such as `target erp`, the home node that it should have. If another node is faster, its
-        choice stands.
+        """Assigns a resource of routes with state, such as `target erp`, to the node that should own it.
+
+        If another node is faster, its choice stands.
         """
         claim = self._claims.get(resource, HomeClaim())
         if (wanted := self._choose(group, claim)) not in (None, claim.home):
@@ -261,7 +263,9 @@ class Homes:
         return next((it.id for it in (self._members.local, *others) if it.name.removesuffix("/1") == name), None)
 
     async def _lock(self, resource: str, step: int, node: str) -> str:
-        """Returns the node that holds the broker's lock for a resource's home after `step` moves. That is `node` if the
+        """Tries to make `node` the owner of a resource by a lock at the broker, and returns the node that holds it.
+
+        Each change of the owner has its own lock; `step` is the number of earlier ones. The result is `node` if the
         lock was free.
         """
         prefix = self._topology.receipt_queue("")

@@ -63,7 +63,7 @@ class IdempotencyKeys:
     _requested: dict[int, float] = field(init=False, default_factory=dict)
 
     def wake(self) -> None:
-        """Requests keys soon: a message waits for the decision on its key."""
+        """Wakes the task that asks the cluster about idempotency keys, because a message waits for the answer."""
         self._is_waiting.set()
 
     async def run(self) -> None:
@@ -82,7 +82,10 @@ class IdempotencyKeys:
                 await wait_for_event(self._is_waiting, RETRY_DELAY_S if self._requested else None)
 
     async def _wait_for_decider(self) -> None:
-        """Returns when the broker is ready, or when this node is the last of its group and decides alone."""
+        """Waits until it can be decided which node used an idempotency key first.
+
+        That is when the broker is ready, or when this node is the last of its group and decides alone.
+        """
         while not self._lost_keys.is_last_node:
             with suppress(TimeoutError):
                 async with asyncio.timeout(RETRY_DELAY_S):
@@ -90,7 +93,10 @@ class IdempotencyKeys:
                 return
 
     async def _request_owners(self) -> bool:
-        """Requests pending keys. Returns whether there may be more."""
+        """Asks the cluster which node first used the idempotency key of each waiting message.
+
+        Returns whether there may be more such keys.
+        """
         if await self._store.query(cluster_keys.has_expired):
             await self._store.write(cluster_keys.release_expired)
             self._decided.set()
@@ -119,7 +125,7 @@ class IdempotencyKeys:
         return len(pending) == MAX_REQUESTED_KEYS or len(requested) < len(pending)
 
     async def on_request(self, frame: ReceivedFrame) -> None:
-        """Decides the owners of requested keys, and sends the decision to all nodes."""
+        """Decides which node first used each idempotency key of a request, and broadcasts the decision."""
         opened = self._frames.open(frame.body)
         if not opened.is_whole:
             await self._broker.acknowledge(frame)  # the request is repeated
@@ -138,7 +144,7 @@ class IdempotencyKeys:
         await self._broker.acknowledge(frame)
 
     async def on_decision(self, body: bytes) -> None:
-        """Stores the owners of keys, as another node or this one decided."""
+        """Stores which node first used each idempotency key, as another node or this one has decided."""
         try:
             keys: Sequence[ClusterKey] = _decode(body)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:

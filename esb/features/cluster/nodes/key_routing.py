@@ -65,7 +65,10 @@ def accept_message(transaction: Transaction, new: NewMessage, answers: Mapping[i
 
 
 class ForwardedState(Struct, frozen=True, kw_only=True):
-    """The planning state that is forwarded with a message's body and headers. `step` is the next step to run."""
+    """How far a message was processed before it is forwarded to the node that owns its key.
+
+    It travels with the message's body and headers. `step` is the next step to run.
+    """
 
     step: str
     made: MessageOrigin

@@ -173,8 +173,10 @@ class Leases:
         return not limit.expired()
 
     async def _needs_group(self, source: str, has_siblings: bool) -> bool:
-        """Whether a source must wait for the broker: another node had its lease, or it has siblings and no position
-        yet. In the group, its name may belong to one of these siblings.
+        """Whether a source must not start at this node while the broker is away.
+
+        That is so if another node had its lease. It is also so if the source has siblings and no position yet: in the
+        group, its name may belong to one of these siblings.
         """
         if has_siblings and not await self._services.has_position(source):
             return True
@@ -205,8 +207,10 @@ class Leases:
 
 
 class NodePlacement:
-    """Selects one node for a source that polls, after `on_machine` has selected a worker. One that listens runs
-    everywhere."""
+    """Decides on which nodes a source runs: a polling source on one, a listening source on all.
+
+    `on_machine` selects a worker first.
+    """
 
     def __init__(self, on_machine: Placement, leases: Leases) -> None:
         self._on_machine = on_machine

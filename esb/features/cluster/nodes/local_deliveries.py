@@ -20,9 +20,11 @@ log = logging.getLogger("esb.cluster")
 
 
 class LocalDeliveries:
-    """Decides which deliveries a node sends itself, without the broker. A target with a limit needs the one node that
-    the broker selects. Without homes an order needs the broker too: after its return it may repeat an older delivery at
-    another node.
+    """Decides which deliveries a node sends itself, without the broker.
+
+    A target with a limit needs the one node that the broker selects. Ordered deliveries need the broker too, unless
+    their route is bound to one node (its home): after its return the broker may repeat an older delivery at another
+    node.
     """
 
     def __init__(self, config: Config, clock: Clock) -> None:
@@ -39,11 +41,11 @@ class LocalDeliveries:
         self._home_resources = {resource for group in find_home_groups(config).values() for resource in group.resources}
 
     def stays_home(self, row: StoredDelivery) -> bool:
-        """Whether a delivery always bypasses the broker, because the store of a home keeps its order.
+        """Whether a delivery always bypasses the broker, because one node's store keeps its order.
 
-        The broker may hand out an old frame again after a newer one, to a node that does not know its outcome. A limit
-        that other nodes share still needs the broker. A request that belongs to its caller stays too, because nobody
-        could take it back from there.
+        That node is the home of its route. The broker may hand out an old frame again after a newer one, to a node that
+        does not know its outcome. A limit that other nodes share still needs the broker. A request that belongs to its
+        caller stays too, because nobody could take it back from there.
         """
         if CALLER_HEADER in row.headers and row.target in self._free_targets:
             return True
@@ -56,8 +58,9 @@ class LocalDeliveries:
         self._outage_at = self._clock.now()
 
     def on_mark_checked(self) -> None:
-        """Allows older deliveries to be sent locally. Until the mark is checked, this store may be an old snapshot
-        whose deliveries have all been sent.
+        """Allows deliveries from before this start to be sent without the broker, once the store is known as current.
+
+        Until its version mark is checked, this store may be an old snapshot whose deliveries have all been sent.
         """
         self._unchecked_before = 0.0
 

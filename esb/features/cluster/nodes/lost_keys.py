@@ -26,7 +26,10 @@ class LostPeriod(Struct, frozen=True):
 
 
 class LostKeys:
-    """Decides from the group's notices which idempotency keys are free again, because their messages are lost."""
+    """Decides which idempotency keys are free again, because a removed or restored node has lost their messages.
+
+    It learns of such nodes from the notices of the group.
+    """
 
     def __init__(self, store: Store, membership: Membership, config: Config) -> None:
         self._store = store
@@ -54,7 +57,7 @@ class LostKeys:
             self._membership.announce(SCOPE, name, msgspec.json.encode(gap).decode(), "restore")
 
     def is_lost(self, key: ClusterKey) -> bool:
-        """Whether the owner of a key may not have its message any more."""
+        """Whether the node that first used an idempotency key may have lost its message by a removal or a restore."""
         if self._members.is_forgotten(key.node):
             return True
         route = key.scope.split(":")[1].removesuffix("/part")
@@ -70,6 +73,6 @@ class LostKeys:
         return not self._members.members and bool(self._members.forgotten)
 
     def may_exist(self, route: str) -> bool:
-        """Whether a forgotten node may still have keys of a route."""
+        """Whether a node that was removed from the cluster may still own unexpired idempotency keys of a route."""
         since = self._store.clock.now() - self._lifetimes.get(route, 0.0)
         return any(notice.at > since for notice in self._members.forgotten)

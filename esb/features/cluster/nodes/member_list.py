@@ -71,8 +71,11 @@ def _is_on(notice: GroupNotice | None) -> bool:
 
 
 class MemberList:
-    """All members except `local`, by id, and the newest notices on each object: one of an operator and one of the bus
-    itself."""
+    """This node's view of the cluster: the other members by id, and the notices that apply to all, such as pauses.
+
+    `local` is this node. For each object it keeps the newest notice of an operator, and the newest one of the bus
+    itself.
+    """
 
     def __init__(self, local: GroupMember) -> None:
         self.local = local

@@ -153,7 +153,9 @@ class Membership:
             group.create_task(self._send_news_regularly(), name="news")
 
     async def wait_for_notices(self) -> None:
-        """Returns when the notices of another member are applied, or after the time for a reply."""
+        """Waits until another node's cluster-wide notices, such as pauses, are applied here, or the reply is
+        overdue.
+        """
         await wait_for_event(self._has_notices, REPLY_TIMEOUT_S)
 
     def apply_config(self, config: Config) -> None:
@@ -247,7 +249,7 @@ class Membership:
             log.info("a message did not reach the other nodes: %s", error)
 
     async def _on_connected(self) -> None:
-        """Sends all notices after each connection, and asks the others for theirs."""
+        """Sends all cluster-wide notices, such as pauses, after each connection, and asks the others for theirs."""
         self._echo_at = asyncio.get_running_loop().time()
         self._connected_at = self._clock.now()
         await self._send_news(self._make_news(requests_news=True, notices=self.member_list.notices))
@@ -312,8 +314,10 @@ class Membership:
             await self._reply_with_notices(message)
 
     def _take_notice(self, notice: GroupNotice) -> bool:
-        """Records a notice of another node, and returns whether to act on it. Only a new member acts on the pause of a
-        route that would read everything again, because the others see that for themselves.
+        """Records a cluster-wide action of another node, such as a pause, and returns whether to apply it here.
+
+        Only a new member acts on the pause of a route that would read everything again, because the others see that for
+        themselves.
         """
         if notice.stated_cause == LEFT_BEHIND:
             return self._is_new and not self.is_resumed(notice.scope, notice.name)
@@ -329,7 +333,7 @@ class Membership:
     # Actions that apply to all nodes
 
     def _publish_notice(self, notice: GroupNotice) -> None:
-        """Records an action of this node, and sends it to the others."""
+        """Records a cluster-wide action of this node, such as a pause, and sends it to the other nodes."""
         latest = self.member_list.with_latest_time(notice)
         self.member_list.apply_notice(latest)
         self._new_notices.append(latest)

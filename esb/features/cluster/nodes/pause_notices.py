@@ -16,7 +16,10 @@ PAUSE_PREFIXES = {"target": "", "route": "", "connection": CONNECTION_PREFIX}
 
 
 def read_operator_pauses(db: sqlite3.Connection) -> dict[StoredPause, GroupNotice]:
-    """The pauses that operators have set, each with a notice of that time: a later resume in the group must win."""
+    """Reads the pauses that operators have set in this store, each with the notice that tells other nodes of it.
+
+    The notice has the time of the pause, because a later resume in the group must win.
+    """
     found = {}
     for pause in read_pauses(db):
         if pause.scope in PAUSE_PREFIXES and pause.by not in ("bus", RESTORE_ACTOR):

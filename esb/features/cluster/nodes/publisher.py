@@ -85,7 +85,7 @@ class OutgoingFrame(Struct, eq=False):
 
 
 class LaneLink(Struct, frozen=True):
-    """The parts of a target's present lane that its publisher uses."""
+    """The parts of a target's dispatcher (its lane) that are needed to publish its deliveries to the broker."""
 
     queues: PartitionedQueue
     flow_control: FlowControl
@@ -132,7 +132,7 @@ class Publisher:
         self._is_idle.set()
 
     def attach_lane(self, lane: LaneLink) -> None:
-        """Switches to a new lane of the target, and possibly to other queues."""
+        """Switches to the target's new dispatcher (its lane), and possibly to other queues."""
         self._lane.flow_control.release_waiters()
         self._lane = lane
 
@@ -171,7 +171,7 @@ class Publisher:
             await asyncio.sleep(RETRY_DELAY_S)
 
     async def _bypass_broker(self) -> None:
-        """Gives the lane the deliveries that need no broker, and waits a moment for more."""
+        """Hands the deliveries that need no broker to this node's own dispatcher, and waits a moment for more."""
         if self._lane.flow_control.is_paused:
             return
         self._is_idle.clear()

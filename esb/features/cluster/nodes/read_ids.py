@@ -86,8 +86,10 @@ class ReadIds:
 
 
 class SkippingAccept(Struct, frozen=True):
-    """Answers a message that another node has stored as a duplicate, and passes the others on, with `id_suffix`
-    behind their source message ids."""
+    """Wraps a source's `accept`, so that a message which another node has stored counts as a duplicate.
+
+    It passes the other messages on, with `id_suffix` behind their source message ids.
+    """
 
     accept: ClosableAccept
     route: str

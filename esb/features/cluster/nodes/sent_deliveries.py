@@ -128,7 +128,10 @@ class SentDeliveries:
                 await asyncio.sleep(RETRY_DELAY_S)
 
     def settle(self, receipt: DeliveryReceipt, by: str = "") -> asyncio.Future[SettlementResult]:
-        """Commits the first outcome of a sending; later ones change nothing. `by` is the other node that delivered."""
+        """Commits the outcome that a receipt reports for a delivery which this node has published to the broker.
+
+        Only the first outcome of a sending counts; later ones change nothing. `by` is the other node that delivered.
+        """
         outcome = receipt.row, receipt.state
         current = self._settling.get(outcome)
         if current is not None and current[0] == receipt:
@@ -146,7 +149,7 @@ class SentDeliveries:
         return future
 
     async def _settle_older(self, receipt: DeliveryReceipt, by: str) -> SettlementResult:
-        """Settles a row that an earlier run sent, unless its outcome is known already."""
+        """Commits the outcome of a delivery that was published before this start, unless it is known already."""
         for row in await self._store.query(read_deliveries, (receipt.row,)):
             if _is_receipt_of(row, receipt):
                 return await self._commit(row, receipt, by, late=True)

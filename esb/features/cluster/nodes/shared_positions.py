@@ -107,8 +107,9 @@ def _decode_reset(saved: bytes | None) -> Reset:
 
 
 def _replaces_reset(found: bytes, own: bytes | None) -> bool:
-    """Whether the reset found at the broker replaces this node's own. A node misses a reset while it is down. Each
-    other node saves it with the same id, and with its own time.
+    """Whether the last reset of a source's position, as the broker has it, replaces the one that this node knows.
+
+    A node misses a reset while it is down. Each other node saves it with the same id, and with its own time.
     """
     theirs = _decode_reset(found)
     ours = _decode_reset(own)

@@ -36,8 +36,9 @@ class Misnamed(EsbError):
 
 
 async def read_before_start(config: Config) -> Register:
-    """Reads the group's register of stored names over a connection of its own. It is empty if no host of the broker
-    responds.
+    """Reads from the broker the names under which the cluster stores its routes, sources and targets.
+
+    It uses a connection of its own. The result is empty if no host of the broker responds.
     """
     server = parse_server(config.bus, Secrets(config.secrets, config.folder), config.folder)
     queue = Topology(config.bus.name).mark_queue(REGISTER_OWNER)
@@ -57,8 +58,9 @@ def _decode(mark: bytes | None) -> Register:
 
 
 class SharedRegister(GroupRegister):
-    """The group's register of stored names, kept at the broker. It has only names and digests, and is not encrypted, so
-    that it outlasts a change of keys.
+    """Shares through the broker the names under which all nodes store their routes, sources and targets.
+
+    This register has only names and digests, and is not encrypted, so that it outlasts a change of keys.
     """
 
     def __init__(self, broker: RabbitMQBroker, health: Callable[[str, str, str], None]) -> None:
@@ -86,8 +88,11 @@ class SharedRegister(GroupRegister):
             self._has_news.set()
 
     async def confirm(self, route: str) -> None:
-        """Raises Misnamed unless the sources of a route have the same names here as in the group. They may
-        differ if this node has chosen them without the broker. Raises MarkUnavailable too."""
+        """Checks that this node stores a route and its sources under the same names as the rest of the cluster.
+
+        They may differ if this node has chosen them without the broker. Raises Misnamed then. Raises MarkUnavailable
+        too.
+        """
         if self._found is None:
             self._found = await self._read_broker()
         if route in find_misnamed(self._own.routes, self._found.routes):
@@ -96,7 +101,10 @@ class SharedRegister(GroupRegister):
             raise Misnamed(f"the group has other names for the sources of route {route}. Restart this node")
 
     async def run(self) -> None:
-        """Adds each change to the record at the broker. Runs until cancelled."""
+        """Publishes each change of the names under which this node stores its routes and targets, until cancelled.
+
+        The change is added to the record at the broker.
+        """
         while True:
             await self._has_news.wait()
             await self._broker.wait_until_ready()

@@ -66,7 +66,7 @@ class StoreMark:
         self._lock = asyncio.Lock()
 
     async def read(self, node: str) -> StoreVersion | None:
-        """The mark of a node at the broker; None when it has none. Raises MarkUnavailable."""
+        """Reads the version of a node's store from the broker; None when it has none. Raises MarkUnavailable."""
         data = await self._broker.read_mark(node)
         try:
             return None if data is None else msgspec.msgpack.decode(self._frames.open(data).data, type=StoreVersion)
@@ -75,7 +75,10 @@ class StoreMark:
             return None
 
     async def run(self) -> None:
-        """Checks and writes the mark at regular intervals, until cancelled. Raises StoreSuperseded as `check` does."""
+        """Checks and publishes this store's version at the broker at regular intervals, until cancelled.
+
+        Raises StoreSuperseded as `check` does.
+        """
         while True:
             await asyncio.sleep(INTERVAL_S)
             await self._broker.wait_until_ready()
@@ -84,8 +87,10 @@ class StoreMark:
             await self.write()
 
     async def check(self) -> None:
-        """Compares the store with the broker's mark. Raises StoreSuperseded: S721 for an old store,
-        S563 when another process has taken over."""
+        """Checks that this store is no outdated copy, by comparing its version with the one at the broker.
+
+        Raises StoreSuperseded: S721 for an old store, S563 when another process has taken over.
+        """
         async with self._lock:
             self._may_write = False
             has_lock = self._broker.has_node_lock
@@ -129,8 +134,10 @@ class StoreMark:
         raise error
 
     async def write(self) -> None:
-        """Gives the broker a new mark, if the store has changed or the last one was not confirmed. The number rises
-        only after a confirm, so that a copy cannot catch up with the broker by running without it."""
+        """Publishes this store's version to the broker, if the store has changed or the last one was not confirmed.
+
+        The number rises only after a confirm, so that a copy cannot catch up with the broker by running without it.
+        """
         async with self._lock:
             if self._own is None or not self._may_write:
                 return

@@ -39,7 +39,10 @@ class EncryptedFrame(Struct, frozen=True, array_like=True):
 
 
 class OpenedFrame(Struct, frozen=True):
-    """The bytes of a frame, or only of its outline. `key_id` is empty for a frame that was not encrypted."""
+    """A received frame after decryption. Without the key, `data` is only its outline, which has no message content.
+
+    `key_id` is empty for a frame that was not encrypted.
+    """
 
     data: bytes
     is_whole: bool = True

@@ -22,7 +22,7 @@ class SizeRefused(Unconfirmed):
 
 
 class MarkUnavailable(Exception):
-    """The mark of a node cannot be read: the broker is away, or refuses the queue."""
+    """A record at the broker, such as a store's version, cannot be read: the broker is away, or refuses the queue."""
 
 
 class ReceivedFrame(Struct, frozen=True):
@@ -132,11 +132,14 @@ class MarkBroker(Protocol):
         ...
 
     async def read_mark(self, node: str) -> bytes | None:
-        """The mark of a node, or the position of a source; None when it has none. Raises MarkUnavailable."""
+        """Reads the version record (mark) of a node's store, or the position of a source.
+
+        Returns None when the broker has none. Raises MarkUnavailable.
+        """
         ...
 
     async def publish_mark(self, body: bytes) -> None:
-        """Replaces the mark of this node. Raises Rejected, Unconfirmed, Disconnected."""
+        """Replaces the version record (mark) of this node's store. Raises Rejected, Unconfirmed, Disconnected."""
         ...
 
     async def publish_position(self, source: str, body: bytes) -> None:

@@ -29,10 +29,10 @@ EMPTY_POLL_S = 0.05
 
 
 async def read_mark(server: Server, host: int, queue: str, *, may_declare: bool) -> bytes | None:
-    """The record of a queue, which stays there; None when there is none. Raises MarkUnavailable.
+    """Reads the one record of a queue, such as the version of a node's store, and leaves it there.
 
-    It uses a connection of its own: a broker closes the connection that reads a damaged queue, and the deliveries must
-    not depend on this one.
+    Returns None when there is none. Raises MarkUnavailable. It uses a connection of its own: a broker closes the
+    connection that reads a damaged queue, and the deliveries must not depend on this one.
     """
     connection: AbstractConnection | None = None
     try:

@@ -64,7 +64,10 @@ class QueueIdentity:
             self._suspects.add(queue)
 
     async def check_suspects(self, queues: Iterable[str]) -> Sequence[str]:
-        """The suspects among these queues that were declared again. A queue stays a suspect until it has replied."""
+        """Returns those of these queues that were suspected of deletion, and were indeed declared again.
+
+        A queue stays a suspect until it has replied.
+        """
         assert self._connection is not None
         suspects = [queue for queue in queues if queue in self._suspects]
         if not suspects or await is_blocked(self._connection):
@@ -99,8 +102,11 @@ class QueueIdentity:
         return True
 
     async def remember(self, queues: Iterable[str], channel: AbstractChannel) -> None:
-        """Binds these queues once their lost content was handled. `channel` must not be used for publishing: a broker
-        that is short of memory or disk blocks a publishing channel, including its bindings."""
+        """Adds a binding to each of these queues, whose absence later shows that the queue was deleted.
+
+        Call it once their lost content was handled. `channel` must not be used for publishing: a broker that is short
+        of memory or disk blocks a publishing channel, including its bindings.
+        """
         assert self._exchange is not None
         for name in queues:
             if self._holds_deliveries(name):
@@ -161,8 +167,11 @@ class DeclaredQueues:
         await self._resend_lost(queues, missing)
 
     def add(self, queues: Sequence[str], *, is_new: bool) -> None:
-        """Checks these queues from now on. Missing ones are no loss when they are new. Nothing is published to a new
-        queue before it was checked: it would count as lost and be sent twice."""
+        """Adds queues to those that are regularly checked for having disappeared from the broker.
+
+        Missing ones are no loss when they are new. Nothing is published to a new queue before it was checked: it would
+        count as lost and be sent twice.
+        """
         self._queues += queues
         if is_new:
             self.unchecked.update(queues)

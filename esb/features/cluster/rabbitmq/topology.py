@@ -76,12 +76,14 @@ class Topology(Struct, frozen=True):
         return f"{self.group}.node.{node}"
 
     def mark_queue(self, node: str) -> str:
-        """The queue with the last mark of a node's store, or with the position of a source: the rights that a user
-        has for marks cover both."""
+        """The name of the queue that keeps the last version (mark) of a node's store, or the position of a source.
+
+        The rights that a user has for marks thus cover both.
+        """
         return f"{self.group}.mark.{node}"
 
     def inbox_queue(self, name: str) -> str:
-        """The queue for the messages that other nodes have received for a group of routes with a home."""
+        """The name of the queue through which other nodes forward messages to the node that owns a group of routes."""
         return f"{self.group}.inbox.{name}"
 
     def lease_name(self, source: str) -> str:

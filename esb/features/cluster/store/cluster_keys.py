@@ -59,8 +59,10 @@ def read_pending(db: sqlite3.Connection, node: str, limit: int, excluded: Collec
 def claim_keys(
     transaction: Transaction, keys: Sequence[ClusterKey], is_lost: IsLost = lambda key: False
 ) -> list[ClusterKey]:
-    """Gives each key to the node that brought it first, as long as the key lives and is not lost; returns the keys with
-    their owners."""
+    """Assigns each idempotency key to the node that used it first, and returns the keys with their owners.
+
+    An owner keeps its key as long as the key lives and is not lost.
+    """
     return [_claim_key(transaction, item, is_lost) for item in keys]
 
 

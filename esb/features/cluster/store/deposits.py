@@ -35,8 +35,9 @@ _NOTICE_PREFIX: Final = "inbox-"
 
 
 class Ticket(Struct, frozen=True, kw_only=True):
-    """The proof that a home has stored a frame of deposits. It names the frame, the node that sent it, and the message
-    ids that the senders have got.
+    """The proof that a node has stored a frame of messages which another node has forwarded to it.
+
+    It names the frame, the node that sent it, and the message ids that the senders have got.
     """
 
     id: str
@@ -46,7 +47,10 @@ class Ticket(Struct, frozen=True, kw_only=True):
 
 
 class Deposit(Struct, frozen=True, kw_only=True):
-    """The record of an acknowledged message that waits in an inbox for its home. `ticket` is the id of its frame."""
+    """The record of a message that this node has acknowledged, and queued for the node that owns its route.
+
+    `ticket` is the id of its frame.
+    """
 
     ticket: str
     inbox: str
@@ -77,7 +81,10 @@ def without_variant(uid: str) -> str:
 
 
 def save_deposits(transaction: Transaction, deposits: Mapping[str, Deposit]) -> list[Deposit]:
-    """Saves deposits by the ids of their messages. Returns the earlier ones that these repeat."""
+    """Saves the records of messages that are queued for another node, by the ids of these messages.
+
+    Returns the earlier records that these repeat.
+    """
     earlier = [_read(transaction.db, _WAITING, uid) for uid in deposits]
     for uid, deposit in deposits.items():
         cursor_table.save(transaction.db, _WAITING, uid, encode(deposit))
@@ -107,8 +114,9 @@ def read_status(db: sqlite3.Connection, uid: str) -> SenderStatus | None:
 
 
 def describe_unstored(db: sqlite3.Connection, uid: str) -> str:
-    """Says whether a deposit still waits for its home or is lost. Returns "" for another id. The route is not named,
-    because the reader may have no right to know it.
+    """Says whether a message that was forwarded to another node still waits for it, or is lost.
+
+    Returns "" for another id. The route is not named, because the reader may have no right to know it.
     """
     status = read_status(db, uid)
     if status is None:

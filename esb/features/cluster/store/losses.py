@@ -13,7 +13,7 @@ _OWNER: Final = "lost nodes"
 
 
 def save_losses(transaction: Transaction, losses: Mapping[str, str | None]) -> None:
-    """Saves the loss of each node as JSON. None deletes it: the node is back."""
+    """Saves, as JSON, what was lost with each removed node. None deletes the record: the node is back."""
     for node, loss in losses.items():
         if loss is None:
             cursor_table.delete(transaction.db, _OWNER, node)

@@ -80,7 +80,7 @@ def judge_later(own: StoreVersion, confirmed: int, found: StoreVersion | None) -
 
 
 def read_mark(db: sqlite3.Connection) -> StoreVersion | None:
-    """The last mark of this store, without counts; None when it has none."""
+    """Reads the last saved version of this store, without counts; None when it has none."""
     data = cursor_table.read(db, *_KEY)
     return None if data is None else msgspec.msgpack.decode(data, type=StoreVersion)
 

@@ -47,7 +47,7 @@ def section_of(values: Mapping[str, Any], key: str) -> Mapping[str, Any]:
 
 
 def read_outline(file: Path, registry: Registry, texts: Mapping[str, str], *, environment: bool = True) -> Outline:
-    """Parses the texts of a configuration into an outline.
+    """Parses a configuration's texts into its components and expressions, without importing code that they name.
 
     Raises ConfigError for a text that is not TOML. Other errors are left to the loader.
     """

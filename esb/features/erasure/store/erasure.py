@@ -121,8 +121,11 @@ class OnHold(EsbError):
 
 
 class Copies(Struct, frozen=True):
-    """Data of the subject in the messages of other people: `responses` to batches by delivery and message, and
-    `mentions` in the fields of messages."""
+    """The places where other people's messages contain data of the person to erase.
+
+    `responses` are responses to batches, by delivery and message. `mentions` are messages that have the data in their
+    fields.
+    """
 
     responses: frozenset[tuple[int, int]] = frozenset()
     mentions: frozenset[int] = frozenset()
@@ -299,7 +302,10 @@ def _find_wait(db: sqlite3.Connection, sources: Sources, member: RelatedMessage,
 
 
 def count_effects(db: sqlite3.Connection, plan: ErasureScope) -> Effects:
-    """The effects that the erasure will have, without those on groups and journal."""
+    """Counts the held items, deliveries and records that an erasure will affect.
+
+    Its effects on groups and journal are left out.
+    """
     given = _ids(plan.erased)
     effects = Effects(
         held=db.execute(f"SELECT count(*) FROM held WHERE target = '' AND id IN {_IN}", given).fetchone()[0]
@@ -433,7 +439,7 @@ def _end_deliveries(transaction: Transaction, messages: Sequence[int]) -> None:
 
 
 def _end_message(transaction: Transaction, member: RelatedMessage) -> None:
-    """Blanks the row of a message. One that is open or held ends as dropped."""
+    """Removes the content from the row of an erased message. One that is open or held ends as dropped."""
     state = member.state
     if state == "open" or state in HELD_STATES:
         (accepted_at,) = transaction.db.execute(

@@ -128,7 +128,10 @@ class FamilySearch:
         self._own_members: Counter[str] = Counter()
 
     def add_keyed(self) -> None:
-        """Adds the messages with the key, and those that name the value and have not got their keys."""
+        """Starts the search with the messages that have the person's business key.
+
+        It also adds those that contain the value and have not got their keys.
+        """
         name = self._subject.name
         keyed = [
             message.row
@@ -162,8 +165,9 @@ class FamilySearch:
                 self._add_left_rows(member)
 
     def _add_left_rows(self, part: RelatedMessage) -> None:
-        """Adds the subject's rows that have left a part since an earlier search. A row that a target has refused
-        becomes a message beside its part.
+        """Adds the person's rows that were moved out of a part of a split message since an earlier search.
+
+        A row that a target has refused becomes a message beside its part.
         """
         if (rows := self._rows_of(part)) is None:
             return
@@ -191,8 +195,9 @@ class FamilySearch:
                     self._add_copy(member, is_own=kind == "own")
 
     def finish(self) -> Family:
-        """Follows all origins and successors, and returns the subject's messages. Origins come first: they decide which
-        parts of a whole are of other people.
+        """Follows the found messages to their origins and to all that was made of them, and returns the result.
+
+        Origins come first: they decide which parts of a split message are of other people.
         """
         while self._upward or self._downward:
             if self._upward:
@@ -313,7 +318,10 @@ class FamilySearch:
         return bool(keyed) and not any(map(self._has_value, keyed))
 
     def _names_value(self, member: RelatedMessage) -> bool:
-        """Whether the value is in the message. A part with another person's key is judged by its key alone."""
+        """Whether the value that identifies the person occurs in a message's headers, source fields or body.
+
+        A part of a split message with another person's key is judged by its key alone.
+        """
         if member.made == "part" and member.values is not None:
             return False
         return any(

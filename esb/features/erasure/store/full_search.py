@@ -110,7 +110,10 @@ class FullSearch:
                 yield
 
     def _find_cells(self, table: str, rows: Sequence[Row]) -> Iterator[tuple[Row, str]]:
-        """Each row and column with the value. Most chunks, and most rows of the others, end at the quick test."""
+        """Yields each row and column of a database table that contains the sought value.
+
+        A quick test rules out most chunks of rows, and most rows of the others.
+        """
         cells = [_cells(table, row, self._key) for row in rows]
         if self._content.may_be_in([cell for some in cells for cell in some.values()]):
             for row, some in zip(rows, cells, strict=True):
@@ -165,7 +168,7 @@ class FullSearch:
                 self._add("store" if ContentMatch.FOUND in self._bodies[number] else "binary", "body", "body.data")
 
     def _add_row(self, db: sqlite3.Connection, table: str, row: Row, column: str, result: ContentMatch) -> None:
-        """Records a find in a row, under the route of its message or else under its table.
+        """Records that a database row has or may have the sought value, under its message's route or else its table.
 
         A binary body of a message with the key is judged by that key.
         """

@@ -53,7 +53,7 @@ def read_holds(db: sqlite3.Connection) -> list[Hold]:
 
 
 def save_hold(transaction: Transaction, hold: Hold) -> None:
-    """Adds a hold. One on a subject stops all pruning until `save_covered` has listed its messages."""
+    """Saves a legal hold. One on a person stops all pruning until `save_covered` has listed its messages."""
     about = msgspec.msgpack.encode(hold)
     transaction.db.execute(
         "INSERT INTO legal_hold (name, route, about) VALUES (?, ?, ?)", (hold.name, hold.route, about)
@@ -78,7 +78,7 @@ def find_covered(db: sqlite3.Connection, sources: Sources) -> dict[Hold, set[int
 
 
 def read_coverage(db: sqlite3.Connection, sources: Sources) -> Coverage:
-    """All that is under a hold now, whether it is listed yet or not."""
+    """Reads which messages and routes are under a legal hold now, whether `save_covered` has listed them or not."""
     messages = {row: hold.name for hold, rows in find_covered(db, sources).items() for row in rows}
     messages |= dict(db.execute("SELECT message, hold FROM on_hold").fetchall())
     routes = {hold.route: hold.name for hold in read_holds(db)}  # a hold on a subject has the route ""
@@ -86,8 +86,10 @@ def read_coverage(db: sqlite3.Connection, sources: Sources) -> Coverage:
 
 
 def save_covered(transaction: Transaction, covered: Mapping[Hold, Collection[int]], at: float) -> None:
-    """Lists the messages of holds. Pruning may delete all others that have ended before `at`. A listed message stays
-    listed until the end of its hold."""
+    """Saves which messages each legal hold protects, so that pruning can go on.
+
+    Pruning may delete all others that have ended before `at`. A listed message stays listed until the end of its hold.
+    """
     db = transaction.db
     for hold in covered.keys() & read_holds(db):
         db.execute("UPDATE legal_hold SET checked = ? WHERE name = ?", (at, hold.name))

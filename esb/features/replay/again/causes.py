@@ -141,9 +141,10 @@ class ChangeHistory:
         return _Case(family=family, head=head, found=found, start=start, traced=traced)
 
     async def trace(self, cases: Sequence[_Case]) -> None:
-        """Plans the cases with each earlier configuration, and records the differences in their `traces`.
+        """Processes the messages with each earlier configuration, to find the change that made them differ.
 
-        All cases pass one configuration before the next is loaded.
+        The differences are recorded in the `traces` of each case. All cases pass one configuration before the next is
+        loaded.
         """
         for at in self._tried:
             concerned = [case for case in cases if case.traced and at >= case.start]

@@ -143,7 +143,10 @@ async def _read_declined(control: ControlBus, request: Mapping[str, Any]) -> set
 
 
 class _Tally:
-    """Counts all findings, and describes the first ones as the caller may see them."""
+    """Builds the preview of "Process again" from the deliveries that would now be different.
+
+    It counts all these findings, and describes the first ones as the caller may see them.
+    """
 
     def __init__(self, control: ControlBus, search: Search, request: ListingAgain) -> None:
         self._control = control
