@@ -24,7 +24,7 @@ from esb import BuiltRequest, ContentType, Context, Delivery, MessageError, Reje
 
 
 class Binding(Struct, frozen=True):
-    """The form of attributes in the headers of one protocol. `escapes`: values are percent-encoded."""
+    """How one protocol carries the attributes of a CloudEvent in its headers. `escapes`: values are percent-encoded."""
 
     prefix: str
     escapes: bool = False

@@ -59,7 +59,10 @@ class OpenLineWait:
         self.seconds = self._strict_s if self._context.accepted_format().is_strict else 0.0
 
     async def report(self, names: Sequence[str]) -> None:
-        """Shows the waiting files as information in the status. Nobody needs to act on them."""
+        """Shows in the status the files that are not read yet because their last line is incomplete.
+
+        This is only information: nobody needs to act on them.
+        """
         reason = self._describe(names) if names else ""
         if reason == self._shown:
             return

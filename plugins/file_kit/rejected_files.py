@@ -160,7 +160,7 @@ def _in_own_format(name: str, rejected: Sequence[tuple[int | None, bytes, str]],
 
 
 def _is_made_by_step(line: int | None, raw: bytes) -> bool:
-    """Whether a rejected part was split from parsed content, and so is JSON and has no line in the file."""
+    """Whether a rejected item was split from an already parsed body, and so is JSON and has no line in the file."""
     with suppress(ValueError, RecursionError):
         return line is None and bool(msgspec.json.decode(raw, type=msgspec.Raw))
     return False

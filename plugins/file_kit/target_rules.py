@@ -57,7 +57,10 @@ def _server(folder: str) -> str:
 
 
 def path_pattern(folder: str, name: str) -> str:
-    """Returns the pattern for the paths that a target writes below its fixed folder, for a `Location`."""
+    """Returns a pattern that matches the files which a target writes, for a `Location`.
+
+    It is relative to the fixed folder, which is the part of the target's folder before any placeholder.
+    """
     return join(folder.removeprefix(fixed_folder(folder)).replace("{source.folder}", "**"), name)
 
 
@@ -151,7 +154,10 @@ async def _gzip_chunks(delivery: Delivery, context: Context) -> AsyncIterator[by
 
 
 def check_marker(options: WritingOptions) -> None:
-    """Raises OptionError for a `trigger` that could release the wrong file."""
+    """Checks the option `trigger`, which names the marker file that declares a written file complete.
+
+    Raises OptionError if the marker could release the wrong file.
+    """
     if options.trigger is None:
         return
     check_trigger(options.trigger)

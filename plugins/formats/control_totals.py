@@ -10,7 +10,10 @@ from esb import DecodeError, Headers, Message
 
 
 def message_for_totals(about: Mapping[str, Any], codec: Any) -> Message:
-    """The message that the expression of a total sees: it has only the source fields of the read."""
+    """Builds the empty message on which the expression of a file's control total is evaluated.
+
+    It has only the source fields of the read.
+    """
     return Message(uid="", route="", accepted_at=0.0, body={}, raw=b"", headers=Headers(), source=about, codec=codec)
 
 

@@ -32,7 +32,10 @@ _FORMATS: Final = ("json", "xml", "csv")
 
 
 class Contract(Protocol):
-    """The contract that `context.contract` returns. One with several versions also has `versions`."""
+    """The interface of a schema against which messages are validated, as `context.contract` returns it.
+
+    One with several versions also has `versions`.
+    """
 
     name: str
     kind: str

@@ -72,7 +72,10 @@ class CopiedNumbers:
         return {"rows": [{**row, **change} if change else row for row, change in zip(listed, changes, strict=True)]}
 
     def _changes(self, row: Mapping[str, Any], source: str) -> dict[str, Any]:
-        """Returns the new value of each column of a row whose string is converted, and notes the guesses."""
+        """Converts the numeric strings of one row, and returns the new values by column.
+
+        Reports doubtful ones as guesses.
+        """
         changes = {}
         for name, value in row.items():
             text = value if type(value) is str else element_text(value)

@@ -28,7 +28,7 @@ def idle_option_warnings(format: str, given: Mapping[str, Any], *, is_read: bool
 
 
 def _idle_in_read(format: str, given: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """Yields each option that would have no effect in this `read`, with the end of the warning's sentence."""
+    """Yields each format option that would have no effect in a `read` step, with the reason for the warning."""
     if format == "csv":
         yield from () if given.get("escape") else [("lone_escape", "without escape")]
         for name, kind in (("dates", "date"), ("true", "bool"), ("false", "bool")):

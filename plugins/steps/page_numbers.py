@@ -50,7 +50,10 @@ class PageNumbers(Struct, frozen=True):
 
 
 def page_numbers(parameter: str, first: int | None, step: int | Literal["items"] | None) -> PageNumbers:
-    """Returns the counter for the options of a poll or a step. Without `step` the name of the parameter decides."""
+    """Builds the `PageNumbers` that count the pages of an API, from the paging options of a poll or a step.
+
+    Without `step`, the name of the parameter decides whether it counts pages or items.
+    """
     if step is None:
         step = "items" if _ITEM_COUNTER.search(parameter) else 1
     return PageNumbers(parameter, first, 0 if step == "items" else step)

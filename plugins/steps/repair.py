@@ -88,8 +88,9 @@ class Repair:
 
 
 def _first_of(place: str) -> tuple[Any, ...]:
-    """Returns the steps of a path without its indexes 0. A path of numbers, as in HL7, reaches the first item without
-    an index.
+    """Normalizes the path of an invalid field by dropping each index `[0]`, to compare it with the paths of `repair`.
+
+    Returns its steps. A path of numbers, as in HL7, reaches the first item without an index.
     """
     try:
         steps = TreePath.parse(place, ("body",), choices=True).steps

@@ -143,7 +143,7 @@ class Resequence(Fold):
 
 
 def _add_to_runs(runs: Sequence[Any], number: int, now: float) -> list[Any]:
-    """Adds a number to the waiting ranges and merges adjacent ones."""
+    """Adds a sequence number to the ranges of numbers whose messages wait, and merges adjacent ranges."""
     made: list[Any] = []
     for first, last, since in sorted([*runs, [number, number, now]]):
         if made and made[-1][1] + 1 == first:
@@ -154,7 +154,10 @@ def _add_to_runs(runs: Sequence[Any], number: int, now: float) -> list[Any]:
 
 
 def _first_missing(state: Any) -> int:
-    """Returns the first missing number. Ranges that directly follow the next number do not wait for it."""
+    """Returns the first sequence number that has not arrived, for which the held messages wait.
+
+    Waiting ranges that begin at the next expected number are skipped.
+    """
     number: int = state["next"]
     for first, last, _ in state["wait"]:
         number = last + 1 if first == number else number

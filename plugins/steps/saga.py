@@ -105,7 +105,7 @@ class Saga:
         return None
 
     def _without_parts(self, answers: Mapping[str, Answer]) -> Mapping[str, Answer]:
-        """Returns the answers, with each response that is only one page of a list turned into a failure.
+        """Returns a saga's answers, with each response that is only one page of a list turned into a failure.
 
         The action of such a response must be undone. "Not found" is a failure too. Both apply only with `into`, where
         the answers are used.

@@ -91,8 +91,11 @@ class Set:
         return message if body is message.body else message.with_fields([(_BODY, body)], "set"), miss_notes(missed)
 
     def _edit(self, message: Message) -> tuple[Any, list[TreePath]]:
-        """The new body, and the paths that have reached nothing. A path that is meant for one message is applied to
-        each message of the body, with that message as `body`."""
+        """Sets the step's values in the body, and returns the new body and the paths that have matched no field.
+
+        In a body with several messages, such as an EDI interchange, a path that is meant for one message is applied to
+        each of them, with that message as `body`.
+        """
         rules = message.tree_rules
         body = message.body
         missed = []

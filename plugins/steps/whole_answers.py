@@ -6,7 +6,10 @@ from esb import Answer, ConfigFormat, MessageError, note_guess
 
 
 def note_further_page(target: str) -> None:
-    """Reports that a response is refused for a sign of a further page, which may mean something else in its API."""
+    """Reports that an API response is refused because it seems to have a further page.
+
+    The sign for that may mean something else in this API.
+    """
     remedy = f"follow the pages, or write partial = true in [target.{target}]"
     note_guess("the response seems to have a further page, so it is not used", remedy, is_information=True)
 

@@ -51,7 +51,10 @@ class LineTable(Struct, frozen=True):
         return bound
 
     def with_head(self, lines: Sequence[BoundRow], head_id: Any) -> list[BoundRow]:
-        """Returns the lines with `head_id` in their foreign key column. Raises Rejected if the id is None."""
+        """Returns the child rows with the id of their parent row in the foreign key column.
+
+        Raises Rejected if the id is None.
+        """
         if lines and head_id is None:
             raise Rejected(f"the head has no value in {self.head_column}, to which its lines refer")
         return [
@@ -60,9 +63,9 @@ class LineTable(Struct, frozen=True):
         ]
 
     async def write(self, lines: Sequence[BoundRow], head_id: Any, *, singly: bool) -> None:
-        """Inserts the lines of one head.
+        """Inserts the child rows of one parent row.
 
-        With `singly` each line has its own statement, so that a refusal names its line.
+        With `singly` each child row has its own statement, so that a refusal names its line.
         """
         rows = self.with_head(lines, head_id)
         if not singly:

@@ -36,9 +36,9 @@ class LineWriter:
         return [((), [head, *(table.bind(row) for table in self._tables)]) for head, row in heads]
 
     async def write(self, rows: Sequence[BoundRow], *, is_last_try: bool = False) -> str:
-        """Writes the heads with their lines, and batches the statements of several heads where that is safe.
+        """Writes parent rows with their child rows, and batches the statements of several parents where that is safe.
 
-        The last try writes one head after the other, so it alone decides that one is refused, and why.
+        The last try writes one parent after the other, so it alone decides that one is refused, and why.
         """
         shared = None if is_last_try or len(rows) < MIN_SHARED_HEADS else self._shared
         if shared is None or not await shared.is_safe():

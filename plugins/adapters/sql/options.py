@@ -86,7 +86,10 @@ def names_of(option: str | tuple[str, ...]) -> tuple[str, ...]:
 
 
 def scope_of(options: SqlTarget) -> tuple[str, ...]:
-    """The columns that choose the rows which a list replaces; none if it replaces all."""
+    """Returns the columns of the option `replace`, whose values select the table rows that a list replaces.
+
+    The result is empty if the list replaces the whole table.
+    """
     return () if options.replace in (None, "all") else names_of(options.replace or ())
 
 

@@ -120,7 +120,7 @@ class SharedStatements:
         await self._database.execute_many(f"DELETE FROM {table.lines_of_head}", [[head_id] for head_id in ids])
 
     def _lines_of(self, table: LineTable, ids: Values) -> Iterator[tuple[str, Values]]:
-        """Yields the SQL texts after FROM, with their parameters, that select the lines of the heads with these ids.
+        """Yields the SQL texts after FROM, with parameters, that select the child rows of these parent ids.
 
         It uses no array, because that would not be converted to the type of the column.
         """

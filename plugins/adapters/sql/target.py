@@ -535,9 +535,9 @@ def _pieces(items: Sequence[Item], refusal: DeliveryError, *, is_first: bool) ->
 
 
 def _settle_unclear(items: Sequence[Item]) -> None:
-    """Rejects each item that has an `UnclearError` if the database has taken other rows.
+    """Decides whether database errors of unknown cause (`UnclearError`) are the fault of their rows or of the database.
 
-    Otherwise it raises the error.
+    If the database has taken other rows, each item with such an error is rejected. Otherwise it raises the error.
     """
     unclear = [(item, item.unclear) for item in items if item.unclear is not None]
     is_about_rows = bool(unclear) and any(map(_has_written, items))

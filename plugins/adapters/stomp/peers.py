@@ -55,7 +55,10 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
 
 @asynccontextmanager
 async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
-    """Delivers each message to the subscriber, and waits for its acknowledgement."""
+    """Runs a mock STOMP broker against which `esb plugin check` tests the source.
+
+    It delivers each message to the subscriber, and waits for its acknowledgement.
+    """
     subscribers: list[tuple[asyncio.StreamWriter, str]] = []
     messages: dict[str, tuple[bytes, asyncio.Future[Verdict]]] = {}
 

@@ -72,7 +72,7 @@ class Writer:
         yield from self._record("L", end if POSITION in end else {"2": "1", "3": "N", **end}, None, f"{place}.L")
 
     def _record(self, name: str, record: Mapping[str, Any], number: int | None, place: str) -> Iterator[Line]:
-        """The line of a record, and the lines of all that belongs to it."""
+        """Yields the text line of an ASTM record, and then the lines of all its child records."""
         letters = [key for key in record if isinstance(key, str) and len(key) == 1 and "A" <= key <= "Z"]
         children = () if name == "H" else CHILDREN.get(name, ())
         if wrong := [key for key in letters if key in _LEVELS and key not in children and record[key]]:
@@ -92,8 +92,9 @@ class Writer:
             yield from self._record(item.name, item.record, item.number, item.place)
 
     def _placed(self, name: str, records: list[Any], place: str) -> Iterator[_Placed]:
-        """Yields the records of one list with their positions and sequence numbers. A list keeps its numbers only while
-        it has the records that it was read with.
+        """Yields the sibling ASTM records of one list with their positions and sequence numbers, for writing.
+
+        A list keeps its numbers only while it has the records that it was read with.
         """
         positions = [_checked(record, f"{place}[{at}]").get(POSITION) for at, record in enumerate(records)]
         is_unchanged = tuple(positions) in self._old_lists

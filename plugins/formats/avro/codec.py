@@ -234,7 +234,7 @@ def _schema_to_json(schema: Any) -> bytes:
 
 
 def _file_of_one_record(schema: Any, schema_json: bytes, record: bytes) -> bytes:
-    """A file with one record, made from the bytes of that record."""
+    """Wraps the bytes of one encoded record in an Avro container file of its own."""
     empty = write_container(schema, schema_json, [], "null")
     return b"".join((empty, b"\x02", _encode_length(len(record)), record, empty[-16:]))
 

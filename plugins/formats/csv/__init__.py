@@ -244,7 +244,7 @@ class CsvCodec:
         return self._writer.write(tree, columns)
 
     def head(self, tree: Any, /) -> bytes:
-        """Returns the header line with `header = "once"`, else b""."""
+        """Returns the CSV header line if the option `header` is "once", and else b""."""
         return self._writer.head(tree) if self._options.header == "once" and not self._has_no_columns(tree) else b""
 
     def _has_no_columns(self, tree: Any) -> bool:

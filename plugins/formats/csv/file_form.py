@@ -85,7 +85,7 @@ def _has_usual_header(text: str, options: ReadOptions) -> bool:
 
 
 def find_part_form(raw: bytes, options: ReadOptions) -> ReadOptions:
-    """Returns the options for a stored part, with the delimiter that its header shows."""
+    """Returns the options for reading a split CSV row that was stored with its header, whose delimiter they take."""
     if not options.finds_delimiter:
         return options
     text = raw[:SAMPLE_BYTES].decode(options.encoding, "replace")
@@ -125,7 +125,7 @@ def check_numbers(record: CsvRecord, options: ReadOptions) -> None:
 
 
 def part_header(text: str, names: Sequence[str], options: ReadOptions) -> str:
-    """Returns the header for the stored parts of a file, from which their delimiter can be found again.
+    """Returns the header line that is stored with each row of a split CSV file, written so that it shows the delimiter.
 
     If necessary its names are put in quotes. Raises DecodeError if even that does not help, as with a single name.
     """

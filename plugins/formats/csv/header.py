@@ -141,7 +141,10 @@ def check_foot_is_no_row(foot: CsvRecord, width: int) -> None:
 
 
 def check_foot_is_unlike_row(foot: CsvRecord, row: CsvRecord) -> None:
-    """Refuses a foot that begins with a number like the rows do. Record types are short numbers, or all nines."""
+    """Refuses a CSV file whose supposed trailer line looks like a data row, and begins with a number as the rows do.
+
+    A short number, or one of all nines, is allowed: it is the record type of a trailer.
+    """
     if len(foot.cells) != len(row.cells) or _value_flags(foot) != _value_flags(row):
         return
     foot_shape, row_shape = (re.sub(r"\d", "9", record.cells[0]) for record in (foot, row))

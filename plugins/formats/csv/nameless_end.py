@@ -56,9 +56,9 @@ class NamelessEnd:
         return True
 
     def finish(self, totals_numbers: Sequence[int]) -> None:
-        """Gives a notice at the end of the file about the rows that may be shifted.
+        """Reports, at the end of a CSV file, the rows whose cells may be shifted into its nameless last columns.
 
-        The rows with `totals_numbers` are lines of totals. They do not count if they leave the watched columns empty.
+        The rows with `totals_numbers` are lines of totals. They do not count if they leave those columns empty.
         """
         narrow_totals = set(totals_numbers).difference(*self._wide_rows.values())
         widths = self._find_doubtful_widths(self._row_count - len(narrow_totals))

@@ -72,18 +72,19 @@ class ReadOptions(Struct, frozen=True, kw_only=True):
         return replace(self, named=names, rule=HeaderRule(names))
 
     def with_delimiter(self, delimiter: str) -> ReadOptions:
-        """Returns the options with a delimiter that was found in place of the comma.
+        """Returns the options with a delimiter that was detected in the CSV file, in place of the comma.
 
-        It says nothing about the decimal mark.
+        Such a delimiter says nothing about the decimal mark.
         """
         if delimiter == self.dialect.delimiter:
             return self
         return replace(self, dialect=self.dialect._replace(delimiter=delimiter), mark=self.decimal or "?")
 
     def typed_by_mark(self, text: str, kind: FieldType, dates: Sequence[str] = ()) -> Any:
-        """Converts the text of a cell to a type later in the route, when its reader is gone. Raises ValueError.
+        """Converts the text of a CSV cell to a type in a later step, when the reader of its file is gone.
 
-        By then only the decimal mark "?" of the text shows that its file had a found delimiter.
+        Raises ValueError. By then only the text's decimal mark "?" shows that the delimiter of its file was detected,
+        and not declared.
         """
         options = self.with_delimiter(";") if decimal_mark_of(text) == "?" else self
         return options.typed_value(text, kind, dates)

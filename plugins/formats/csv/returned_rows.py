@@ -57,7 +57,10 @@ def keeps_delimiter(start: bytes, returned: ReadOptions) -> bool:
 
 
 def refuse_late_thousands(record: CsvRecord, returned: ReadOptions) -> None:
-    """Raises DecodeError for a number like `1.250` that comes after the sample which `keeps_delimiter` has seen."""
+    """Refuses an ambiguous number such as `1.250` far down in a file of rejected rows that a user has put back.
+
+    It comes after the sample which `keeps_delimiter` has seen. Raises DecodeError.
+    """
     if _has_unclear_number(record.text, returned):
         cure = "Write delimiter as in the first file, or return the rows from this line on in a file of their own"
         message = f"line {record.line} has a number that can have thousands or a fraction. {cure}"

@@ -163,7 +163,7 @@ class RowReader:
                 header.check_foot_is_unlike_row(possible_foot[0], last_row)
 
     def _cells_for_source(self, record: CsvRecord) -> list[str]:
-        """Checks a record of the head or the foot, and returns its cells for `source`."""
+        """Checks a CSV line above the header or below the rows, and returns its cells, for the variable `source`."""
         file_form.check_numbers(record, self._options)
         self._spellings.check_head_or_foot(record.cells)
         return checked_cells(record)
@@ -410,7 +410,7 @@ class RowReader:
             self._nameless_end = NamelessEnd(named, first, self._dialect.delimiter)
 
     def _with_empty_end(self, record: CsvRecord, width: int, count: int) -> CsvRecord:
-        """Returns the first `width` cells of a record, and `count` empty ones."""
+        """Returns a copy of a CSV record with only its first `width` cells, followed by `count` empty ones."""
         dialect = self._dialect
         empty = [" " * dialect.skip_spaces] * count
         text = dialect.delimiter.join([*dialect.split_raw(record.text)[:width], *empty])

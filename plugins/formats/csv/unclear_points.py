@@ -37,7 +37,7 @@ class UnclearPoints:
         self._unclear_rows = array("I")
 
     def add_block(self, cells: Sequence[str], first_row: int) -> bool:
-        """Records the unclear numbers in one column of a block.
+        """Records the ambiguous numbers, such as `1.250`, among the cells of one CSV column in a block of rows.
 
         Returns False if the cells must go through `add` instead.
         """

@@ -62,7 +62,7 @@ def _open_step(options: AcknowledgeOptions, context: Context) -> AbstractAsyncCo
 
 
 def _is_of_message(name: str) -> bool:
-    """Returns whether a name below `body` is a field or a segment of one message.
+    """Returns whether a name below `body` is a field or a segment of a single EDI message.
 
     `interchange` and `group` are not: beside the messages they hold for all of them.
     """

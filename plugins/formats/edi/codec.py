@@ -43,7 +43,7 @@ class Original(NamedTuple):
     is_part: bool
 
     def intact(self) -> Original:
-        """Returns this original, or reads its bytes again if a plugin has changed the tree in place."""
+        """Returns the EDI body as it came: this object, or a new read if a plugin has changed its tree in place."""
         if self.fingerprint is not None and _fingerprint(self.tree) == self.fingerprint:
             return self
         codec = EdiCodec(self.options)
@@ -251,8 +251,9 @@ class EdiCodec:
         return Part(tree, raw, message.head.line, outer, memory=self._original(tree, raw, message, is_part=True))
 
     def _wrapping(self, parent: Unit, is_counted: bool) -> tuple[bytes, bytes]:
-        """Returns the bytes before and after one message that make it an interchange of its own: its heads as they
-        came, and feet that count only this message.
+        """Returns the envelope bytes before and after one EDI message that make it an interchange of its own.
+
+        The headers are as they came, and the trailers count only this message.
         """
         style = parent.head.style
         envelopes = [*parent.envelopes, parent]
@@ -264,5 +265,5 @@ class EdiCodec:
 
 
 def _lasting(head: Mapping[str, str]) -> dict[str, str]:
-    """Returns the fields of a head without its reference, date and time, which differ with each sending."""
+    """Returns an EDI envelope header without its reference, date and time, which differ with each sending."""
     return {name: value for name, value in head.items() if name not in _OF_ONE_SENDING}

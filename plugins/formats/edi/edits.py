@@ -154,7 +154,10 @@ def _is_common_head(body: Any, path: TreePath) -> bool:
 
 
 def _edit_of(tree: Any, path: TreePath) -> _Edit | None:
-    """Parses a path as one of segments. Returns None if the tree is no message, or the path names an ordinary field."""
+    """Parses a path of `set` or `remove` that names EDI segments, such as `body.NAD[BY].2`.
+
+    Returns None if the tree is no EDI message, or the path names an ordinary field.
+    """
     is_message = isinstance(tree, dict) and isinstance(tree.get("segments"), list)
     return _read_edit(path) if is_message and path.keys and path.keys[0] not in tree else None
 
@@ -302,8 +305,9 @@ class _Setter:
         return (wanted,)
 
     def _replace(self, position: int, value: Any) -> None:
-        """Records the value as the replacement at a position. One segment replaces the segment there, and a list of
-        segments its whole loop.
+        """Records that `value` replaces the EDI segment at a position.
+
+        One segment replaces only that segment, and a list of segments its whole loop.
         """
         extent = (position,) if is_segment(value) else _extent(self._index, position, self._type)
         parent = component_at(self._index.segments[position], 2)

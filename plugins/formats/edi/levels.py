@@ -39,12 +39,18 @@ class HierarchyLevel:
 
 
 def level_number(segment: list[object], element: int) -> str:
-    """The level's number (element 1) or the parent's (2). Leading zeros do not count, and a parent 0 is none."""
+    """Returns the id of an HL or CPS segment (element 1), or that of its parent (element 2).
+
+    Leading zeros do not count, and a parent 0 is none.
+    """
     return component_at(segment, element).strip(" ").lstrip("0")
 
 
 def levels_of(index: SegmentIndex) -> dict[int, HierarchyLevel]:
-    """The levels by their position. Raises ExpressionError for more than `MAX_DEPTH` levels within each other."""
+    """Returns the hierarchy levels (HL or CPS) of an EDI message by their position.
+
+    Raises ExpressionError for more than `MAX_DEPTH` levels within each other.
+    """
     return index.cached(_read_levels)
 
 
@@ -74,7 +80,7 @@ def _read_levels(index: SegmentIndex) -> dict[int, HierarchyLevel]:
 
 
 def _is_orphan(index: SegmentIndex, level: HierarchyLevel, first: int) -> bool:
-    """Returns whether the parent that a level names, and that was not found, is really missing.
+    """Whether an HL or CPS segment whose parent was not found is an orphan, and not just cut out of its message.
 
     The first level of a loop names a parent outside of the loop, and so do its siblings in a list of loops.
     """

@@ -92,9 +92,7 @@ class _Flattening:
         return level
 
     def _require_open(self, segment: Segment, level: _Level | None) -> None:
-        """Raises EncodeError for a segment that follows an inner level, because it would be read as a segment of that
-        level.
-        """
+        """Raises EncodeError for an EDI segment after a nested HL or CPS level: it would be read as a part of it."""
         last = self.levels[-1]
         if level is not None and level is not last and last.is_made and not self._is_in_summary():
             tag = self.segments[last.position][0]

@@ -51,8 +51,11 @@ class Fault(NamedTuple):
 
 
 class Style(Struct, frozen=True):
-    """How an interchange is written. `has_advice`: it begins with UNA. `declines_repeats`: its version has
-    repetitions, but it names no separator for them."""
+    """The separators, encoding and line end with which an EDI interchange is written.
+
+    `has_advice`: it begins with UNA. `declines_repeats`: its version has repetitions, but it names no separator for
+    them.
+    """
 
     separators: Separators
     encoding: str = ""

@@ -55,7 +55,7 @@ def _positions_by_tag(index: SegmentIndex) -> dict[str, list[int]]:
 
 
 class _RecentIndexes:
-    """A cache of the indexes of the long segment lists that were used last.
+    """A cache of the search indexes of the long lists of EDI segments that were used last.
 
     An index holds its message in memory, so they have only about three times the segments of the longest one. Threads
     share them; a race only loses an index.
@@ -88,8 +88,11 @@ _recent: Final = _RecentIndexes()
 
 
 def index_of(within: Any) -> SegmentIndex:
-    """The index of a body with one message, a message, a loop, a list of loops or segments, or one segment. Raises
-    ExpressionError for anything else."""
+    """Returns the search index over the EDI segments in `within`, from the cache if it is there.
+
+    `within` is a body with one message, a message, a loop, a list of loops or segments, or one segment. Raises
+    ExpressionError for anything else.
+    """
     source = within if type(within) is list else _source_of(within)
     index = _recent.find(source)
     if index is None:

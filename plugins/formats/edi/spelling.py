@@ -21,8 +21,10 @@ from esb_plugins.formats.edi.writer import Line
 
 
 class Spelled(NamedTuple):
-    """A segment as it was read, a character for each byte: its `text` with the terminator, the UNA and the blanks
-    before an interchange, and the blanks after it."""
+    """The exact original text of an EDI segment, with one character for each byte.
+
+    It has its `text` with the terminator, the UNA and the blanks before an interchange, and the blanks after it.
+    """
 
     tag: str
     before: str
@@ -77,9 +79,9 @@ def _is_same_style(original: Spelled, old: Style, new: Style) -> bool:
 
 
 def _originals(standard: Standard, read: Sequence[Spelled], old: Sequence[Line]) -> dict[int, Spelled]:
-    """Maps the index of each segment that the unchanged tree gives (`old`) to the segment as it was `read`.
+    """Pairs each EDI segment that writing the unchanged tree gives (`old`) with its original text (`read`).
 
-    The result is empty when the writer has changed their order.
+    The keys are the indexes in `old`. The result is empty when the writer has changed their order.
     """
     found = {}
     waiting = deque(read)
@@ -142,7 +144,7 @@ def _respelled(standard: Standard, original: Spelled, old: Line, new: Line) -> s
 
 
 def _content(line: Line) -> str:
-    """The text of a line without the UNA before it, its terminator and its line end."""
+    """Returns the text of a written EDI segment without the UNA before it, its terminator and its line end."""
     text = line.data.decode("latin-1")
     return text[text.index(line.tag) : text.rindex(line.style.separators.terminator)]
 

@@ -49,8 +49,10 @@ class Level(Struct, frozen=True):
 
 
 def _level(name: str, head: str, foot: str, layout: str) -> Level:
-    """Builds a Level. `layout` has the element names in order; `:` separates component names, `-` is a position without
-    a name."""
+    """Builds the definition of one kind of EDI envelope from the tags of its header and trailer.
+
+    `layout` has the element names in order; `:` separates component names, `-` is a position without a name.
+    """
     names = (
         (field, (element, component))
         for element, item in enumerate(layout.split(), 1)

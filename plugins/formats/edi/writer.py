@@ -57,7 +57,10 @@ class _Message(NamedTuple):
 
 
 class Line(NamedTuple):
-    """A written segment. `segment` is its object in the tree; heads and feet have none."""
+    """An EDI segment with the bytes that were written for it.
+
+    `segment` is its object in the tree; the headers and trailers of envelopes have none.
+    """
 
     tag: str
     data: bytes

@@ -30,8 +30,9 @@ class Foot:
         self.records: deque[RawRecord] = deque()
 
     def cut_off(self, records: Iterable[RawRecord]) -> Iterator[RawRecord]:
-        """Yields all records but the last `size`, which it keeps. Raises DecodeError if the file is shorter than its
-        foot.
+        """Yields the data records of a fixed-width file, and keeps back the last `size` records as its trailer.
+
+        Raises DecodeError if the file is shorter than its trailer.
         """
         for record in self._without_blank_end(records):
             self.records.append(record)
@@ -44,7 +45,10 @@ class Foot:
             raise DecodeError(f"the file has fewer records than foot = {self._size}: is it cut off?", code="M218")
 
     def check_count(self, program: Program, message: Message, kinds: Sequence[str]) -> None:
-        """Raises DecodeError unless the expression gives the number of rows of these kinds, or else of all."""
+        """Checks the row count that the trailer of a file states, as the expression `program` reads it.
+
+        Raises DecodeError unless it is the number of rows of these `kinds`, or without any of all rows.
+        """
         try:
             expected = program.evaluate(message)
         except MessageError as error:
@@ -72,7 +76,7 @@ class Foot:
         return self._kind_of(self._text_of(record)) not in unused[-self._size :]
 
     def _fits_layout(self, record: RawRecord, pad: bool) -> bool:
-        """Returns whether a record of the foot could be a row of the layout, or a row that was cut off."""
+        """Whether a supposed trailer record could be a data row of the layout, or a data row that was cut off."""
         line, _, has_end = record
         text = self._text_of(record)
         above = self._last_row if has_end else self._last_row[: len(text)]

@@ -117,7 +117,7 @@ def advise_on_text(keys: tuple[str, ...], function: str, text: str) -> str:
 
 @lru_cache(1024)
 def _composite_field(path: str) -> str:
-    """The segment and the number of the field that a path ends with, when it can have components; else ""."""
+    """Returns the HL7 field at the end of a path, such as `PID.5`, if it can have components, and else ""."""
     try:
         keys = numbered_path(TreePath.parse(f"body.{path.replace('-', '.')}", ("body",), choices=True)).path.keys
     except (ValueError, MessageError):
@@ -268,7 +268,10 @@ class Hl7Codec:
         self.media_type = "application/xml" if self._is_xml else Header.MEDIA_TYPE
 
     def for_paths(self, paths: Collection[str], /) -> Hl7Codec | None:
-        """A codec that builds only the segments of these paths, in a body that is one message."""
+        """Returns a faster codec that parses only the segments which these paths use, or None if that is not possible.
+
+        It does so only in a body that is one message.
+        """
         options = self._options
         if self._is_xml or options.many or options.groups or options.exact:
             return None
@@ -398,9 +401,9 @@ class Hl7Codec:
     def outers(
         self, content: Callable[[], Iterable[bytes]], path: str, fields: Collection[tuple[int, str]], /
     ) -> Iterable[Any] | None:
-        """Returns the batch and file envelopes, with their trailers, for a split into messages.
+        """Returns for each message of a split HL7 batch the batch and file headers and trailers around it.
 
-        None if the split is another one, or if `fields` has one outside of the envelope.
+        Returns None if the split is not into messages, or if `fields` has one outside of these segments.
         """
         if self._is_xml or path not in (MESSAGES, "rows", "") or any(name[:3] not in ENVELOPE for _, name in fields):
             return None

@@ -190,7 +190,10 @@ def header_fields(block: Hl7Block) -> tuple[list[str], Separators]:
 
 
 def read_lines(block: Hl7Block, charsets: Charsets, before: Separators | None = None) -> Lines:
-    """Decodes a block. A trailer has the separators of the block `before` it. Raises DecodeError."""
+    """Decodes the bytes of an HL7 message or batch segment, and splits them into the texts of their segments.
+
+    A trailer uses the separators of the block `before` it. Raises DecodeError.
+    """
     fields, marks = ([], before) if before is not None and block.name in TRAILERS else header_fields(block)
     names = fields[17].split(marks.repetition) if len(fields) > 17 else []
     content = block.content

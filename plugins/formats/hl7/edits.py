@@ -50,7 +50,7 @@ def resolve(path: TreePath) -> tuple[TreePath, str]:
 
 
 def put(tree: Any, path: TreePath, new_value: Callable[[Any], Any]) -> Any:
-    """The tree with new values at a path. Raises MessageError."""
+    """Returns the HL7 tree with new values at a path of the step `set`. Raises MessageError."""
     found = numbered_path(path)
     if found.path.choices and found.path.choices[-1][0] == len(found.path.keys):
         new_value = partial(_at_position_of_item, new_value)
@@ -70,14 +70,20 @@ def _as_components(new_value: Callable[[Any], Any], item: Any) -> Any:
 
 
 def _at_position_of_item(new_value: Callable[[Any], Any], item: Any) -> Any:
-    """Computes the new value for an item. A new segment takes the position of the segment that it replaces."""
+    """Computes the new value of a list item for `set`.
+
+    A new HL7 segment takes the position of the one that it replaces.
+    """
     value = new_value(item)
     is_segment = type(item) is dict and POSITION in item and type(value) is dict
     return {**value, POSITION: value.get(POSITION, item[POSITION])} if is_segment else value
 
 
 def drop(tree: Any, path: TreePath) -> Any:
-    """The tree without the values at a path. Raises MessageError for a path that no message can have."""
+    """Returns the HL7 tree without the values at a path of the step `remove`.
+
+    Raises MessageError for a path that no message can have.
+    """
     found = numbered_path(path)
     left = tree
     for one in _expanded(found, tree):

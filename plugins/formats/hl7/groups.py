@@ -33,8 +33,11 @@ from esb import MessageError, PathChoice, TreePath
 
 
 def put(tree: Any, path: TreePath, new_value: Callable[[Any], Any]) -> Any:
-    """The tree with new values at a path. Here and in `drop` a path may begin with a segment of any depth, so that
-    `body.OBX[*].11` means the same with and without groups. Raises MessageError."""
+    """Returns an HL7 tree with segment groups, with new values at a path of the step `set`. Raises MessageError.
+
+    Here and in `drop` a path may begin with a segment of any depth, so that `body.OBX[*].11` means the same with and
+    without groups.
+    """
     paths = _deep_paths(tree, path, is_every=False)
     for one in paths:
         name, *rest = one.steps
@@ -127,7 +130,7 @@ def _with_lists(old: Any, new: Any) -> Any:
 
 
 def _places_of(segments: Sequence[Segment]) -> list[Place]:
-    """The place of each segment in the structure that its MSH names."""
+    """Returns the place of each segment in the standard HL7 structure of the message type that its MSH names."""
     return match_segments(structure_of(segments[0][1], [name for name, _ in segments]), segments)
 
 

@@ -202,7 +202,10 @@ def _prior_slots(state: Slot) -> Iterator[Slot]:
 
 
 def _backward_move(levels: list[Slot], name: str) -> SegmentMove | None:
-    """Returns the move to an earlier slot, for a segment that comes late, or None if there is no such slot."""
+    """Places an HL7 segment that comes too late at an earlier position of the message structure.
+
+    Returns the move to that slot, or None if there is no such slot.
+    """
     for up, level in enumerate(levels):
         for slot in reversed(level.group.slots[: level.index + 1]):
             found = slot.entry(name)
@@ -224,8 +227,9 @@ def _is_patient(slot: Slot) -> bool:
 
 
 def _foreign_move(levels: list[Slot], name: str) -> SegmentMove:
-    """Returns the move for a segment that has no slot here, such as a Z segment. A note or a Z segment belongs to the
-    segment before it. Other segments do not belong to a single OBX.
+    """Chooses the group for an HL7 segment that the message structure does not provide for here, such as a Z segment.
+
+    A note or a Z segment belongs to the segment before it. Other segments do not belong to a single OBX.
     """
     heads = [level.group.head.name for level in levels]
     patients = [up for up, level in enumerate(levels) if any(map(_is_patient, level.group.slots))]

@@ -81,7 +81,7 @@ def number_of(owner: tuple[str, ...], name: str) -> int | None:
 
 
 def names_in(owner: tuple[str, ...]) -> dict[str, int]:
-    """All names of the parts of a segment, field or component, with their numbers."""
+    """Maps the names of an HL7 segment's fields, or of the parts of a field or component, to their numbers."""
     segment = owner[0]
     parts = _parts(segment)
     for number in owner[1:]:
@@ -104,7 +104,7 @@ def _parts(segment: str) -> Any:
 
 
 def _spellings(name: str, segment: str) -> tuple[str, ...]:
-    """A name as the short names are written, and as hl7apy has it: `set_id` and `set_id_in1`."""
+    """Returns both accepted names of an HL7 field: the short form such as `set_id`, and hl7apy's `set_id_in1`."""
     short = re.sub(r"_e_g_.*", "", name.removesuffix(f"_{segment.lower()}"))
     return re.sub(r"_s(?=_|$)", "s", short), name
 

@@ -312,8 +312,9 @@ def _divided(column: Column, owners: list[_Span], columns: Sequence[Column], row
 
 
 def _mirrored(pattern: Any, value: Any) -> list[Any] | None:
-    """Walks two nested lists in parallel, and returns the item of `value` at each segment of `pattern`. None when their
-    nesting differs.
+    """Flattens `value` to one item for each HL7 segment in `pattern`, where both are lists with the same nesting.
+
+    Returns None when their nesting differs.
     """
     if type(pattern) is not list:
         return [value] if pattern is not None else None if value else []

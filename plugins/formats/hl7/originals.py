@@ -16,7 +16,7 @@ from msgspec import Struct
 
 
 class Original:
-    """The memory of a read of HL7, from which a write takes the text of unchanged fields.
+    """The original bytes and tree of an HL7 body, from which a write takes the text of unchanged fields.
 
     `tree` is the tree as it was read. `body` is its ER7, if it had one. `lines` are those of its only message, if the
     read has kept them.
@@ -56,8 +56,9 @@ class Original:
         return Spellings.of(None if is_ordinary else self._tree)
 
     def completed(self, tree: dict[str, Any]) -> tuple[dict[str, Any], Original]:
-        """Adds the segments that the read has skipped to a changed tree. Returns it, and an `Original` with all
-        segments.
+        """Adds to a changed HL7 tree the segments that the read has skipped because no step used them.
+
+        Returns the tree, and an `Original` with all segments.
         """
         whole, lines = read_message(Hl7Block(self._body, 1, self._only_cr), self.charsets or Charsets())
         unread = {name: whole[name] for name, value in self._tree.items() if not value}

@@ -73,7 +73,7 @@ def _segments(tree: Mapping[Any, Any], name: str) -> list[Any]:
 
 
 def _has_lines(path: FieldPath, segment: Any) -> bool:
-    """Whether the repetitions of a field are the lines of one text."""
+    """Whether an HL7 field holds free text with one line in each repetition, as NTE-3 and a textual OBX-5 do."""
     field = (path.segment, path.numbers[0])
     return field == ("NTE", "3") or (field == ("OBX", "5") and _part(_part(segment, "2"), "1") in _TEXT_TYPES)
 

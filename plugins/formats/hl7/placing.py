@@ -114,7 +114,10 @@ class _Order:
 
     @cached_property
     def structure(self) -> Group:
-        """The structure of the message. It is loaded only for a tree that needs it."""
+        """The order and grouping of segments that the HL7 standard defines for this type of message.
+
+        It is loaded only for a tree that needs it.
+        """
         return structure_of(self._tree["MSH"], list(_names_in(self._tree, _MAX_DEPTH)))
 
     def rows(self) -> list[Row]:

@@ -42,7 +42,11 @@ _PREDECESSORS: Final = {
 def read_message(
     block: Hl7Block, charsets: Charsets, build: TreeBuilder = message_tree, *, exact: bool = False
 ) -> tuple[dict[str, Any], Lines | None]:
-    """The tree of one message, and its lines with their snapshot, unless it is large. Raises DecodeError."""
+    """Parses the bytes of one HL7 message to a tree. Raises DecodeError.
+
+    Unless the message is large, it also returns its segment texts with a snapshot of their fields, by which a write
+    finds what has changed.
+    """
     lines = read_lines(block, charsets)
     if len(block.raw) > _MAX_SNAPSHOT_BYTES:
         return build(read_segments(lines, exact=exact)), None
@@ -89,7 +93,10 @@ def _snapshot(indexes: Sequence[int], segments: list[Segment]) -> bytes:
 
 
 def read_segments(lines: Lines, indexes: Sequence[int] = (), *, exact: bool = False) -> Iterator[Segment]:
-    """Yields the segments of a block, or those at these indexes, with their spellings."""
+    """Parses the lines of an HL7 message, or those at these indexes, to each segment's name and fields.
+
+    Unusual escapes are recorded in its key `spelling`.
+    """
     indexes = indexes or range(len(lines.texts))
     separators = lines.separators
     escape = lines.separators.escape or "\r"
@@ -126,7 +133,10 @@ def _shared(value: Any, known: dict[str, str]) -> Any:
 
 
 def envelopes(tree: Any) -> Iterator[Any]:
-    """Yields the tree around each message of a body in turn, with the BHS and BTS of only that message's batch."""
+    """Yields for each message of an HL7 batch file the headers and trailers around it.
+
+    Of several BHS and BTS it gets only those of its own batch.
+    """
     heads, feet = (listed(tree.get(name)) if isinstance(tree, dict) else [] for name in ("BHS", "BTS"))
     start = 0
     for at, head in enumerate(heads if len(heads) > 1 else ()):

@@ -143,7 +143,11 @@ class Receiver:
             self._acknowledge(code, problems)
 
     def _pass_on(self, answer: Hl7Acknowledgement, status: int, is_duplicate: bool) -> str:
-        """Sends the route's own answer as it is. A target's answer gets the code and the control id for this sender."""
+        """Forwards an HL7 acknowledgement from the route or from a target to the sender of the message.
+
+        The route's own answer is sent as it is. A target's answer gets the code and the control id for this sender.
+        Returns why the route's negative answer was not sent, or "".
+        """
         is_own = self._has_own_reply and (status < 400 or (status != 502 and not answer.is_positive))
         code = "AE" if status >= 400 and answer.code in ("AA", "CA", "CE", "CR") else "A" + answer.code[1]
         is_commit = is_own and self._owes_commit and answer.code.startswith("C")

@@ -42,7 +42,7 @@ class Run(NamedTuple):
 
 
 class SpelledText(str):
-    """A string with the `Run`s that tell the writer which original escapes to restore."""
+    """An HL7 text that remembers its original escape sequences (`runs`), so that the writer restores them."""
 
     __slots__ = ("runs",)
     runs: list[Run]
@@ -300,7 +300,10 @@ def simplest(parts: dict[str, Any]) -> Any:
 
 
 def in_order(parts: Mapping[Any, Any], place: str) -> list[Any]:
-    """Numbered parts as a list, with None in the gaps. Raises EncodeError for another key."""
+    """Converts a map of HL7 fields or components by number to a list, with None in the gaps.
+
+    Raises EncodeError for a key that is no such number.
+    """
     numbered = {}
     limit = max(MAX_NUMBER, 100 * len(parts))
     for key, value in parts.items():

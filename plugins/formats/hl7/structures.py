@@ -153,7 +153,7 @@ class Group:
         return (required or plain or self.slots)[0]
 
     def all_slots(self) -> Iterator[Slot]:
-        """The slots of this group, then those of the groups in it."""
+        """Yields each place for a segment or group in this HL7 group's definition, then those of nested groups."""
         yield from self.slots
         for slot in self.slots:
             yield from () if slot.inner is None else slot.inner.all_slots()
@@ -178,7 +178,7 @@ class Group:
 
 
 def _first_names(entries: Sequence[Entry], *, is_choice: bool = False) -> tuple[list[str], bool]:
-    """The segments that can begin these members, and whether the members can all be absent."""
+    """Returns the HL7 segments that can come first in a group with these members, and whether all are optional."""
     names: list[str] = []
     for name, definition, (least, _), kind in entries:
         is_group = kind == "GRP"
@@ -210,7 +210,10 @@ def _component(header: Any, field: str, number: str) -> str:
 
 @lru_cache(512)
 def _find_structure(version: str, code: str, event: str, stated: str) -> tuple[str, str, Group]:
-    """The version and the name of the structure for MSH-12 and the components of MSH-9, and the structure."""
+    """Finds the standard HL7 message structure for a version (MSH-12) and a message type (the components of MSH-9).
+
+    Returns the version and the name of the structure, and the structure.
+    """
     number = re.search(r"2\.\d(\.\d)?", version)
     version = max((one for one in _VERSIONS if one <= number[0]), default="2.1") if number else DEFAULT_VERSION
     code, _, rest = code.strip().upper().partition("_")

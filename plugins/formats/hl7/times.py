@@ -24,7 +24,7 @@ _DAY_DIGITS: Final = _DIGITS["day"]
 
 
 class Time(NamedTuple):
-    """A time with the digits that it was written with, from the year on."""
+    """A parsed HL7 timestamp, which keeps its written digits, from the year on, and so its precision."""
 
     digits: str
     fraction: str
@@ -32,7 +32,10 @@ class Time(NamedTuple):
 
     @property
     def clock(self) -> datetime:
-        """The beginning of the period that the digits name, without an offset. Raises ValueError."""
+        """The timestamp as a datetime without an offset.
+
+        It is the beginning of the year, day or other period that the digits name. Raises ValueError.
+        """
         digits = self.digits + "0101000000"[len(self.digits) - 4 :]
         month, day, hour, minute, second = (int(digits[at : at + 2]) for at in range(4, 14, 2))
         return datetime(int(digits[:4]), month, day, hour, minute, second, int(self.fraction[:6].ljust(6, "0")))

@@ -68,7 +68,7 @@ def listed(value: Any) -> list[Any]:
 
 
 def is_member(key: Any) -> bool:
-    """Whether a key of a segment is the name of another segment, which belongs to it."""
+    """Whether a key in the tree of an HL7 segment names a nested segment, such as `OBX`, and not of a field."""
     return isinstance(key, str) and SEGMENT_NAME.fullmatch(key) is not None
 
 

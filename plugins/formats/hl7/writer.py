@@ -83,7 +83,10 @@ class Writer:
     def _pieces(
         self, items: Sequence[Segment | range], old: Lines, separators: Separators, place: str
     ) -> Iterator[str]:
-        """Yields each segment and its line end. A range stands for old lines that are copied."""
+        """Yields the text of each HL7 segment and its line end.
+
+        A range in `items` stands for original lines that are copied.
+        """
         is_alike = (old.separators.field, old.separators.marks) == (separators.field, separators.marks)
         is_known = old.snapshot and is_alike and old.separators.encoding == separators.encoding
         texts = old.texts if is_alike else []

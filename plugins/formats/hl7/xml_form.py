@@ -82,7 +82,10 @@ def _read_fields(segment: Element) -> dict[str, Any]:
 
 
 def _with_escapes_read(segment: Element, fields: dict[str, Any]) -> dict[str, Any]:
-    """Converts the `FORMATTED` values of a segment to texts with a `spelling`, as a read of ER7 gives them."""
+    """Converts the fields of an HL7 segment that had `<escape>` elements in XML to the form that a read of ER7 gives.
+
+    Its `FORMATTED` values become texts with a `spelling`.
+    """
     try:
         line = write_segment(_name(segment), fields, separators_of(), _name(segment))
     except EncodeError as error:

@@ -214,16 +214,19 @@ class JsonCodec:
         return (self._with_arrays(part, arrays) for part in parts) if arrays else parts
 
     def outers(self, content: Callable[[], Iterable[bytes]], path: str, fields: object, /) -> Iterable[Any] | None:
-        """Returns the document around each item, which is the same for all. Returns None for JSON Lines."""
+        """Returns for each item of a split the rest of the document, without the array that is split.
+
+        The rest is the same for all items. Returns None for JSON Lines.
+        """
         if self._options.many:
             return None
         items = ArrayItems(self._item_reader, content(), path, encoding=self.encoding, arrays=self._arrays)
         return repeat(items.outer())
 
     def _with_arrays(self, part: Part | BadPart, arrays: Arrays) -> Part | BadPart:
-        """Applies the option `arrays` to a part.
+        """Applies the option `arrays`, which makes lists of single values, to one item of a split JSON document.
 
-        The bytes of an item are written again with these lists, because `decode_part` does not know the item's path.
+        The bytes of the item are written again with these lists, because `decode_part` does not know the item's path.
         """
         if isinstance(part, BadPart):
             return part

@@ -207,7 +207,7 @@ class ArrayItems:
             raise DecodeError(f"{place} occurs again behind the items that were split", code="M211", place=place)
 
     def outer(self) -> Any:
-        """Returns the document without the items, which are skipped. Raises DecodeError."""
+        """Reads the JSON document, and returns it without the items of the array at the path. Raises DecodeError."""
         self._enter_path()
         before_items, _, items = self._open_items()
         deque(items, maxlen=0)

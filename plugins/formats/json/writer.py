@@ -142,7 +142,7 @@ def _without_exponent(match: re.Match[bytes]) -> bytes:
 
 
 def _one_level_deeper(depth: int, place: str) -> int:
-    """Returns the levels that are left within a container. Raises EncodeError if none is left for it."""
+    """Returns the nesting depth that is left inside an object or a list. Raises EncodeError if the limit is reached."""
     if depth <= 0:
         raise _depth_error(place)
     return depth - 1

@@ -112,7 +112,10 @@ class MsgpackCodec:
             )
 
     def outers(self, content: Callable[[], Iterable[bytes]], path: str, fields: object, /) -> Iterable[Any] | None:
-        """Returns the document around each item of a split, which is the same for all. Returns None with `many`."""
+        """Returns for each item of a split the rest of the document, without the list that is split.
+
+        The rest is the same for all items. Returns None with the option `many`.
+        """
         if self._options.many:
             return None
         stream = ValueStream(file_of(content()))

@@ -99,7 +99,10 @@ def _count_values(message: Any, limit: int) -> int:
 
 @lru_cache(maxsize=1024)
 def _has_extensions(file: Any) -> bool:
-    """Whether a message may have fields that the library knows, and its type does not list."""
+    """Whether a `.proto` file or one of its imports has a message type that allows Protobuf extensions.
+
+    Such a message may have fields that the library knows, and its type does not list.
+    """
     types = list(file.message_types_by_name.values())
     for one in types:  # the list grows during the loop
         types += one.nested_types

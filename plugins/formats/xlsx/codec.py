@@ -144,8 +144,9 @@ class XlsxCodec:
         return bool(head)
 
     def preview(self, chunks: Iterable[bytes], /) -> bytes:
-        """Returns as text the first lines of a workbook with rejected rows that have come back, and b"" for any
-        other.
+        """Returns as text the first lines of a workbook with rejected rows that a user has put back.
+
+        Any other workbook gives b"".
         """
         with open_table(chunks, self._options) as table:
             lines = islice(table.lines(), _PREVIEW_ROWS) if table.is_returned else ()

@@ -23,9 +23,9 @@ from esb import Arrays, BadPart, ConfigFormat, Decoded, DecodeError, ElementOrde
 
 
 def _outer_trees(keys: list[str], levels: list[Iterator[OuterFields]], arrays: Arrays) -> Iterator[Any]:
-    """Yields for each part the tree around it, nested from the fields of each level of the path.
+    """Yields for each element of a split XML document a tree with the fields of its ancestors.
 
-    Consecutive parts with the same fields get the same object.
+    They are nested as in the document. Consecutive elements with the same fields get the same object.
     """
     if not levels:
         yield from repeat({})
@@ -232,14 +232,16 @@ class XmlCodec:
         return self._arrays_of(element.tag).apply(self._reader.content(element))
 
     def _arrays_of(self, part: str) -> Arrays:
-        """Returns the declared lists within a part with this tag, or within the whole document for ""."""
+        """Returns the paths that the option `arrays` declares as lists, within a split element with the tag `part`.
+
+        For "" it returns those of the whole document.
+        """
         return self._arrays.within(self._reader.elements[part]) if part and self._options.arrays else self._arrays
 
     def _make_memory(self, raw: bytes, root: Element | None = None, *, part: str = "") -> ParsedDocument:
-        """Returns the `Decoded.memory` of the document that this thread has just read, with which a write edits the
-        original.
+        """Records the XML document that this thread has just read, so that a later write can edit the original.
 
-        `part` is the tag of a split's part.
+        The result is the `Decoded.memory`. `part` is the tag of the element if it comes from a split.
         """
         root = root if len(raw) <= SHARED_PARSER_MAX_BYTES else None
         interleaved = INTERLEAVING.name if self._reports_order else ""

@@ -186,9 +186,10 @@ class ParsedDocument(Struct, frozen=True):
     lossy: Sequence[Loss] = ()
 
     def with_tree(self, tree: Any) -> ParsedDocument:
-        """Returns the document with the tree that has just been read from it, which spares the editor a second read.
+        """Caches the tree that was just read from this XML document, so that a later edit need not read it again.
 
-        A small document does without it until an editor has used this reader for the first time.
+        Returns the document with the tree. A small document does without it until an editor has used this reader for
+        the first time.
         """
         if self.root is not None and isinstance(self.reader, Reader) and not self.reader.has_editor:
             return self
@@ -370,7 +371,7 @@ class Editor:
         )
 
     def _with_part_name(self, tree: Any, name: str, memory: ParsedDocument) -> Any:
-        """Puts the tree of a part under the name of its element, unless the option `root` gives it another."""
+        """Wraps the tree of a split XML element in that element's name, unless the option `root` names another."""
         if memory.is_part and isinstance(memory.reader, Reader) and not self._form.has_root_name:
             return {name: tree}
         return tree

@@ -204,10 +204,10 @@ class ElementStream:
     def fields(
         self, chunks: Iterable[bytes], max_attributes: int, max_text: int, above: int, names: Collection[str]
     ) -> Iterator[OuterFields]:
-        """Yields for each part the fields of its ancestor at level `above`, which is called the owner.
+        """Yields for each element of a split XML document the fields of its ancestor at level `above`.
 
-        They are the owner's attributes and its children with these names. When the document breaks off, the fields so
-        far are still yielded if they have all names.
+        That ancestor is called the owner. The fields are its attributes and its children with these names. When the
+        document breaks off, the fields so far are still yielded if they have all names.
         """
         self._owner_level = above
         self._wanted_names = names

@@ -26,7 +26,7 @@ class JsonmlReader:
         return self._read_element(root, self._depth)
 
     def content(self, element: Element) -> list[Any]:
-        """Converts the element of a part like a whole document, since in JsonML a part includes its name."""
+        """Converts an element that a split has cut out like a whole document, since in JsonML it includes its name."""
         return self.document(element)
 
     def _read_element(self, element: Element, depth: int) -> list[Any]:

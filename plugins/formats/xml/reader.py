@@ -88,9 +88,12 @@ def _restore_in_list(seen: list[Any], typed: list[Any], new: list[Any]) -> list[
 
 
 class Interleaving(threading.local):
-    """Notices siblings such as Head, Line, Head, Line while a document is read. A tree has a list for each name, and so
-    loses their order. `name` is an element of the document that this thread reads, which has come again after another;
-    else "". The readers serve several threads, and a second pass over the document would double their time."""
+    """Detects alternating XML siblings such as Head, Line, Head, Line, whose order is lost in a tree.
+
+    A tree has one list for each name. `name` is an element of the document that this thread reads, which has come again
+    after another; else "". The readers serve several threads, and a second pass over the document would double their
+    time.
+    """
 
     name = ""
 
@@ -141,7 +144,7 @@ class Reader:
         return self.read_element(element, self.node_of_part(element), self.depth)
 
     def node_of_part(self, element: Element) -> PathNode | None:
-        """Returns the declared types for the element of a part, or None if it has none."""
+        """Returns the declared types for an XML element that a split has cut out, or None if it has none."""
         return None if self.path_tree is None else self.path_tree.find_element(self.elements[element.tag])
 
     def attributes_of(self, element: Element, node: PathNode | None = None) -> dict[str, Any]:

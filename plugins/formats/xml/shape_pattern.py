@@ -58,7 +58,10 @@ class Shape(Struct, frozen=True):
             yield from entry.all_keys()
 
     def with_values(self, values: list[Any], levels: int = _MAX_LEVELS) -> Shape:
-        """Returns the shape that also describes these values of a tree. None is an absent value. Raises TooVaried."""
+        """Returns this learned XML structure, extended so that it also describes these values of a tree.
+
+        None is an absent value. Raises TooVaried.
+        """
         items = [item for value in values for item in (value if type(value) is list else [value])]
         forms = self.forms | frozenset(map(_form_of, [*values, *items]))
         trees = [item for item in items if type(item) is dict]
@@ -106,7 +109,7 @@ def _sort_keys(keys: set[str], neighbours: frozenset[tuple[str, str]]) -> list[s
 
 
 class OtherShape(Exception):
-    """The text does not have the shape of the pattern. It may be well-formed or not."""
+    """Raised when an XML text lacks the structure that the regular expression expects. It may be well-formed or not."""
 
 
 class Spelling(msgspec.Struct, frozen=True):
@@ -150,12 +153,10 @@ class ShapePattern:
 
 
 class _ElementRun:
-    """Reads consecutive elements of one name.
+    """Reads consecutive XML elements of one name and a known structure with one regular expression.
 
-    `unique_names` are the names that occur at only one path of the document.
-
-    The methods that build the pattern return its source, and the index of the column with the values. They must be
-    called in the order of the groups.
+    `unique_names` are the names that occur at only one path of the document. The methods that build the pattern return
+    its source, and the index of the column with the values. They must be called in the order of the groups.
     """
 
     def __init__(self, name: str, shape: Shape, spelling: Spelling, unique_names: frozenset[str] = frozenset()) -> None:
@@ -174,11 +175,17 @@ class _ElementRun:
 
     @cached_property
     def _pattern(self) -> re.Pattern[str]:
-        """The compiled pattern of one element. Its last group takes all the remaining text if no element matches."""
+        """The compiled regular expression for one XML element.
+
+        Its last group takes all the remaining text if no element matches.
+        """
         return re.compile(f"{self.source}|(.+)", re.DOTALL)
 
     def value(self, text: str) -> Any:
-        """Returns the value of a text that is one element. Raises OtherShape."""
+        """Converts the source text of one XML element to its value in the tree.
+
+        Raises OtherShape if the regular expression does not match it.
+        """
         match = self._pattern.match(text)
         if match is None or match.end() < len(text):
             raise OtherShape
@@ -216,9 +223,10 @@ class _ElementRun:
         return values if len(values) > 1 else values[0]
 
     def entries(self, texts: list[str | None]) -> Iterable[Any]:
-        """Reads the runs of several parents, each like `entry`.
+        """Converts the repeated XML children of several parents to one field value for each parent.
 
-        Their runs are read at once if a count of start tags shows where each ends.
+        `entry` does that for one parent. All are read at once if a count of start tags shows where the children of each
+        parent end.
         """
         if not self._is_countable or not any(texts):
             return map(self.entry, texts)

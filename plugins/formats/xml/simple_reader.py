@@ -148,7 +148,10 @@ class SimpleReader:
         return expected
 
     def _switch_off(self, root: str, size: int) -> None:
-        """Leaves all further documents with this root to lxml, and logs the fault."""
+        """Turns off the fast reader for all XML documents with this root, after it has read one differently from lxml.
+
+        It logs the fault.
+        """
         self._switched_off.add(root)
         self.patterns.pop(root, None)
         log.error(

@@ -21,7 +21,10 @@ _NOT_SINGLE: Final = (Mapping, list, tuple, type(None))
 
 
 class Splice:
-    """Edits the text of one well-formed root element. Raises CannotPatch."""
+    """Replaces texts and attribute values in the source of a well-formed XML root element, without parsing it.
+
+    Raises CannotPatch for a change that it cannot make.
+    """
 
     def __init__(self, text: str, writer: Writer) -> None:
         self._text = text

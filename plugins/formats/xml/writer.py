@@ -67,7 +67,10 @@ class Writer:
         self._layouts = Layouts()
 
     def origin_names(self, origin: Origin, path: Path = (), parent_namespace: Namespace | None = None) -> OriginNames:
-        """Returns the names for writing into a document that was read from XML, below the element at `path`."""
+        """Returns the `OriginNames` that choose namespaces and prefixes for writing into an original XML document.
+
+        They apply below the element at `path`.
+        """
         return OriginNames(
             origin=origin,
             new_names=self._names.for_document(),

@@ -123,7 +123,10 @@ class YamlCodec:
             yield Part(tree=tree, raw=raw, line=line, outer=outer)
 
     def outers(self, content: Callable[[], Iterable[bytes]], path: str, fields: object, /) -> Iterable[Any] | None:
-        """Returns the document around each item of a split, which is the same for all. Returns None with `many`."""
+        """Returns for each item of a split the rest of the document, without the list that is split.
+
+        The rest is the same for all items. Returns None with the option `many`.
+        """
         if self._options.many:
             return None
         outer: dict[str, Any] = {}

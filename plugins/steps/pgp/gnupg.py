@@ -143,7 +143,7 @@ class Home:
             return Report(code, [line for line in words if line], _read_lines(errors))
 
     def run_on_text(self, arguments: Sequence[str], text: str = "", passphrase: str = "") -> tuple[Report, str]:
-        """Like `run`, for an input and an output that stay in memory, such as keys."""
+        """Runs gpg like `run`, but with an input and an output that stay in memory, such as keys."""
         with (
             _memory_file() as source,
             _memory_file() as output,

@@ -87,7 +87,10 @@ class KeyUse(Struct, frozen=True):
 
 
 class Imported(Struct, frozen=True):
-    """The keys of a step, imported into a home of gpg. `texts` are the values of the secrets that held them."""
+    """The OpenPGP keys of a step, imported into a home folder of gpg.
+
+    `texts` are the values of the secrets that held them.
+    """
 
     home: Home
     texts: Sequence[str]
@@ -189,9 +192,9 @@ def _is_stale(imported: Imported) -> bool:
 
 
 def _import_keys(home: Home, use: KeyUse, text: str) -> list[PgpKey]:
-    """Imports the keys of one secret into the home, and returns them.
+    """Imports the OpenPGP keys of one secret into gpg's home folder, and returns them.
 
-    Raises GpgFault for a text without the kind of key that the role needs.
+    Raises GpgFault for a text without the kind of key, public or private, that its use needs.
     """
     is_private = use.role in ("decrypt", "sign")
     kind, export = ("private", "--export-secret-keys") if is_private else ("public", "--export")

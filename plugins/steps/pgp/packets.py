@@ -92,7 +92,7 @@ def _check_line_ends(literal: IO[bytes]) -> None:
 
 
 def _decompressed(body: IO[bytes], method: int) -> Iterator[bytes]:
-    """Yields the content of one stream. Raises LeftOut for bytes behind it."""
+    """Decompresses the body of a compressed OpenPGP packet in pieces. Raises LeftOut for bytes behind the stream."""
     stream = bz2.BZ2Decompressor() if method == _BZIP2 else zlib.decompressobj(-15 if method == _ZIP else 15)
     while not stream.eof:
         if isinstance(stream, bz2.BZ2Decompressor):

@@ -50,7 +50,10 @@ class Markup:
         self._attribute = ""
 
     def literal(self, text: str) -> str:
-        """Scans a literal text of the template to update `place`, and returns the text unchanged."""
+        """Scans fixed text of an XML or HTML template to track where the next value stands, such as in an attribute.
+
+        It updates `place`, and returns the text unchanged.
+        """
         at = 0
         while found := self._next_mark().search(text, at):
             at = found.end()

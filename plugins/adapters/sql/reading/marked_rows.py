@@ -87,9 +87,9 @@ class MarkedRows:
         return max(self._round + 1, unused)
 
     async def _take(self, database: Database, pages: Pages, accept: Accept, after: Row | None, count: int) -> Page:
-        """Locks, marks and submits the page after a row, in one transaction.
+        """Locks and marks the next page of outbox rows after `after`, and submits them as messages, in one transaction.
 
-        If the database refuses to mark one of its rows, only the first half is taken. A single row that is refused
+        If the database refuses to mark one of the rows, only the first half is taken. A single row that is refused
         stays in the table.
         """
         await in_time(database.begin())

@@ -181,7 +181,7 @@ class GrowingPosition(Struct, frozen=True, kw_only=True):
         return ""
 
     def begun_again(self) -> GrowingPosition:
-        """The position before the first row of a table that has been filled anew."""
+        """Returns the position from which polling starts over, before the first row of a table that was filled anew."""
         ledger = Ledger(missed=self.ledger.missed if self.ledger else 0)
         return GrowingPosition(
             column=self.column,

@@ -30,7 +30,7 @@ class Line:
 
     @staticmethod
     async def of(context: Context, name: str) -> Line:
-        """Returns the line of this name, which all components of the bus share."""
+        """Returns the connections to the ASTM analyser of this name, which all components of the bus share."""
         line: Line = await context.shared(("astm", name), lambda: nullcontext(Line()))
         return line
 
@@ -59,7 +59,10 @@ class Line:
             self.links.remove(link)
 
     async def source_link(self, address: str, seconds: float) -> Link:
-        """The newest connection of the source; an older one of the same host may be dead. Raises Unavailable."""
+        """Returns the source's newest connection to the analyser, for a target to send on.
+
+        Waits up to `seconds` for one. An older connection of the same host may be dead. Raises Unavailable.
+        """
         if not self.links:
             self._connected.clear()
             with suppress(TimeoutError):

@@ -127,7 +127,10 @@ class Slot:
     size: int = 0
 
     async def extend(self, text: bytes | bytearray) -> None:
-        """Saves the new end of `text`, which must begin with the text that is saved already."""
+        """Saves the newly received end of an unfinished ASTM message.
+
+        `text` must begin with the text that is saved already.
+        """
         while self.size < len(text):
             page = self.size // PAGE_BYTES
             content = bytes(text[page * PAGE_BYTES : (page + 1) * PAGE_BYTES])
@@ -135,7 +138,10 @@ class Slot:
             await self._journal.write(self.number, page, _USED + content)
 
     async def clear(self) -> None:
-        """Deletes the saved text. It begins with the last page, so that a crash leaves no page behind a gap."""
+        """Deletes the unfinished ASTM message of this connection from the store.
+
+        It begins with the last page, so that a crash leaves no page behind a gap.
+        """
         while self.size:
             page = (self.size - 1) // PAGE_BYTES
             await self._journal.write(self.number, page, _FREE)
@@ -220,7 +226,10 @@ class Assembler:
 
 
 class Limits(NamedTuple):
-    """The options `max_body`, `frame_timeout` and `idle_timeout`, and the most text in a frame that is sent."""
+    """The size and time limits of an ASTM connection.
+
+    They are the options `max_body`, `frame_timeout` and `idle_timeout`, and the most text in a frame that is sent.
+    """
 
     max_body: int
     patience: float
