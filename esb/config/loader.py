@@ -354,8 +354,9 @@ class ConfigBuilder:
         return self._with_unavailable(replace(config, known_fields=linter.known_fields), targets)
 
     def _with_unavailable(self, config: Config, targets: Mapping[str, TargetSpec | None]) -> Config:
-        """Returns the configuration with the routes and targets that this machine cannot run, as far as they are
-        known."""
+        """Records in the configuration which routes and targets this machine cannot run, for example for lack of a
+        package, as far as that is known. Returns the new configuration.
+        """
         unavailable: dict[Place, str] = {}
         for place, reason in self._diagnostics.unavailable.items():
             unavailable.setdefault(place[:2], reason)

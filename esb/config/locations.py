@@ -179,8 +179,8 @@ def accept_files(config: Config) -> None:
 
 
 def extend_rejection(config: Config, replaced: Mapping[Path, bytes]) -> None:
-    """Keeps rolled-back files from being loaded at the next start, even after some of them get the contents in
-    `replaced`.
+    """Keeps a rollback of the configuration in force although some of its files are about to change. The next start
+    refuses the rolled-back files on disk, also after they have got the contents in `replaced`.
     """
     if reason := rejection_reason(config.file):
         after = _hash_files(list_config_files(config.file), config.folder, replaced)

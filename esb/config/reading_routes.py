@@ -43,7 +43,9 @@ class ReadingRoute(Struct, frozen=True):
 
     @property
     def has_callers(self) -> bool:
-        """Whether the route has waiting callers whose requests only read, by any method, or are forwarded."""
+        """Whether the route serves synchronous requests that only read data, by any method, or that it forwards to a
+        target like a proxy.
+        """
         return bool(self.methods or self.passed_to)
 
     @property

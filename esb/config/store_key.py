@@ -34,8 +34,10 @@ def _cipher(text: str, name: str) -> Cipher:
 
 
 def note_store_key(config: Config, *, is_on_disk: bool) -> None:
-    """Notes where the key of a configuration's data folder is; the secret is not read yet. A draft or an earlier
-    version does not replace the configuration that is on disk."""
+    """Registers the secret with the encryption key of a configuration's data folder, so that commands can find it by
+    the folder. The secret is not read yet. A draft or an earlier version does not replace the configuration that is on
+    disk.
+    """
     if (config.bus.encrypt is None and not _loaded) or "\0" in config.bus.data:
         return
     folder = config.data_folder.resolve()

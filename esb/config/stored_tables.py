@@ -87,8 +87,8 @@ def esb_keep_edits(config: Config) -> Mapping[str, bytes] | None:
 
 
 def read_kept_tables(config: Config, data: Path) -> dict[str, bytes]:
-    """Returns the content of each table, such as a lookup, whose file lacks edits that `strict` keeps in force. The
-    content has these edits. Raises ConfigError.
+    """Reapplies the edits of tables, such as lookups, that their files on disk lack and that `strict` keeps in force.
+    Returns the content of each such file with these edits, by name. Raises ConfigError.
     """
     found = call_hook(esb_keep_edits, config=config) if list_edited(data) else []
     return {name: content for tables in found for name, content in tables.items()}

@@ -106,7 +106,9 @@ class _Ends(NamedTuple):
         return replace(change, added=change.added * self.before, removed=change.removed * self.after)
 
     def shows(self, kind: DifferenceKind) -> bool:
-        """Whether the plans are complete enough to prove a new failure ("fails"), or the end of a failure."""
+        """Whether a dry run got far enough to prove a difference of this kind. A new failure ("fails") needs a complete
+        run with the old configuration, and the end of a failure one with the new.
+        """
         return self.before if kind == "fails" else self.after
 
 
@@ -164,10 +166,11 @@ class PlanComparison:
         return found, targets
 
     def _separate_dropped_rows(self, before: ReplanResult) -> tuple[list[ReplanResult], list[PlanDifference]]:
-        """Takes the held rows that a release would now drop out of the old plan.
+        """Finds the rows of a file that failed under the old configuration, and that the new one would drop on their
+        release.
 
-        Returns the remaining old plans, and the differences for the dropped rows. The new plan of their file does not
-        show the end of these rows, because its read step leaves them out.
+        Returns the old plans without these rows, and the differences for them. The new plan of their file does not show
+        the end of these rows, because its read step leaves them out.
         """
         remaining = []
         drops = {}

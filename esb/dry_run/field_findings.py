@@ -32,8 +32,8 @@ class FieldFindings:
         self._named: set[tuple[int, Keys]] = set()
 
     def add(self, key: PointKey, tree: Any, format: str, *, builds: bool = False) -> None:
-        """Records a body that has reached a point. With `builds`, the step there has built a new body from it, and may
-        have left fields out.
+        """Records the body with which a message has reached a step or condition, to check its fields later. With
+        `builds`, the step there has built a new body from it, and may have left fields out.
         """
         if key in self._points and isinstance(tree, (Mapping, list)):
             self._trees[key].append(tree)
@@ -41,9 +41,9 @@ class FieldFindings:
             self._builders.update([key] if builds else ())
 
     def take(self, key: PointKey) -> Iterator[tuple[str, str]]:
-        """Yields the name and the text of each finding at a point.
+        """Yields the missing and the unused fields of the bodies at one step or condition, each as a label and a text.
 
-        A missing field is reported only at its first point.
+        A missing field is reported only at the first place that reads it.
         """
         if key not in self._trees:
             return

@@ -214,8 +214,9 @@ class Replanner:
 
 
 class _Continuation(Struct, frozen=True):
-    """Continues the plan of a message, and of all messages made of it, through the staged steps. `replies` are recorded
-    replies by the fingerprint of their request."""
+    """Simulates the steps that would run after a message is stored, such as splits, aggregations and requests, for it
+    and for all messages made of it. `replies` are recorded replies by the fingerprint of their request.
+    """
 
     planners: Mapping[str, Planner]
     json: Codec

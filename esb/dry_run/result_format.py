@@ -51,8 +51,9 @@ def _list_candidates(
 
 
 def _list_last_codecs(config: Config, route: str, target: str) -> Iterator[StepSpec]:
-    """The read or write that gives the body its format, for each way to the target. Other routes come last: the
-    message may have been handed on."""
+    """Yields the read or write step that determines the format of the body which a target gets, for each path to that
+    target. Other routes than `route` come last: the message may have been handed on.
+    """
     for spec in sorted(config.routes.values(), key=lambda spec: spec.name != route):
         for way in ways_of(spec, config.targets):
             if way.to.target != target:

@@ -76,10 +76,10 @@ _SETTING_SECTIONS: Final = {
 
 
 class TouchedPart(Struct, frozen=True):
-    """A part of the configuration that a change touches, such as a step or a target.
+    """A step, target or other part of the configuration that a change affects, and that a dry run should cover.
 
-    A plan of the new configuration reaches it with the mark `new`, and a plan of the old one with `old`. `within` names
-    the route or case around it. `why` is shown if no compared message has reached it.
+    `new` and `old` are its places in the new and the old configuration: a message that passes one has covered it.
+    `within` names the route or case around it. `why` is shown if no compared message has reached it.
     """
 
     name: str
@@ -324,7 +324,9 @@ def _changed_names(before: Config, after: Config, files: Iterable[str]) -> re.Pa
 
 
 def _users_of_names(config: Config) -> Iterator[tuple[str, object]]:
-    """The named sections and files that may have expressions, each with its texts."""
+    """Yields the name and the texts of each map, decision table and companion file whose expressions may refer to a
+    changed variable, map, table or file.
+    """
     yield from ((name, item.fields) for name, item in config.maps.items())
     yield from ((name, (item.when, [rule.text for rule in item.rules])) for name, item in config.decisions.items())
     for file, content in read_companion_files(config).items():

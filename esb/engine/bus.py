@@ -450,12 +450,16 @@ def esb_register(config: Config) -> Awaitable[Register] | None:
 
 @hook_spec
 def esb_slots(setup: Setup) -> AbstractAsyncContextManager[None] | None:
-    """Fills `setup.slots` before the bus is built. The block ends after the bus has stopped."""
+    """The hook by which a feature fills the extension points (`setup.slots`) before the bus is built. A context manager
+    that it returns is left after the bus has stopped.
+    """
 
 
 @hook_spec
 def esb_open(bus: Bus) -> AbstractAsyncContextManager[None] | None:
-    """Adds parts, jobs and tasks to a bus that has not started yet. The block ends after the drain."""
+    """The hook by which a feature adds its objects, periodic jobs and background tasks to a bus that has not started
+    yet. A context manager that it returns is left after the bus has drained.
+    """
 
 
 async def _read_group_register(config: Config) -> Register:

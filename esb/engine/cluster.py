@@ -74,7 +74,9 @@ class ClusterNode(Protocol):
         """Stops passing on the deliveries of a target that was removed from the configuration."""
 
     async def finish_lane(self, lane: Lane) -> None:
-        """Returns when the deliveries on the way to an ended lane are back in the outbox, or go to its successor."""
+        """Waits for the deliveries in transit to a target's sender (its lane) that has stopped. Returns when they are
+        back in the outbox, or go to the lane that replaces it.
+        """
 
     async def recover_sent(self, absent_targets: Collection[str]) -> None:
         """Takes back into the outbox the deliveries that an earlier run has sent to a queue that is no longer used."""
@@ -99,8 +101,9 @@ class Placement(Protocol):
         """Waits while another process runs the source, then yields this process's share of the source's work."""
 
     def exclusive(self, name: str, on_release: Callable[[], None], /) -> AbstractAsyncContextManager[object]:
-        """Runs the block in one worker of one node. `on_release` is called when another worker is to take over;
-        EsbError is raised when another node has taken over."""
+        """Holds a cluster-wide lock during the block, so that only one worker of one node runs it. `on_release` is
+        called when another worker is to take over; EsbError is raised when another node has taken over.
+        """
 
 
 class GroupRegister:
@@ -114,7 +117,9 @@ class GroupRegister:
         return Register()
 
     def publish(self, register: Register) -> None:
-        """Sends the other nodes the register that this node uses from now on."""
+        """Sends the other nodes the register that this node uses from now on: the names under which the store keeps the
+        data of routes, targets and sources.
+        """
 
 
 class Cluster(Struct, frozen=True, kw_only=True):

@@ -59,7 +59,9 @@ class Notices:
             self.add_made(made)
 
     def add_made(self, made: MadeGuess) -> None:
-        """Records a guess whose message and route are known already."""
+        """Records for the operator that esb had to guess, which may have given a wrong result. Unlike `add`, it gets
+        the message and the route with the guess.
+        """
         guess = made.guess
         route = self._running.config.routes.get(made.route)
         if route is not None and route.once is not None and made.text and made.text in route.once:
@@ -85,9 +87,10 @@ class Notices:
                 self._loop.call_soon_threadsafe(self._keep, made)
 
     def _end(self, over: MadeGuess) -> None:
-        """Turns the notice of a missing field into mere information, because messages have the field again.
+        """Downgrades the operator's warning about a missing field to information, because messages have the field
+        again.
 
-        The notice still names the first message that lacked the field.
+        This notice still names the first message that lacked the field.
         """
         for made in [made for made in self._notices if made.key == over.key]:
             ended = replace(made, guess=replace(made.guess, is_information=True))
@@ -96,7 +99,9 @@ class Notices:
         self._counts = Counter(made.guess.is_information for made in self._notices)
 
     def _keep(self, made: MadeGuess) -> None:
-        """Adds the notice of a guess, unless it is known or the limit is reached. Logs it unless a waiver covers it."""
+        """Adds a warning for the operator (a notice) about a guess that esb has made, unless it is known or the limit
+        is reached. Logs it unless a waiver covers it.
+        """
         config = self._running.config
         if (made.guess.difference and config.format > 1) or self._counts[made.guess.is_information] >= MAX_NOTES:
             return
@@ -118,8 +123,12 @@ class Notices:
         return [(made, problem) for made in self._notices if (problem := self._first_not_waived(made)) is not None]
 
     def apply_config(self, before: Config) -> None:
-        """Ends the notices whose line or format the running configuration has changed. The remedy of a guess may stand
-        at another line, such as the `types` of a `read`, so any change of its route or target ends a guess."""
+        """After a reload, drops the operator's warnings (notices) whose line or format version in the configuration has
+        changed.
+
+        The remedy for a guess of esb may be at another line, such as the `types` of a `read`, so any change of its
+        route or target ends its notice.
+        """
         self.wrong_results.apply_config()
         after = self._running.config
         earlier, self._notices = self._notices, {}
@@ -139,7 +148,9 @@ class Notices:
         self._recount()
 
     def forget(self, name: str) -> None:
-        """Forgets an acknowledged notice, so that the next such message makes it again."""
+        """Removes a warning (a notice) that an operator has acknowledged, so that the next message with the same cause
+        raises it again.
+        """
         self._notices = {made: lines for made, lines in self._notices.items() if name_notice(made) != name}
         self._recount()
 
@@ -148,7 +159,9 @@ class Notices:
         self._counts = Counter(made.guess.is_information for made in self._notices)
 
     def clear(self) -> None:
-        """Forgets all notices, so that the next message makes them again."""
+        """Removes all of the operator's warnings (notices), so that the next message with their cause raises them
+        again.
+        """
         self._notices.clear()
         self._seen.clear()
         self._counts.clear()
@@ -171,7 +184,8 @@ def _routes_of(made: MadeGuess, config: Config) -> set[str]:
 
 
 def _has_section(made: MadeGuess, before: Config, after: Config) -> bool:
-    """Whether a reload has left unchanged the section of the step, target or source that made a guess.
+    """Whether a reload has left unchanged the configuration section of the step, target or source in which esb had to
+    guess, so that the warning about the guess may still apply.
 
     For a guess without a section, the whole configuration must be unchanged.
     """

@@ -275,7 +275,9 @@ class Pauses:
         return self._config.names.in_text(f"{scope} {name}".rstrip())
 
     def refuse_after_restore(self, route: str) -> None:
-        """Raises Closing while a restore pauses the route; for a route without a source, while it pauses anything."""
+        """Refuses a message, by raising Closing, while its route is paused after a restore from a backup. A route
+        without a source refuses while the restore pauses anything.
+        """
         if ("route", route) in self._restored or (self._restored and not self._config.routes[route].sources):
             raise Closing(f"route {route} is paused after a restore. It accepts nothing until you run esb resume bus")
 
@@ -322,7 +324,8 @@ class Pauses:
             self._pause_by_notice(notice)
 
     def _accept_moves_unless_paused(self, scope: str, name: str) -> None:
-        """Takes the resume of a route or target that is not paused as the confirmation that its folders have moved.
+        """Lets a route or target use its folders again although their network share is gone, if an operator resumes it
+        while it is not paused. Such a resume confirms that the folders have moved.
 
         The end of a real pause, such as for the maintenance of a share, confirms no move.
         """

@@ -108,10 +108,14 @@ class Peers(PauseStore, Protocol):
         """The notice that is in force for an object, or None."""
 
     def is_resumed(self, scope: str, name: str) -> bool:
-        """Whether an operator has resumed an object in the group, even one that this member does not run yet."""
+        """Whether an operator has resumed this route, target or other object in the cluster, even one that this process
+        does not run yet.
+        """
 
     async def load(self, *, only_workers: bool = False) -> None:
-        """Reads the members of the last run. With `only_workers`, those of other machines are forgotten."""
+        """Loads the saved list of the workers and nodes that the cluster had in the last run. With `only_workers`,
+        those of other machines are forgotten.
+        """
 
     async def run(self) -> None:
         """Keeps in touch with the others until cancelled."""
@@ -120,7 +124,9 @@ class Peers(PauseStore, Protocol):
         """Sends a message to the members that are present. Raises Disconnected."""
 
     def announce(self, scope: str, name: str, reason: str, by: str, *, on: bool = True) -> None:
-        """Sends a notice. Absent members receive it when they are back."""
+        """Broadcasts an action that applies to the whole cluster, such as a pause, to the other workers and nodes.
+        Absent ones receive it when they are back.
+        """
 
     async def request(self, method: str, path: str, content: bytes, *, include_workers: bool = True) -> NodeReplies:
         """Sends a request to the admin API of every other node, and collects the replies for a few seconds."""

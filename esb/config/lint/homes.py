@@ -28,8 +28,9 @@ class GroupRisk(NamedTuple):
 
 
 def check_homes(config: Config, diagnostics: Diagnostics) -> None:
-    """Warns of the risks of running on several nodes, and reports sources that name different home nodes for related
-    routes.
+    """Checks a configuration for running on several nodes. Warns of risks such as lost order and duplicates, and
+    reports related routes whose sources name different nodes as their home, the one node that keeps their order and
+    state.
     """
     for risk in find_group_risks(config):
         diagnostics.warn(*risk, key=True)
@@ -52,7 +53,9 @@ def check_homes(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def _find_divided_groups(config: Config) -> list[RouteGroup]:
-    """Returns the groups of related routes that get no common home node, because their sources name different nodes."""
+    """Returns the groups of routes that share order or state, but cannot be assigned to one node because their sources
+    name different nodes.
+    """
     return [it for it in find_groups_of_several_nodes(config) if it not in find_remembering(config).values()]
 
 
@@ -71,7 +74,9 @@ def find_group_risks(config: Config) -> list[GroupRisk]:
 
 
 def _find_missing_homes(config: Config) -> Iterator[GroupRisk]:
-    """Yields W318 if routes keep order or state, but `[bus] homes` is not set."""
+    """Yields the warning W318 if routes keep order or state, which each node would keep only for its own messages
+    because `[bus] homes` is not set.
+    """
     if config.bus.homes is not None:
         return
     groups = find_related(config)
@@ -84,8 +89,8 @@ def _find_missing_homes(config: Config) -> Iterator[GroupRisk]:
 
 
 def _find_homes_apart(config: Config) -> Iterator[GroupRisk]:
-    """Yields W318 for routes without `strict` whose messages can overtake each other behind a tap or a request, because
-    their home node does not keep that order.
+    """Yields the warning W318 for routes whose messages can overtake each other in a cluster after a tap or a request.
+    Without `strict`, the node that keeps a route's order (its home) does not keep that order too.
     """
     if not config.bus.homes:
         return
@@ -99,7 +104,9 @@ def _find_homes_apart(config: Config) -> Iterator[GroupRisk]:
 
 
 def _find_second_readers(config: Config) -> Iterator[GroupRisk]:
-    """Yields W332 for each source without a home node that two nodes may read during a network partition."""
+    """Yields the warning W332 for each source that two nodes may read at once during a network partition, because its
+    route is not assigned to one node (its home).
+    """
     with_home = find_home_groups(config)
     for reading in find_double_readings(config):
         if reading.route in with_home:

@@ -63,16 +63,17 @@ def _is_row(miss: Any, step: StepSpec, config: Config) -> bool:
 
 
 def _may_be_response(miss: Any, step: StepSpec, config: Config) -> bool:
-    """Whether a `miss` such as `{ park = "x" }` may be meant as a default response, and not as an outcome. Nothing
-    shows the fields of a target's response, and one word is more like a value than like a reason.
+    """Whether a step's `miss` option, such as `{ park = "x" }`, may be meant as a fallback value for a missing
+    response, and not as an action such as parking. Nothing shows the fields of a target's response, and one word is
+    more like a value than like a reason.
     """
     is_short = isinstance(miss, Mapping) and any(" " not in text for word, text in miss.items() if word != "reply")
     return is_short and not table_of(step, config)[1]
 
 
 def _find_doubt(miss: Any, step: StepSpec, config: Config) -> tuple[str, str] | None:
-    """Returns a `miss` that looks like a misspelt outcome as it is written, with the right way to write that outcome.
-    Returns None for any other value.
+    """Detects a step's `miss` option that looks like a misspelt outcome, such as "park" or "drop". Returns it as it is
+    written together with the right spelling, or None for any other value.
     """
     is_table = isinstance(miss, Mapping) and len(miss) == 1
     text, reason = next(iter(miss.items())) if is_table else (miss, "")

@@ -106,7 +106,9 @@ def _sent_body(config: Config, question: AskFirst, call: str) -> str:
 
 
 def _route_with_response(config: Config, name: str) -> str:
-    """The first route whose sender, step or `response` takes the response of this target."""
+    """Returns the name of the first route that needs this target's response: for the reply to its sender, for a step,
+    or for a `response` option. It is "" without one.
+    """
     for route in config.routes.values():
         replies = (route.call_reply, *(source.reply for source in route.sources))
         if (

@@ -71,8 +71,8 @@ def _check_unknown_keys(config: Config, route: RouteSpec, diagnostics: Diagnosti
 
 
 def is_unmarked(config: Config, name: str) -> bool:
-    """Whether nothing shows if a target reads or writes. `ask_first` or an idempotency key shows a write, since only a
-    write needs them.
+    """Whether the configuration leaves it open if a request to this target only reads data or changes it. `ask_first`
+    or an idempotency key shows a write, since only a write needs them.
     """
     target = config.targets.get(name)
     if target is None or target.responds == "no" or "only_reads" in written_keys(config, target.place):

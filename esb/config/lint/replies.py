@@ -220,7 +220,9 @@ class ReplyRules:
             self._report_too_late((*route.place, "bad"))
 
     def _check_late_options(self, first: int | None, *, is_inner_route: bool) -> None:
-        """Warns of a `miss` or the like that refuses a sender who has its reply at the step `first`."""
+        """Warns of step options such as `miss` that would send an error reply too late: the sender already has its
+        reply when the step with the index `first` runs.
+        """
         cause = _OF_OTHER_ROUTES if is_inner_route else "the sender already has its reply at this step"
         for step in with_inner_steps(self._with_later_steps(self._route.do[first:])):
             for key, value in step_outcomes(step, self._config).items():

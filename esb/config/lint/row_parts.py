@@ -151,8 +151,8 @@ def obstacles_of_target(target: TargetSpec) -> Iterator[Obstacle]:
 
 
 def _unordered_writers(config: Config, route: RouteSpec) -> Iterator[tuple[str, str, str]]:
-    """Yields each overwriting target of the route that another route writes without a common order, with that route and
-    the remedy.
+    """Finds races between this route and another one that overwrite the records of the same target without a common
+    order. Yields the target, the other route and the remedy.
 
     The deliveries of a route without `size` have keys of their own. A whole list without a split does not wait for one
     that is being split.

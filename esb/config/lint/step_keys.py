@@ -28,7 +28,9 @@ def check_step_keys(route: RouteSpec, diagnostics: Diagnostics) -> None:
 
 
 def _idle_keys(route: RouteSpec) -> Iterator[tuple[StepSpec, str, str, str]]:
-    """Yields each step of a route with a key that has no effect, as the step, the key, the reason and the advice."""
+    """Finds the `bad` and `keep` settings that have no effect at their step. Yields the step, the key, the reason and
+    the advice.
+    """
     split = find_split(route)
     first = first_stored_step(route)
     step = None if first is None or can_refuse_late(route) else route.do[first]

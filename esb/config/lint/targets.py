@@ -67,7 +67,9 @@ def _warn(route: RouteSpec, to: RecipientSpec, message: str, diagnostics: Diagno
 
 
 def check_waiting_batches(config: Config, diagnostics: Diagnostics) -> None:
-    """Reports a batch that the default order of a waiting target limits to one message."""
+    """Warns (W641) of a `batch` that never gets more than one message: its target has `exists = "wait"`, and so by
+    default sends its deliveries one by one, in order.
+    """
     for name, target in config.targets.items():
         has_one_order = target.has_default_order and target.order_by == "all"
         if target.batch is not None and has_one_order and target.option("exists") == "wait":
@@ -131,7 +133,9 @@ def _check_times_of_way(config: Config, route: RouteSpec, way: RecipientPath, di
 
 
 def _check_times_of_groups(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
-    """Reports W364 for a delay or expire step whose time is lost at a later gather."""
+    """Warns (W364) of a delay or expire step that has no effect, because a later gather step joins the messages into a
+    new one without that time.
+    """
     lost: dict[Place, str] = {}
     for to, steps, _ in ways_of(route, config.targets):
         for at, outer in enumerate(steps):
@@ -242,8 +246,8 @@ def check_target_order(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def check_shared_lines(config: Config, diagnostics: Diagnostics) -> None:
-    """Reports W783 if a target shares its connection with a source in a bus with a broker. There any node delivers, and
-    only one has the source.
+    """Warns (W783) of a target that shares its connection with a source in a cluster with a broker. Any node may
+    deliver to the target, but only the node that runs the source has the connection.
     """
     if config.bus.broker == "embedded":
         return

@@ -42,7 +42,7 @@ def zone_warnings(config: Config, spec: ComponentSpec, expressions: ExpressionCh
 
 
 def _reads_day(config: Config, source: ComponentSpec, expressions: ExpressionChecker) -> bool:
-    """Whether the route of a source takes the present day in the zone of the bus."""
+    """Whether an expression in the route of this source uses today's date in the time zone of the bus."""
     return any(
         program.reads("today") or (_DAY_OF_CLOCK.search(program.text) and not _NAMED_ZONE.search(program.text))
         for route, (text, _, _, is_template, _) in route_readings(config)

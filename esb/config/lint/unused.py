@@ -40,7 +40,9 @@ def check_unused(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def used_targets(config: Config, *, with_promises: bool = True) -> set[str | None]:
-    """The targets that may get a delivery or a request. `with_promises`: also a request that is safe to repeat."""
+    """Returns the names of the targets that may get a delivery or a request. With `with_promises` false, a request does
+    not count if its step declares it safe to repeat.
+    """
     routes = config.routes.values()
     used: set[str | None] = set(receivers_of(config, routes, without=OUTSIDE_TO))
     # The other links count also where they begin at an unused target, which has the warning.

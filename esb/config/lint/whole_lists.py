@@ -67,7 +67,9 @@ def _describe_obstacle(target: TargetSpec, thing: str) -> str:
 
 
 def _sends_lists(config: Config, route: RouteSpec, target: TargetSpec) -> bool:
-    """Whether the target is in a `to` of the route. Any other link to it is an obstacle itself."""
+    """Whether the route delivers to this target, which takes whole lists, through a `to`. Any other way to reach such a
+    target is reported as a problem by itself.
+    """
     return target.name in receivers_of(config, [route], without=OUTSIDE_TO)
 
 

@@ -377,7 +377,9 @@ def _rooted(paths: Collection[str], roots: Mapping[str, Collection[str]]) -> set
 
 
 def _read_item(writer: ExpressionCompiler) -> dict[str, str]:
-    """Writes the line that takes `item` from the scope, once for all fields. Returns its name, for `bound`."""
+    """Generates the Python line that loads the current list `item` from the scope, once for all fields of a map.
+    Returns the name of its Python variable, for the argument `bound`.
+    """
     item = writer.assign("s['item']", None)
     writer.origins[item] = ("item",)
     return {"item": item}

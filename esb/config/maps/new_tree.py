@@ -39,7 +39,9 @@ class TreeWriter:
         compiler.namespace |= {"CEL_TYPES": _CEL_TYPES, "set_field": set_field, "copy_fields": copy_fields}
 
     def create(self) -> None:
-        """Writes the lines that create the tree, unless they are written. Must be called after the last field."""
+        """Generates the Python lines that create the result object of a map, unless that is done already. Must be
+        called after the last field.
+        """
         if self._is_created:
             return
         self._is_created = True

@@ -253,14 +253,16 @@ def note_list(path: Names, scope: Scope, items: Any) -> None:
 def each_use(
     program: ExpressionProgram, users: Sequence[ExpressionProgram | None], known: Mapping[str, Names]
 ) -> ListUse:
-    """Describes the value of `each`, with the fields that its map reads of an item."""
+    """Describes how an `each` loop uses its list: the expression of the list, and the fields that the expressions in
+    `users` read of each item.
+    """
     trees = [one.tree for one in users if one is not None]
     return list_use(program.tree, known, kind="list", fields=fields_of_variable(trees, "item"))
 
 
 def program_in(program: ExpressionProgram, scope: Scope) -> ExpressionProgram:
-    """Returns the variant of a program that suits a scope. Within an `each`, its parts that do not use the item are
-    computed once.
+    """Returns a compiled expression optimised for the scope in which it runs. Within an `each` loop, its parts that do
+    not depend on the item are computed only once.
     """
     return program.for_items() if hasattr(scope, "item_names") else program
 

@@ -23,8 +23,9 @@ V = TypeVar("V")
 
 
 def bind(config: Config, names: Names) -> Config:
-    """Returns the configuration with each renamed route and target under the name that the store has for it. The given
-    one may be bound already. `Config.written` is the way back.
+    """Replaces the name of each renamed route and target in a configuration by the name under which the store keeps its
+    data, and returns the result. The given configuration may have such names already. `Config.written` has the names of
+    the files.
     """
     if config.names == names:
         return config

@@ -47,8 +47,9 @@ def _list_readers(config: Config, routes: Collection[str], field: str) -> Iterat
 
 
 def _computes_with(config: Config, places: Iterable[Place], field: str) -> bool:
-    """Whether an expression in these sections uses the field. A placeholder with nothing but the field does not count,
-    because a key has the stored name there.
+    """Whether an expression in these configuration sections computes something from a message field that holds the name
+    of a route or target, so that a rename changes its result. A placeholder with nothing but the field does not count,
+    because a key gets the name that the store uses there.
     """
     sections = [config.raw_values.get(str(kind), {}).get(name) for kind, name, *_ in places]
     text = "\n".join(value for _, value in leaves(sections) if isinstance(value, str))

@@ -31,8 +31,8 @@ def with_later_names(before: Config, after: Config) -> Config:
 
 
 def find_later_names(before: Config, after: Config) -> Names:
-    """Returns the renames between two configurations. The method `stored` of the result turns a written name of the
-    earlier one into that of the later one.
+    """Returns the renames of routes and targets between two configurations. The method `stored` of the result turns a
+    name as `before` writes it into the name that `after` writes.
     """
     return Names(_list_later_names("route", before, after), _list_later_names("target", before, after))
 

@@ -31,8 +31,8 @@ def uses_named_values(maps: Mapping[str, Any]) -> bool:
 
 
 def may_be_copied(written: Any) -> bool:
-    """Whether a value of the key `"..."` may be an object whose fields are copied, or a list of such. Version 0.3 took
-    no list.
+    """Whether the value of a map's key `"..."` may be meant as a spread: an object whose fields are all copied into the
+    result, or a list of such objects. Version 0.3 took no list.
     """
     if not isinstance(written, str):
         return isinstance(written, list)

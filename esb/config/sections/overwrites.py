@@ -101,8 +101,11 @@ def _without_name(placeholder: re.Match[str]) -> str:
 
 
 def may_name_many(key: OverwrittenKey) -> bool:
-    """Whether a URL may be that of a collection: `/customers` looks like `/settings`, and `/{body.shop}/items` like
-    `/{body.customer}/address`. A URL that ends with a value of the message, or has its `id`, names a record."""
+    """Whether the URL of a target may address a collection, and not a single record.
+
+    `/customers` looks like `/settings`, and `/{body.shop}/items` like `/{body.customer}/address`. A URL that ends with
+    a value of the message, or has its `id`, names a record.
+    """
     if callable(key) or not _REQUEST.match(key[0]) or has_key_in_query(key):
         return False
     last_segment = _PLACEHOLDER.sub(lambda found: found[0].replace("/", ""), _without_query(key[0])).rstrip("/")

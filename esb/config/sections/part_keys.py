@@ -95,8 +95,11 @@ def reads_only_fields(code: str) -> bool:
 
 
 def is_streamed(route: RouteSpec) -> bool:
-    """Whether the body is split in pieces: it is only unwrapped and read before, without conditions, and neither the
-    keys of the route nor the `if` of the split need it."""
+    """Whether the route's split can stream the body instead of parsing it whole.
+
+    It can if the steps before it only unwrap and read the body, without conditions, and neither the keys of the route
+    nor the `if` of the split need the body.
+    """
     split = find_split(route)
     keys = [route.once or "", route.order_by or "", *route.keys.values()]
     if split is None or mentions_body(keys) or condition_reads_body(split.condition):

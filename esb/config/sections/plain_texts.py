@@ -81,8 +81,8 @@ def _leaves_project(config: Config, target: TargetSpec) -> bool:
 
 
 def _read(target: TargetSpec, checker: ExpressionChecker, diagnostics: Diagnostics) -> TargetSpec:
-    """Returns the target with each of its `texts_in_format_1` as a plain `str`, unless it is a valid template. Warns of
-    each text with a brace.
+    """Decides for each option of a target that has become a template (`texts_in_format_1`) whether its value is one.
+    Returns the target with a plain `str` for each that is no valid template. Warns of each text with a brace.
     """
     plain: dict[str, str] = {}
     for option in target.component.texts_in_format_1:

@@ -84,8 +84,9 @@ def _keys_of(specs: Sequence[ComponentSpec]) -> list[str]:
 
 
 def _may_have_order(config: Config, routes: Sequence[RouteSpec], name: str) -> bool:
-    """Whether a target may get a default order by its relayed key. It may not as a member of a group or a stop of a
-    routing slip, which keep the order for it, nor behind a delay, which changes the order anyway.
+    """Whether a broker target may by default be ordered by the message key that it passes on from the source. It may
+    not as a member of a group or a stop of a routing slip, which keep the order for it, nor behind a delay, which
+    changes the order anyway.
     """
     # The delay of a copy or a request does not hold up its message.
     steps = [step for route in routes for step in steps_of(route, config.targets, without=BY_STEPS)]
@@ -97,8 +98,8 @@ def _may_have_order(config: Config, routes: Sequence[RouteSpec], name: str) -> b
 
 
 def _with_key(target: TargetSpec, option: str, expressions: Sequence[str], *, is_ordered: bool) -> TargetSpec:
-    """Returns the target with a key template that takes the first of these expressions with a value. With `is_ordered`
-    that key is also its default `order_by`.
+    """Sets the `option` for the message key of a broker target to a template that gives the first non-empty value of
+    these expressions, and returns the target. With `is_ordered` that key is also its default `order_by`.
     """
     key = Template("{" + "".join(f'({text}) != "" ? ({text}) : ' for text in expressions[:-1]) + expressions[-1] + "}")
     target = replace(target, options=replace(target.options, **{option: key}))

@@ -119,6 +119,8 @@ def _check_parts_join(route: RouteSpec, index: int, split: int | None, diagnosti
 
 
 def can_refuse_late(route: RouteSpec) -> bool:
-    """Whether a sender can be refused after the commit: it waits for the outcome, and its message stays whole."""
+    """Whether the route can still send its sender an error reply after the message is stored. It can if the sender
+    waits for the outcome, and the message stays whole.
+    """
     is_whole = all(step.callees for step in route.do if runs_from_store(step))
     return is_whole and any(source.reply.kind != "stored" for source in route.sources)

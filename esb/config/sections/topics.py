@@ -98,7 +98,9 @@ def is_shared(config: Config, topic: str) -> bool:
 
 
 def is_shared_unasked(config: Config, topic: str) -> bool:
-    """Whether a topic's events go to the broker in clear, although the bus is encrypted and `shared` is not set."""
+    """Whether a topic's events go to the broker unencrypted without the user's consent: the bus has `encrypt`, and the
+    topic does not set `shared`.
+    """
     is_unsaid = config.topics.get(topic, TopicSpec()).shared is None
     return is_unsaid and config.bus.encrypt is not None and is_shared(config, topic)
 

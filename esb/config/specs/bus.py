@@ -121,7 +121,9 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 
     @property
     def has_homes(self) -> bool:
-        """Whether each route that keeps order or state has a home node. That needs `homes` and a broker."""
+        """Whether each route that keeps order or state is assigned to one node of the cluster, its home. That needs
+        `homes` and a broker.
+        """
         return bool(self.homes) and self.broker != "embedded"
 
     @property

@@ -83,8 +83,8 @@ class ComponentSpec(Struct, frozen=True, kw_only=True):
         return frozenset(() if self.component.traits is None else self.component.traits(self.options))
 
     def place_in(self, name: str) -> Place:
-        """Returns the component's place, prefixed with the route or target with which a `Context.name` begins. This
-        tells apart the uses of a step that several share.
+        """Returns a key that identifies one use of a step that several routes or targets share: the component's place
+        in the configuration, prefixed with the route or target with which `name`, a `Context.name`, begins.
         """
         return (*name.split(".")[:2], *self.place)
 

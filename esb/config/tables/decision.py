@@ -206,7 +206,9 @@ def is_label(value: Any) -> bool:
 
 
 def has_other_length(value: Any, length: int) -> bool:
-    """Whether a length is given, and the value is a text of more or fewer digits. A number has no length."""
+    """Whether a value is a string of digits, such as a postcode, that does not have `length` digits. False for a
+    number, and when `length` is 0.
+    """
     return length > 0 and isinstance(value, str) and value.strip().isdecimal() and len(value.strip()) != length
 
 

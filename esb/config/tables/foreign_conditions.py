@@ -96,7 +96,9 @@ def respell_amount(text: str, parse_number: ParseNumber) -> Respelling | None:
 
 
 def list_prefixes(first: str, last: str) -> str:
-    """The cell for the prefixes from `50` to `53`. It is empty if they differ in length, or are too many."""
+    """Writes a range of prefixes, such as `50` to `53`, as the table condition `(starts with) 50 | 51 | 52 | 53`.
+    Returns "" if they differ in length, or are too many.
+    """
     if len(first) != len(last) or not (first + last).isdecimal():
         return ""
     areas = range(int(first), int(last) + 1)
@@ -161,7 +163,9 @@ def _build_number_range(found: re.Match[str], parse_number: ParseNumber) -> Resp
 
 
 def _judge_dash(low: str, high: str, *, is_spaced: bool) -> Respelling | None:
-    """Tells ranges from the numbers of articles and phones, and from postcodes, which have a dash too."""
+    """Guesses whether two numbers with a dash between them are meant as a range, and returns its right spelling or
+    None. Article numbers, phone numbers and postcodes have a dash too.
+    """
     is_same_length = len(low) == len(high)
     if int(low) > int(high):
         is_reversed = is_same_length and high.endswith("0") and (low.endswith("9") or is_spaced)

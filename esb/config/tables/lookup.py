@@ -72,7 +72,9 @@ class Lookup(Struct, frozen=True, dict=True):
         return replace(self, header=header, columns=columns, rows=rows)
 
     def with_format(self, format: ConfigFormat) -> Lookup:
-        """The lookup that follows the rules of this format, unless it has a format already."""
+        """Returns the lookup table set to the rules of this version of the configuration format, unless it has a format
+        already.
+        """
         return self if self.has_format else replace(self, format=format, has_format=True)
 
     def find(self, key: Any, default: Any = _MISSING, decimal_mark: str = "", typed_from: TypedFrom = "") -> Any:
@@ -99,7 +101,9 @@ class Lookup(Struct, frozen=True, dict=True):
 
     @cached_property
     def _cells(self) -> list[frozenset[str]]:
-        """The cells of each key column whose spelling would change if they were typed, as `0100` becomes 100."""
+        """Collects for each key column the cells whose spelling would change in a conversion from text to a typed
+        value, as `0100` becomes 100.
+        """
         return [frozenset(filter(may_be_respelled, cells)) for cells in zip(*self.rows, strict=True)]
 
     def _sent_keys(self, value: Any, written: Key) -> list[Key]:

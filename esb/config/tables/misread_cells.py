@@ -160,7 +160,9 @@ class CellReader:
         return tuple(dict.fromkeys(filter(None, spellings)))
 
     def _is_sensible_list(self, cell: str) -> bool:
-        """Whether a list has ranges and numbers outside them. `0..31 | 5` is not what `0-31,5` means."""
+        """Whether a suggested condition is a plausible list of ranges and numbers: it has a range, and no listed number
+        lies within one. `0..31 | 5` is not what `0-31,5` means.
+        """
         condition = self.parse(cell)
         ranges = {name for item in condition.ranges for name in item.values}
         numbers = [read_number(name, self.parse_number) for name in condition.values - ranges if type(name) is str]
@@ -224,7 +226,9 @@ class CellReader:
         return items + [_as_prefix(item) for prefix in prefixes for item in self._split(prefix, set(), _SEPARATORS)]
 
     def _respell_limits(self, text: str, condition: Condition) -> Respelling | None:
-        """Finds the meaning of a comparison whose limits are texts, but look like numbers: `>30kg`, `>30-50`."""
+        """Guesses the intended condition of a table cell such as `>30kg` or `>30-50`, whose limits look like numbers
+        but are compared as texts. Returns None for any other cell.
+        """
         limits = [end.value for end in (condition.low, condition.high) if end and type(end.value) is str]
         if not limits:
             return None

@@ -28,8 +28,8 @@ def find_unreachable(rules: Sequence[DecisionRule]) -> Iterator[tuple[DecisionRu
 
 
 def _without_list_texts(cell: Condition) -> Condition:
-    """Returns a condition such as `DE, AT` with only its items. It also matches that whole text, but nobody writes a
-    row for that.
+    """Reduces a condition such as `DE, AT` to its items `DE` and `AT`, for the checks of a table's rules. The condition
+    also matches the whole text "DE, AT", but nobody writes a row for that.
     """
     if cell.negated or len(cell.values) < 3:
         return cell

@@ -69,8 +69,8 @@ class ConditionColumn:
         self._has_plain_numbers = self._has_plain_words and has_only_words and not self._twins
 
     def _is_compared(self, cell: Any) -> bool:
-        """Whether a listed value goes into the index of equal values. A text is left out if its number is listed too,
-        because the text has the decimal mark of the table.
+        """Whether a value of this column's cells goes into the index that finds an equal value in another spelling. A
+        text is left out if the column lists it as a number too, because the text has the decimal mark of the table.
         """
         return type(cell) is not str or self._listed.isdisjoint(cell_number(cell, mark) for mark in (",", "."))
 
@@ -83,8 +83,8 @@ class ConditionColumn:
         return self._has_plain_numbers and (type(value) is int or type(value) is Decimal)
 
     def as_sent(self, value: Any, typed_from: TypedFrom) -> Any:
-        """Returns the cell, such as `0100`, from which a read may have made this typed value, such as 100; else the
-        value itself. Raises ExpressionError.
+        """Restores the sender's spelling of a value that a read step has converted: for 100 it returns the cell `0100`,
+        if the column has one that may be its origin. Otherwise it returns the value itself. Raises ExpressionError.
 
         A boolean meets its other spellings anyway.
         """
@@ -92,8 +92,8 @@ class ConditionColumn:
         return sent_key(value, self._names, typed_from) if self._names and is_respelled else value
 
     def read(self, value: Any, mark: str) -> tuple[Any, Any]:
-        """Converts a value to two forms: one for the cells that list values, and one for ranges. Raises
-        ExpressionError.
+        """Normalises a value of a message for the comparison with this column's conditions. Returns one form for the
+        cells that list values, and one for ranges. `mark` is the decimal mark. Raises ExpressionError.
         """
         if isinstance(value, DeclaredText):
             if type(value) is SchemaText and value.strip() not in self._listed and self._has_key(key_of(str(value))):
@@ -157,7 +157,9 @@ def _without_padded_numbers(condition: Condition) -> Condition:
 
 
 def _rule_without_padded_numbers(rule: DecisionRule) -> DecisionRule:
-    """Returns the rule itself if it has no code such as `007`, so that a large table is not in memory twice."""
+    """Returns a rule in which a zero-padded code such as `007` does not match the number 7. A rule without such a code
+    is not copied, so that a large table is not in memory twice.
+    """
     conditions = tuple(map(_without_padded_numbers, rule.conditions))
     return rule if conditions == rule.conditions else replace(rule, conditions=conditions)
 
@@ -244,7 +246,9 @@ class RuleFinder:
             yield rule
 
     def _note_other_length(self, column: str, code: str, length: int) -> None:
-        """Notes the guess that a code belongs to a range, although the codes of that range have this other length."""
+        """Reports to the operator that a code has matched a range whose codes have another number of digits (`length`),
+        so that the match may be wrong.
+        """
         expression = self._expressions[column]
         meaning = f"the value for {column} has a different number of digits than the table expects, but fits a range"
         remedy = (

@@ -71,8 +71,8 @@ def _is_day(limit: str) -> bool:
 
 
 class _Limits:
-    """The sorted lower limits, or upper limits, of the ranges in a column. It gives the rows whose limit a value has
-    passed.
+    """A sorted index of the lower limits, or of the upper limits, of the ranges in a table column. It finds the rows
+    whose limit is at or below a value.
     """
 
     def __init__(self, positions: dict[Point, list[int]], row_count: int) -> None:
@@ -115,14 +115,16 @@ class _Ranges:
         return self.spanning((value, 0), (value, 0))
 
     def spanning(self, first: Point | None, last: Point | None) -> Rows:
-        """The ranges that may contain both points. None stands for an open end."""
+        """Returns the table rows whose range may cover the whole interval from `first` to `last`. None stands for an
+        open end.
+        """
         begun = self._starts.possibly_passed(first) if first else 0
         ended = self._ends.certainly_passed(last) if last else self._ends.rows
         return (begun | self._without_start) & ~ended
 
 
 class _RowsByKey:
-    """The rows that have each key. It is built from the keys of each row."""
+    """An inverted index that finds the table rows with a given key. It is built from the keys of each row."""
 
     def __init__(self, keys_of_rows: Iterable[Iterable[Any]]) -> None:
         found: dict[Any, list[int]] = defaultdict(list)

@@ -328,9 +328,11 @@ class Diagnostics:
 
     @contextmanager
     def behind_step(self, target: str) -> Iterator[None]:
-        """Turns the errors that are added within into warnings, for a target that a step taps or asks.
+        """Downgrades the errors that are reported within the block to warnings, for a target to which a step sends
+        copies or requests.
 
-        Earlier releases have started such a file. W301 is dropped: a copy or a request needs no write of its own."""
+        Earlier releases have started such a file. W301 is dropped: a copy or a request needs no write of its own.
+        """
         first = len(self.problems)
         yield
         added = [problem for problem in self.problems[first:] if problem.code != "W301"]

@@ -161,7 +161,9 @@ def _reachable_places(config: Config, name: str) -> Iterator[Place]:
 
 
 def used_places(config: Config, route: RouteSpec) -> Iterator[Place]:
-    """The places that a route itself uses, with those of the steps of its targets."""
+    """Yields the configuration sections that a route uses directly, such as its maps, targets and topics, including
+    those that the steps of its targets use.
+    """
     yield from required_places(route, config.targets, config.maps, config.names)
     for name in receivers_of(config, [route]):
         if name.startswith(TOPIC_PREFIX):

@@ -128,8 +128,8 @@ def compare_configs(before: Config, after: Config) -> list[PartChange]:
 
 
 def _compare_connections(before: Config, after: Config, mask: Mask) -> Iterator[PartChange]:
-    """Yields a change for each connection whose address differs. Nothing else counts, because a move to a connection is
-    no change. Its uses show the effect.
+    """Yields a change for each `[connection.NAME]` whose address differs between two configurations. Other keys show as
+    changes of the sources and targets that use it, because moving a setting into a connection changes nothing.
     """
     for name, new in after.connections.items():
         old_facts, new_facts = (

@@ -265,8 +265,8 @@ class _Network:
         self._before = group_pairs((other, name) for name, behind in self._behind.items() for other in behind)
 
     def with_far_systems(self, route: RouteSystems) -> RouteSystems:
-        """Returns the route with the systems that it takes from, sends to, copies to and asks, also through other
-        routes.
+        """Fills in the external systems that a route receives from, sends to, copies to and queries, directly or
+        through other routes. Returns the completed route.
         """
         behind = self._behind[route.name]
         called = [other for name in behind for other in self._following(name, ("call",))]

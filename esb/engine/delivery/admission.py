@@ -87,7 +87,8 @@ class Admission:
         return AdmittedBatch(batch, self._send_pooled if self._is_pooled else self._grouping.send)
 
     def _without_ended(self, batch: Batch, now: float) -> Batch:
-        """Settles the deliveries that must not be sent, and returns a batch of the others.
+        """Removes the deliveries that must not be sent from a batch, such as expired or erased ones, and records their
+        outcome. Returns a batch of the others.
 
         A batch that its target may have already does not expire. A repeat without its erased members keeps its id.
         """

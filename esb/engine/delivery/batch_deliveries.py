@@ -87,7 +87,9 @@ class BatchDeliveries:
         return self._collector.waiting
 
     def open(self) -> int:
-        """Returns the number of workers: one for each batch that may be under way."""
+        """Returns how many worker tasks the opened target needs: one for each batch that may be sent at the same
+        time.
+        """
         return self._concurrency
 
     async def next(self) -> Batch:

@@ -56,8 +56,8 @@ class DeliveryDoubts:
         return None
 
     def note_sent(self, row: StoredDelivery, sent_at: float) -> None:
-        """Gives a notice if a delivery was sent after its sender's expiration, unless an operator has insisted on
-        it.
+        """Warns the operator if a delivery was sent after the expiration time that its sender had set, unless an
+        operator has insisted on sending it.
         """
         if INSISTED_KEY not in row.values:
             note_if_stale(row, sent_at)
@@ -88,7 +88,9 @@ class DeliveryDoubts:
             raise error
 
     def _find_error(self, doubt: Doubt, route: str) -> Rejected | None:
-        """Returns the error that parks a delivery for this doubt; None when no warning applies."""
+        """Builds the error that holds a delivery back for an operator, because a guess of esb (`doubt`) has probably
+        made it wrong. Returns None when no warning applies.
+        """
         if self._warnings.config is not self._running.config:
             self._warnings = DoubtWarnings(self._running.config, self._running.services.zone)
         warning = self._warnings.find(doubt, route, self._clock.now())

@@ -54,7 +54,9 @@ class FailurePolicy(Protocol):
         """Whether the delivery is parked for an operator when its outcome is unknown."""
 
     def needs_begin_record(self, row: StoredDelivery, /) -> bool:
-        """Whether another node may repeat the delivery only if this node had not begun it."""
+        """Whether the start of this delivery must be recorded for the other nodes, because they may take it over only
+        if this node had not begun to send it.
+        """
 
     def recorded_begins(self) -> int:
         """Returns how many deliveries may start at once if each start must be recorded for other nodes, or 0 if starts

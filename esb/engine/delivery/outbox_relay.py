@@ -213,9 +213,11 @@ class PrefetchWindow:
         return not self._sizes or (len(self._sizes) < self._max_rows and self._total_bytes + size <= MAX_BYTES)
 
     def reserve_follower(self, row: StoredDelivery) -> bool:
-        """Reserves a slot for a row that is published together with an earlier one of the same order key.
+        """Reserves room in this in-memory buffer for a delivery that is published together with an earlier one of the
+        same order key.
 
-        The row is then not read again. Returns False when it is in memory already, or when there is no room.
+        Its row is then not read from the store again. Returns False when it is in memory already, or when there is no
+        room.
         """
         size = _bytes_in_memory(row)
         if row.row in self._sizes or row.row in self._to_read_again or not self._has_room(size):
@@ -258,7 +260,9 @@ class PrefetchWindow:
             self.refresh()
 
     def _remove(self, numbers: Sequence[int]) -> None:
-        """Frees slots, and notes that for the reads that are running."""
+        """Frees the room that these outbox rows take in memory, and records their removal for any read of the store
+        that is under way.
+        """
         sizes = self._sizes
         for number in numbers:
             self._total_bytes -= sizes.pop(number, 0)
@@ -431,7 +435,9 @@ class OutboxRelay:
         """Called for a message that waits for another node's decision on its idempotency key."""
 
     def enqueue(self, rows: Sequence[StoredDelivery]) -> None:
-        """Passes on the rows of one commit in order. A row without a window stays in the store."""
+        """Puts the deliveries of one commit into the in-memory buffers (windows) of their targets, in order. A delivery
+        whose target has no window stays in the store.
+        """
         for target, target_rows in groupby(rows, _target_of):
             window = self.windows.get(target)
             if window is not None:

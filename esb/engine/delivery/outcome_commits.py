@@ -180,7 +180,9 @@ class OutcomeCommits:
             context.pending_replies.on_outcome(context.replies, row, reply, settled.state)
 
     def _release(self, row: StoredDelivery) -> None:
-        """Frees the slots of a delivery in the journal of running attempts and in the queue."""
+        """Stops counting a delivery as in flight: frees its slot in the journal of running attempts, and its slot in
+        the target's queue.
+        """
         slot = self._inflight_slots.pop(row.row, 0)
         self._context.outcomes.end((slot,))
         self._policy.on_committed(row)

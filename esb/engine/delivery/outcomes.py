@@ -232,7 +232,9 @@ class OutcomeWriter:
 
 
 def _reject_not_found(row: StoredDelivery, route: str) -> Rejected:
-    """Makes the error for a "not found" that `route` would take for a response, and notes the remedy."""
+    """Builds the error that makes a target's "not found" a dead letter, because `route` does not read the status and
+    would take it for a normal response. Also tells the operator the remedy.
+    """
     remedy = f"read source.status in route {route}, so that this route gets such responses too"
     meaning = '"not found" is a dead letter, and no response'
     note_guess(meaning, remedy, f"target.{row.target}", is_information=True)

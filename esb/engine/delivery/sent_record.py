@@ -56,7 +56,9 @@ class SentRecorder:
         """The last note, as it came and as it is stored."""
 
     def prepare(self, exchange: Exchange | None, secrets: frozenset[str]) -> None:
-        """Takes over the headers and the logins of an attempt. `secrets` are the values of `[secrets]`."""
+        """Collects the headers of a delivery attempt, and the credentials that must be removed from its stored record.
+        `secrets` are the values of `[secrets]`.
+        """
         exchange = exchange or _NO_EXCHANGE
         logins = self._secrets_of[1]
         if exchange.headers != self._sent_headers or exchange.logins != self._login_names:
@@ -71,7 +73,9 @@ class SentRecorder:
             self._secrets = long_enough.union(sent)
 
     def take_exchange(self, row: StoredDelivery, secrets: frozenset[str]) -> Exchange | None:
-        """Removes the exchange of an ended attempt from its row, prepares for it, and returns it."""
+        """Detaches the adapter's report of an ended attempt (its `exchange`) from the delivery, and returns it. Also
+        calls `prepare` with it, so that the record of the attempt can be made.
+        """
         exchange = row.exchange
         row.exchange = None
         self.prepare(exchange, secrets)

@@ -31,7 +31,9 @@ class Forwarding(Protocol):
         ...
 
     async def claim_at_owner(self, progress: StageProgress, /) -> StageProgress:
-        """Claims the key of a released message at the worker that owns it. Raises StoreError while that one is away."""
+        """Claims the idempotency key of a message that an operator has released, at the worker process that owns this
+        key. Raises StoreError while that worker is away.
+        """
         ...
 
     async def forward(

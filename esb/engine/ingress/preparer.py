@@ -346,7 +346,9 @@ class Preparer:
         return planning.result
 
     def _to_acceptance(self, planning: Planning, plan: Plan) -> Acceptance:
-        """Returns the plan with the keys by which a duplicate is recognised in the commit."""
+        """Builds the record that the store commits for a received message: its planned deliveries, and the keys by
+        which the commit recognises a duplicate.
+        """
         incoming = planning.incoming
         spec = planning.planner.spec
         planned = plan.message.as_maybe_sent() if incoming.maybe_sent else plan.message

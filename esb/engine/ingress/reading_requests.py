@@ -258,7 +258,8 @@ class ReadingRequests:
         return bool(lane.flow.failure_summary) or (not lane.is_connected and getattr(health, "state", "") == "down")
 
     async def _conclude(self, message: NewMessage, reading: ReadingRoute, reply: Reply) -> Reply:
-        """Ends the remaining work of a request that has a reply, and returns the reply for its caller.
+        """Finishes a read-only request once it has a reply: expires its remaining work, and returns the reply for its
+        caller.
 
         A reply that comes after the timeout is replaced by 504, because it may be made of an expired request.
         """
@@ -359,7 +360,9 @@ class ReadingRequests:
         return ended.values()
 
     def _withdraw(self, ended: Mapping[int, str], promoted: Sequence[StoredDelivery]) -> None:
-        """Takes expired deliveries out of their lanes, and enqueues the `promoted` deliveries that they had blocked."""
+        """Takes expired deliveries out of the send queues of their targets, and enqueues the `promoted` deliveries that
+        had waited behind them.
+        """
         self._outbound.relay.enqueue(promoted)
         for row, target in ended.items():  # in a paused lane each of them would use up a probe
             self._take_back(target, row)
@@ -379,7 +382,9 @@ class ReadingRequests:
         return row not in window.rows
 
     def _forget_withdrawn(self, newly_withdrawn: Sequence[int]) -> None:
-        """Removes the marks that keep ended deliveries from being sent, as soon as no lane has these."""
+        """Prunes the set of expired deliveries that must not be sent: drops those that no target has in memory any
+        more, and then adds the `newly_withdrawn` ones.
+        """
         windows = self._outbound.relay.windows.values()
         if not any(window.reading for window in windows):
             gone = {row for row in self._withdrawn if not any(row in window.rows for window in windows)}

@@ -123,9 +123,10 @@ class ReplyWaiter:
         return not has_answers_step(step.spec for step in steps)
 
     async def _wait_for_new_uid(self, message: NewMessage, is_abandoned: Callable[[], bool] | None) -> Reply:
-        """Waits for a message that got another uid in the commit: its key was used again after its end.
+        """Waits for the reply to a message that the commit gave a new uid, because an earlier, ended message had the
+        same key.
 
-        The state is read by the writer, so that the reply of an earlier commit comes first.
+        The state is read by the store's writer, so that the reply of an earlier commit comes first.
         """
         with self._pending_replies.expect(message.uid) as future:
             ending = await self._store.write(lambda transaction: read_end(transaction.db, message.uid))

@@ -123,7 +123,9 @@ class RequestProblems:
             self._failed_expressions[message.route, message.config_hash] += 1
 
     def _fails_for_everybody(self, message: NewMessage) -> bool:
-        """Whether the configuration of this message has failed many requests, and has not given a result yet."""
+        """Whether the route seems broken for all callers: under this message's configuration it has failed many
+        requests, and has not given a result yet.
+        """
         if self._working_configs.get(message.route) == message.config_hash:
             return False
         return self._failed_expressions[message.route, message.config_hash] >= FAILURES_OF_EVERY_CALLER

@@ -53,8 +53,8 @@ class LoginClient(Protocol):
         """Pauses this source, target or lookup, which must make no attempt before `Login.due_at`."""
 
     def proceed(self, *, is_renewed: bool) -> None:
-        """Continues the use, because the login may work again. With `is_renewed` this also ends a pause for the
-        refusals of this use alone.
+        """Resumes this source, target or lookup, because the shared login may work again. With `is_renewed` this also
+        ends a pause that only its own refused logins have caused.
         """
 
 
@@ -147,8 +147,8 @@ class Login:
         return False
 
     def _seconds_until_room(self, in_flight: dict[object, float]) -> float:
-        """Returns how long another attempt must wait beside those in `in_flight`, or 0 if the remaining refusals allow
-        it now.
+        """Returns how long a further login attempt must wait, so that it and those `in_flight` cannot exceed the limit
+        of refused logins together. It is 0 if the attempt may start now.
         """
         now = monotonic()
         if self._refusals and now < self._quiet_until:
@@ -201,7 +201,9 @@ class Login:
             self._notify()
 
     async def _wait_for_turn(self, use: LoginClient, patience_s: float) -> None:
-        """Waits while the logins under way could use up the remaining refusals, or until one has succeeded."""
+        """Delays a login while the logins under way could reach the limit of refusals and so lock the account, or until
+        one of them has succeeded.
+        """
         since = monotonic()
         while True:
             wait_s = self._seconds_until_room(self._logins)
@@ -243,8 +245,8 @@ class Login:
         self.accept_proof(use)
 
     def accept_proof(self, use: LoginClient) -> None:
-        """Records that the login works for this use, and clears the refusals. Other uses that were refused only lack a
-        right then, so their refusals do not count until they have succeeded.
+        """Records that a source, target or lookup (`use`) has logged in successfully, and clears the count of refusals.
+        Others that were refused only lack a permission then, so their refusals do not count until they have succeeded.
         """
         self._proven_until = monotonic() + PROOF_S
         if self._refusals:
@@ -276,7 +278,9 @@ class Login:
     def count_refusal(
         self, use: LoginClient, reason: str, probe_s: float, *, of_session: Unauthorized | None = None
     ) -> None:
-        """Counts a refusal from this or another worker or node, and holds uses once the limit is reached."""
+        """Counts a refused login, here or at another worker or node. At the limit it pauses sources, targets and
+        lookups that use the account, so that it is not locked.
+        """
         if self._lacks_right(use):
             return
         self._session_refusal = of_session or self._session_refusal
@@ -293,8 +297,8 @@ class Login:
         return not self._is_key and len(self._refused) >= REFUSED_USES_LIMIT
 
     def hold_all(self, reason: str, probe_s: float, until: float) -> None:
-        """Holds all uses until the time `until`, to take over the state of an earlier run, or of another worker or
-        node.
+        """Pauses all sources, targets and lookups with this login until the time `until`, to take over the state of an
+        earlier run, or of another worker or node.
         """
         if not self.holds_all:
             self.holds_all = True
@@ -302,7 +306,9 @@ class Login:
             self._hold_uses(reason, probe_s, until)
 
     def _hold_uses(self, reason: str, probe_s: float, until: float) -> None:
-        """Sets the reason and the time of the next probe, and pauses each use that must wait for it."""
+        """Pauses each source, target and lookup that must wait after refused logins. Sets the reason, and the time of
+        the next trial login.
+        """
         self.reason = reason
         self.probe_s = min(self.probe_s, probe_s)
         stagger_s = self._peers.rank * MEMBER_STAGGER_S
@@ -346,7 +352,9 @@ class Login:
             self._refused_secrets = self._read_secrets()
 
     def check_secrets(self) -> None:
-        """Lets all uses continue if a secret has changed since `watch_secrets`."""
+        """Resumes the sources, targets and lookups that are paused for refused logins, if a secret has changed since
+        `watch_secrets`.
+        """
         if self._refused_secrets is not None and self._read_secrets() != self._refused_secrets:
             self.renew()
 

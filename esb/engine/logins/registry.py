@@ -70,7 +70,7 @@ class Logins:
             del self._joined[use]
 
     def renew(self, components: Iterable[str]) -> None:
-        """Lets all uses of the logins of these components continue."""
+        """Ends the pauses for refused logins of these components, and of all others that share a login with them."""
         names = set(components)
         for login in {login for use, login in self._joined.items() if use.component in names}:
             login.renew()

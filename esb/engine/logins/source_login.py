@@ -19,10 +19,10 @@ from esb.errors import Unauthorized
 
 
 class SourceLogin:
-    """Connects a source to its shared login. It serves as the source's clock, whose sleeps last until the source may
-    log in.
+    """Keeps a source from logging in while its shared account is paused after refused logins. It serves as the source's
+    clock, whose sleeps last until the source may log in.
 
-    Only a source that `polls` is held without a refusal of its own, because any other may have a session that works.
+    Only a source that `polls` is paused without a refusal of its own, because any other may have a session that works.
     """
 
     def __init__(
@@ -99,7 +99,9 @@ class SourceLogin:
         return (self._is_refused and self._login.has_refusals) or self._login.is_holding(self)
 
     def hold(self) -> None:
-        """Reports the source as down if it waits only because other uses of its login were refused."""
+        """Reports the source as down if it waits only because other components with the same account had their logins
+        refused.
+        """
         if self._is_waiting and not self._is_refused:
             self._shows_hold = True
             self._health(self.component, "down", self._login.reason, Unauthorized.code)

@@ -154,7 +154,9 @@ class MountGuard(Mounts):
         raise Unmounted(reason)
 
     def _note_share(self, folder: Path, mount: Mount) -> None:
-        """Remembers the first mount of a folder. Only `_compare` and an operator replace a known one."""
+        """Remembers on which mounted share a folder is first seen, so that a later unmount can be detected. Only
+        `_compare` and an operator replace a known mount.
+        """
         is_share = mount.point not in self._bus.own_disks and mount.kind != AUTOFS
         if is_share and self._known.find(self._component, folder) is None:
             self._note(folder, mount)

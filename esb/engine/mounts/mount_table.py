@@ -50,7 +50,9 @@ class MountTable(Struct, frozen=True):
         return next(found, Mount(ROOT, ""))
 
     def find_entrance(self, folder: Path) -> Path:
-        """The part of the path at which it enters the folder's mount: the mount point, or a link."""
+        """Returns the topmost folder of a path that is on the same mounted file system as its end: the mount point, or
+        a link into that file system.
+        """
         mount = self.find(folder)
         while folder != folder.parent and self.find(folder.parent) == mount:
             folder = folder.parent

@@ -29,7 +29,9 @@ class MountView(Struct, frozen=True):
     private: frozenset[Path] = frozenset()
 
     def find_private(self, path: Path) -> Path | None:
-        """Returns the private mount point that contains a path, or None. Follows links, and so blocks."""
+        """Returns the mount point that contains a path if only the bus can see it, as /tmp under systemd's PrivateTmp;
+        else None. Follows links, and so blocks.
+        """
         if not self.private:
             return None
         real = self._resolve(path.absolute(), MAX_LINKS)
@@ -50,7 +52,9 @@ class MountView(Struct, frozen=True):
 
 
 def read_view(process: int) -> MountView:
-    """Returns the mounts of a process of the bus. None is private if the system does not show them."""
+    """Reads the file system mounts of a process of the bus, and finds the private ones, which only the bus can see. No
+    mount counts as private if the system does not show them.
+    """
     table = _read_table(process)
     if table is None:
         return MountView(MountTable({}))
@@ -62,7 +66,9 @@ def read_view(process: int) -> MountView:
 
 
 def read_bus_view(data: Path) -> MountView:
-    """Returns the mounts of the bus that has a store in this data folder open. None is private if it is stopped."""
+    """Reads the file system mounts of the running bus that uses this data folder, and finds the private ones, which
+    only the bus can see. No mount counts as private if the bus is stopped.
+    """
     try:
         holders = [find_lock_holder(folder) for folder in find_stores(data).values()]
     except OSError:

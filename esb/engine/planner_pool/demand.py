@@ -46,8 +46,8 @@ class PoolDemand:
         return self._has_started and self._surplus_at(now) > 0
 
     def enter(self, count: int, now: float) -> None:
-        """Records that the planning of `count` costly messages begins, and decides whether the load lasts. Call `leave`
-        when it has ended.
+        """Records that `count` CPU-heavy messages begin their route's steps, and decides whether the load has lasted
+        long enough for the process pool. Call `leave` when they have ended.
         """
         self._in_flight += count
         self._alone_in_a_row = 0 if self._in_flight > 1 else self._alone_in_a_row + 1

@@ -36,7 +36,9 @@ T = TypeVar("T")
 
 
 class _Ticket(Struct):
-    """One task's place in the order. `turn` is resolved when the task may go on."""
+    """One task's place in the queue of `ArrivalOrder`. The future `turn` is resolved when all earlier tasks have ended
+    and this one may go on.
+    """
 
     turn: asyncio.Future[None]
     is_ready: bool = False
@@ -150,7 +152,8 @@ class PooledConfig:
         return answers
 
     def adopt(self, planner: Planner, body: NewBody, answer: PooledPlan | Returned) -> Plan | None:
-        """Takes over a plan from a process: applies its counts and notices in the bus, and returns it with its body.
+        """Takes over the result (the plan) that a pool process has computed for a message: applies its counts and
+        warnings in the bus, and returns it with its body.
 
         Returns None if the bus must plan the message itself. Call it at the moment at which the bus would plan the
         message.
@@ -222,7 +225,9 @@ class PlanPool:
         return self.processes.is_forced or (self.demand.is_crowded and self.demand.is_lasting(time.monotonic()))
 
     def find_ready(self, planner: Planner) -> PooledConfig | None:
-        """Returns the pool's configuration if a process can plan for this planner now and the load needs it, else None.
+        """Decides whether a route's steps are offloaded to the process pool now. Returns the pool's configuration if
+        the load needs that and a process is ready for this planner, else None.
+
         Under a lasting load it starts the processes.
         """
         running = self._running

@@ -108,15 +108,15 @@ class ProcessPool:
         self._setups[key] = _Setup(program, make_argument)
 
     def drop_setup(self, key: str) -> None:
-        """Lets the processes unload the state that `add_setup` has declared under this key. Questions that were asked
-        are still answered.
+        """Lets the pool's processes unload the state, such as a configuration, that `add_setup` has declared under this
+        key. Requests that were sent already are still answered.
         """
         self._setups.pop(key, None)
         self._notify()
 
     def start(self, key: str) -> None:
-        """Reports a need for the state that `add_setup` has declared under this key. Processes start and load it in the
-        background.
+        """Starts the pool's processes in the background, and has them load the state that `add_setup` has declared
+        under this key. Each call marks that state as still needed.
         """
         if key not in self._setups or not self.size:
             return
@@ -130,7 +130,9 @@ class ProcessPool:
         return bool(self._find_ready(key))
 
     async def wait_until_ready(self, key: str) -> None:
-        """Starts a setup, and waits until a process has loaded it or the pool has a failure."""
+        """Starts the pool like `start`, and waits until a process has loaded the state under this key, or the pool has
+        a failure.
+        """
         self.start(key)
         while key in self._find_needed() and not self.failure and not self.is_ready(key):
             await self._changed.wait()
@@ -168,8 +170,8 @@ class ProcessPool:
         self._changed.clear()
 
     async def _supervise(self) -> None:
-        """Adjusts the number of processes for as long as a setup is needed, and then ends them all. The need for a
-        dropped setup counts too, so that the processes survive a reload.
+        """Scales the number of the pool's processes while they are in demand, and then ends them all. The demand for a
+        state that `drop_setup` has removed counts too, so that the processes survive a reload.
         """
         try:
             while self._needed_at and self.size:
@@ -262,8 +264,9 @@ class ProcessPool:
             self._processes.remove(process)
 
     async def _update(self, process: Process) -> None:
-        """Makes a process drop or load one setup, or waits until that is needed. It drops before it loads, so that a
-        reload needs no memory for two configurations.
+        """Brings a pool process up to date: makes it unload or load one state from `add_setup`, such as a
+        configuration, or waits until that is needed. It unloads first, so that a reload needs no memory for two
+        configurations.
         """
         needed = self._find_needed()
         process.is_loading = process.keys != needed

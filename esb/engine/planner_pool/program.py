@@ -210,7 +210,9 @@ async def _compile(copy: ConfigCopy, services: BusServices, stack: AsyncExitStac
 
 
 def _with_unchanged_files(config: Config, registry: Registry) -> Config:
-    """The configuration with its own folder, or with the saved one if a file was edited since. Raises ChangedFiles."""
+    """Points the configuration at contracts and other files as they were when the bus loaded it: those in its own
+    folder, or the saved copies if one was edited since. Raises ChangedFiles when neither match.
+    """
     saved = replace(config, snapshot_folder=config.data_folder / LAST_GOOD_FOLDER)
     for candidate in (config, saved):
         if _has_unchanged_files(candidate, registry):

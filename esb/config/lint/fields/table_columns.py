@@ -53,7 +53,9 @@ def table_of(step: StepSpec, config: Config) -> tuple[str, Keys]:
 
 
 def _keys_of(path: str) -> Keys:
-    """The root and the names of a path; none for a path that chooses items, which may then set any field."""
+    """Splits a field path such as `body.a.b` into its root and its field names. The result is empty for a path that
+    selects list items, which may then set any field.
+    """
     root = path.partition(".")[0].partition("[")[0]
     try:
         return root, *TreePath.parse(path, (root,)).keys
@@ -66,7 +68,9 @@ def _with_field(row: AddedRow, path: Keys) -> AddedRow:
 
 
 def missing_in_rows(tree: Any, rows: Sequence[AddedRow]) -> Iterator[Advice]:
-    """The fields that an expression reads of these rows, and that their tables lack."""
+    """Yields a finding for each field that an expression reads from a looked-up table row, although the table has no
+    such column.
+    """
     for row in rows:
         above = row.path[1:]
         for field in fields_read(tree, row.path[0]):

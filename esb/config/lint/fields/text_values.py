@@ -107,14 +107,18 @@ class TextValue(Struct, frozen=True):
         return replace(self, fields={**self.fields, _local_name(keys[0]): inner})
 
     def declared(self, shape: Shape, declared_by: str) -> TextValue:
-        """The value after it has passed the check of a contract. An earlier declaration stays."""
+        """Returns this description of a value with the types that a contract declares for it, as they hold after the
+        contract's check. An earlier declaration stays.
+        """
         fields = {name: inner.declared(shape.at([name]), declared_by) for name, inner in self.fields.items()}
         if self.shape.known or self.origin is None:
             return replace(self, fields=fields)
         return replace(self, shape=shape, declared_by=declared_by, fields=fields)
 
     def names(self) -> list[str]:
-        """The names of its fields. An element of a schema that is used within another one is not taken for a root."""
+        """Returns the field names of the described object. For an XML body, a schema element that is used within
+        another one is not taken for a root.
+        """
         shapes = (self.shape, *self.shape.subtypes().values())
         names = [name for shape in shapes for name in shape.fields()]
         if self.shape.is_xml_body and len(names) > 1:
@@ -123,7 +127,9 @@ class TextValue(Struct, frozen=True):
         return list(dict.fromkeys([*names, *self.fields]))
 
     def booleans(self) -> list[TextValue]:
-        """The declared booleans in it that are strings. A type within itself is searched once."""
+        """Finds the fields in this value that a contract declares as booleans, but that are still strings. A recursive
+        type is searched once.
+        """
         return [value for value in islice(self._walk(), MAX_VISITED_FIELDS) if value.is_boolean]
 
     def _walk(self) -> Iterator[TextValue]:
@@ -220,7 +226,9 @@ def _copied(tree: Any, text: str, place: Place, variables: Variables) -> TextVal
 
 
 def _value_of(node: Any, variables: Variables) -> TextValue:
-    """The value of a part of an expression. Any other function or operator makes a new value."""
+    """Infers which parts of a subexpression's result are untyped strings copied from the message. Functions and
+    operators that are not listed here make a new value.
+    """
     match node:
         case Name(name=name):
             return variables.get(name, NO_TEXT)

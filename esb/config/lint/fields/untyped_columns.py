@@ -110,7 +110,9 @@ def _doubt_without_mark(read: StepSpec, writes: Sequence[StepSpec], has_table: b
 
 
 def _misreads_thousands(write: StepSpec, mark: str) -> bool:
-    """Whether a writer has the other decimal mark. CSV with another delimiter than the comma has none by default."""
+    """Whether a write step may take a thousands separator for a decimal mark, because its decimal mark differs from the
+    `mark` of the input. CSV with another delimiter than the comma has none by default.
+    """
     options = getattr(write.options, "codec_options", {})
     own = options.get("decimal") or ("." if options.get("delimiter", ",") == "," else mark)
     return (

@@ -56,7 +56,9 @@ def _escaped_places(config: Config, components: Sequence[ComponentSpec]) -> Iter
 
 
 def _ways(config: Config) -> Iterator[Sequence[StepSpec]]:
-    """The steps from the start of each route to each of its recipients, also those of copies and requests."""
+    """Yields each sequence of steps that a message can pass from the start of a route to a recipient, including the
+    recipients of copies and requests.
+    """
     for route in config.routes.values():
         if not route.recipients:
             yield route.do

@@ -53,7 +53,9 @@ def _may_read(kind: str, route: RouteSpec, steps: Sequence[StepSpec]) -> bool:
 
 
 def _may_compute(steps: Sequence[StepSpec], config: Config, expressions: ExpressionChecker) -> bool:
-    """Whether a step may give any value that is not a copy, a text or a number."""
+    """Whether these steps may produce a date or a boolean for a later write. That is assumed of any value that is not a
+    copied field, a text or a number.
+    """
     if any(step.effect.sets or step.effect.body not in ("read", "mapped", "parts", "written") for step in steps):
         return True
     names = [str(name) for step in steps for own in step.maps for _, name in used_maps(own, config.maps, set())]

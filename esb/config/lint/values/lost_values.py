@@ -56,7 +56,9 @@ def _findings(program: ExpressionProgram, node: Any, *, is_rounded: bool = False
 
 
 def _drops_remainder(program: ExpressionProgram, node: Call) -> bool:
-    """Whether a division of literals has a remainder, or one of `int(x)` divides otherwise than that of fields."""
+    """Whether a division silently loses its remainder: one of integer literals that does not come out even, or one of
+    `int(x)`, which follows other rules than a division of fields.
+    """
     if node.rules is not None:
         return is_new(node) and is_cel_arithmetic(node)
     with suppress(ExpressionError):

@@ -193,7 +193,9 @@ class Operators:
 
 
 def _is_field(node: Any) -> bool:
-    """Whether a part is a field of the body or of an item. Constants and variables have types of their own."""
+    """Whether a subexpression reads a field of the body or of a list item, whose type depends on the message. Constants
+    and variables have types of their own.
+    """
     root = chain_start(node)
     if isinstance(root, Call) and root.type == "dyn" and root.arguments and root.name.isidentifier():
         root = root.arguments[0]  # hl7(body, ...)

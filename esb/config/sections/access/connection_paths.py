@@ -61,8 +61,11 @@ def move_paths(
     origin: Place,
     source_map: SourceMap,
 ) -> dict[str, Any]:
-    """Returns the values of the connection at `origin`, with its relative paths as the use at `place` would write them.
-    A program, and a plugin that names neither its files nor a server, get the folder of the connection instead."""
+    """Rebases the relative file paths of a `[connection.NAME]` at `origin` onto the folder of the source, target or
+    lookup at `place` that uses it, and returns its values.
+
+    A program, and a plugin that names neither its files nor a server, get the folder of the connection instead.
+    """
     start = source_map.folder(origin)
     home = source_map.folder(("esb",) if place[0] == "lookup" else place)
     if start == home:
