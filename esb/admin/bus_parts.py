@@ -25,7 +25,9 @@ from esb.engine.bus import Bus
 
 @asynccontextmanager
 async def open_parts(bus: Bus) -> AsyncIterator[None]:
-    """Measures the bus, journals refused callers, and follows the changes of its configuration."""
+    """Adds the background services of the admin API to a bus. They measure the bus, write refused callers to the audit
+    log, and follow the changes of its configuration.
+    """
     store = bus.store
     clock = bus.clock
     workers = bus.cluster.workers

@@ -47,7 +47,9 @@ class ControlBus:
 
     @property
     def names(self) -> Names:
-        """The written names of renamed routes and targets, for sentences and commands."""
+        """Translates the names that renamed routes and targets have in the store to those in the configuration, for
+        sentences and commands.
+        """
         return self.config.names
 
     @property

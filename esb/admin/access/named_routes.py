@@ -123,7 +123,9 @@ async def of_shown_target(limit: Limit, request: Fields) -> None:
 
 
 async def of_own_part(limit: Limit, request: Fields) -> Collection[str]:
-    """Returns the routes that use the requested route, target or connection, and requires the right for each."""
+    """Checks that the caller has the right for every route that uses the requested route, target or connection, and
+    returns these routes.
+    """
     scope = request["scope"]
     name = request.get("name", "")
     if scope == "connection":

@@ -273,7 +273,9 @@ async def in_history(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 
 async def in_nodes(limit: Limit, request: Fields, response: Fields) -> Fields:
-    """Keeps only the list of nodes, without the homes of routes."""
+    """Filters the response about the cluster for a caller with rights for some routes only. Keeps the list of nodes,
+    and removes which node owns each route (its home).
+    """
     return _only(response, "nodes", "next")
 
 

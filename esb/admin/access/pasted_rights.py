@@ -49,8 +49,9 @@ def list_held_secrets(config: Config, routes: Collection[str]) -> set[str]:
 
 
 def require_payloads_for(used: Collection[str], request: Mapping[str, Any], routes: Collection[str]) -> None:
-    """Raises Forbidden when a trial has used a secret or a stored body, and the caller lacks the right to see payloads:
-    for a secret those of all these routes, for a stored body those of every route."""
+    """Raises Forbidden if the dry run of a pasted message has used a secret or a stored body, and the caller lacks the
+    right to see payloads. A secret needs that right for all these routes, and a stored body for every route.
+    """
     if not used:
         return
     patterns = request.get(PAYLOADS_WITHIN, "").split(",") if WITHIN in request else [ALL_ROUTES]

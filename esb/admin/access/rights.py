@@ -123,7 +123,9 @@ def require_access(principal: Principal, endpoint: Endpoint, route: str = "") ->
 
 
 def _limit_to_routes(principal: Principal, endpoint: Endpoint) -> dict[str, str]:
-    """The parameters that limit a request to routes; none where the role and the right to see payloads decide."""
+    """Returns the request parameters that restrict an endpoint to the routes which the caller may use, and whose
+    payloads the caller may see. There are none if the role and the general right to see payloads decide alone.
+    """
     scope = endpoint.scope
     payloads = ALL_ROUTES if principal.sees_payloads else ",".join(principal.list_patterns("payloads"))
     if scope is None:

@@ -54,8 +54,8 @@ class Limit(Struct, frozen=True):
 
 
 async def _name_no_route(limit: Limit, request: Fields) -> None:
-    """The default of `RouteScope.find`, for a request that names no route. Its list is limited by `ONLY_ROUTES`, or by
-    `keep`.
+    """Checks no right, for an endpoint whose requests name no route. This is the default of `RouteScope.find`. The list
+    in such a response is limited to the caller's routes by `ONLY_ROUTES`, or by `keep`.
     """
 
 

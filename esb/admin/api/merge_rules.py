@@ -142,7 +142,9 @@ class AbsentJson(TypedDict):
 
 
 class Gaps(TypedDict, total=False):
-    """The fields that any response gets when members are missing in it. `others` are the nodes of a stopped one."""
+    """The fields by which any response says that workers or nodes are missing in it. `others` are the other nodes of
+    the cluster, if a stopped node has responded.
+    """
 
     absent: list[AbsentJson]
     alone: bool

@@ -25,10 +25,12 @@ BREAK_GLASS = "break-glass"
 
 
 class Trials:
-    """The interface by which a canary takes part in approvals and rollbacks. This default has no canary."""
+    """The interface by which a canary release takes part in the approval and the rollback of configuration changes.
+    This default implementation has no canary.
+    """
 
     def requested_plan(self) -> PlannedChange | None:
-        """Returns the plan that operators sign for the newest canary."""
+        """Returns the configuration change that operators must sign to approve the newest canary release."""
         return None
 
     def config_hashes(self) -> Collection[str]:

@@ -41,7 +41,9 @@ from esb.engine.store.outbox.reentry import Update
 
 
 class VersionJson(TypedDict):
-    """One change in the history of the configuration, from the hash `before` to the hash `table`."""
+    """One entry in the history of configuration changes. `before` is the hash of the old configuration, and `table`
+    that of the new one.
+    """
 
     at: str
     actor: str
@@ -222,8 +224,9 @@ async def replan_deliveries(control: ControlBus, request: OutputsRequest) -> Res
 
 @contextmanager
 def withdraw_rows(bus: Bus, rows: Sequence[DeliveryRow]) -> Iterator[list[str]]:
-    """Withdraws deliveries from the lanes for the duration of the block. Yields the ids of the deliveries that were not
-    in progress."""
+    """Keeps these deliveries from being sent for the duration of the block. Yields the ids of those that could be held
+    back, because they were not in progress.
+    """
     withdrawn = []
     for row in rows:
         window = bus.outbound.relay.windows.get(row.target)
@@ -238,8 +241,9 @@ def withdraw_rows(bus: Bus, rows: Sequence[DeliveryRow]) -> Iterator[list[str]]:
 
 
 async def list_outdated_plans(bus: Bus, before: Config) -> list[TargetWaiting]:
-    """The targets with deliveries that an earlier configuration planned and the current one would plan differently,
-    with their number. That is 0 for a target whose old deliveries are still to be made."""
+    """Returns the targets whose waiting deliveries come from an earlier configuration and would differ under the
+    current one, each with their number. That is 0 for a target whose old deliveries are still to be made.
+    """
     definitions = [await bus.store.read(engine_queries.definition, name) for name in (before.hash, bus.config.hash)]
     files = [None if item is None else decode_companion_files(item) for item in definitions]
     others = affected_targets(before, bus.config, files_changed=files[0] != files[1])

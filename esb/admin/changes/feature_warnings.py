@@ -10,7 +10,9 @@ from esb.hooks import call_hook, hook_spec
 
 @hook_spec
 def esb_plan(before: Config, after: Config) -> Sequence[str] | None:
-    """Returns warnings for a plan or a rollback. It may block, and the bus may be stopped."""
+    """A hook that lets a feature add warnings to the preview of a configuration change or a rollback. It may block, and
+    the bus may be stopped.
+    """
 
 
 def list_feature_warnings(before: Config, after: Config) -> list[str]:

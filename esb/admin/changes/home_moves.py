@@ -22,7 +22,9 @@ _MEMORY = {
 
 
 def describe_home_moves(before: Config, after: Config) -> list[str]:
-    """Returns a warning for each home node that routes get or leave with this change. Raises ConfigError if the change
+    """Warns if a configuration change alters which cluster node keeps the state of routes (their home).
+
+    Returns a warning for each home node that routes get or leave with this change. Raises ConfigError if the change
     joins routes with different homes, and no `node` chooses one.
     """
     if not after.bus.homes:
@@ -74,8 +76,8 @@ def _describe_group(
 
 
 def _read_saved_claims(config: Config) -> dict[str, HomeClaim]:
-    """Reads the claims of nodes to be the home of routes from all stores of this machine, and keeps the newest of
-    each.
+    """Reads the records of which cluster node owns each route (its home) from all stores of this machine, and keeps the
+    newest of each.
     """
     found = chain(*(query_store(folder, read_claims).items() for folder in find_stores(config.data_folder).values()))
     return dict(sorted(found, key=lambda item: len(item[1].holders)))

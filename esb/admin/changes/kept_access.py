@@ -172,7 +172,9 @@ def _write_texts(config: Config, old: Values, new: Values) -> dict[str, str]:
 
 
 class _AccessMerge:
-    """Copies the present settings of access from `now` into `values`, which begin as the earlier configuration.
+    """Keeps a rollback from undoing changes to users, logins and secrets.
+
+    Copies the present settings of access from `now` into `values`, which begin as the earlier configuration.
 
     `kept` names each setting that differed. The logins of the `postponed` sections are left for `keep_postponed`.
     """
@@ -256,8 +258,9 @@ class _AccessMerge:
                 self._keep_within(section, self._now.get(kind, {}).get(name), (kind, name))
 
     def keep_postponed(self, expanded: _AccessMerge) -> bool:
-        """Merges the postponed sections in their expanded form, and gives them the kept values as their own keys.
-        Returns whether there are any."""
+        """Copies the present logins into the sections that use a `[connection.NAME]`, which show their server and login
+        only in `expanded` form. The sections get the kept values as their own keys. Returns whether there are any.
+        """
         for kind, name in sorted((str(kind), name) for kind, name in self._postponed):
             if section := deepcopy(expanded.values.get(kind, {}).get(name)):
                 expanded._keep_within(section, expanded._now.get(kind, {}).get(name), (kind, name))

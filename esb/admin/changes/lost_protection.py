@@ -81,9 +81,8 @@ def _find_lost(old: Ways, new: Ways) -> Iterator[tuple[str, str]]:
 
 
 def _find_bypassed(ways: Ways, before: Config, after: Config) -> Iterator[tuple[str, str]]:
-    """Yields the protections that the dead letters of a target newly bypass.
-
-    A target that begins to copy the originals of its dead letters bypasses all protection on the way to it.
+    """Yields the data protection that a change loses because a target begins to copy the original messages of its dead
+    letters to a route. These copies bypass all protecting steps on the way to the target.
     """
     for (name, _), found in ways.items():
         old = before.targets.get(name)
@@ -136,9 +135,8 @@ class _WayReader:
         return found
 
     def _arrive(self, recipient: str, found: Counter[Protection], ways: Ways, case: str) -> None:
-        """Records the protection on the way to a recipient, including that of the target's own steps.
-
-        The members of a group are ways of their own.
+        """Records which steps and functions protect the data that reaches a recipient, including the target's own
+        steps. Each member of a target group is recorded separately.
         """
         ways[recipient, case] = found
         for target in self._config.find_targets(with_linked_targets([recipient], self._config.targets)):

@@ -42,8 +42,8 @@ def describe_memory(
 
 
 def describe_found_names(before: Config, after: Config, known: Register) -> list[RouteNote]:
-    """Says for each renamed route or target whether it continues with the memory of its old name. `known` is the
-    register of names before the change.
+    """Says for each renamed route or target whether it keeps the stored state of its old name. `known` records the
+    names that routes and targets have in the store before the change.
     """
     texts = [text for kind in get_args(PartKind) for text in _describe_found(kind, before, after, known)]
     return [{"route": "", "text": text, "is_serious": False} for text in texts]

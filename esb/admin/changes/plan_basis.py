@@ -31,10 +31,11 @@ class NothingToCompare(EsbError):
 
 
 class PlanBasis(Struct, frozen=True):
-    """The configuration that a plan compares with, bound to its stored names, and its plugins.
+    """The old configuration with which `esb plan` compares the new one, and its plugins.
 
-    `running` says whether the bus runs. `exact` says whether its plugins are those on disk, because their code is not
-    stored. `file` is the file from which the bus reads its configuration.
+    Its routes and targets have the names under which the store knows them. `running` says whether the bus runs. `exact`
+    says whether its plugins are those on disk, because their code is not stored. `file` is the file from which the bus
+    reads its configuration.
     """
 
     config: Config

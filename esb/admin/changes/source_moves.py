@@ -17,9 +17,9 @@ from esb.plugin.registry import Registry
 def describe_source_moves(
     before: Config, after: Config, register: Register, registry: Registry, *, is_rollback: bool = False
 ) -> list[RouteNote]:
-    """Warns of each source that reads again or may skip, and lists the sources of a rearranged `from`. It blocks.
-
-    `forecast_sources` explains the arguments."""
+    """Warns of each source that would read messages again, or may skip some, after a configuration change. Also lists
+    the sources of a route whose `from` is rearranged. It blocks. `forecast_sources` explains the arguments.
+    """
     forecasts = forecast_sources(register, before, after, registry, trusts_stores=is_rollback)
     before, after, _ = number_both(register, before, after)
     notes: list[RouteNote] = []

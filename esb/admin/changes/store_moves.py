@@ -79,7 +79,9 @@ def _describe_join(left: int, joined: int) -> str:
 
 
 def _list_moves(before: Owners, config: Config, group: RouteGroup) -> Iterator[_Move]:
-    """Yields the worker's store that each route and target of a group had before the change."""
+    """Yields in which worker's store each route and target was before a configuration change, for a group of routes
+    that must share one worker after it.
+    """
     for resource in group.resources:
         kind, _, name = resource.partition(" ")
         store = before.resources.get(resource)
@@ -91,8 +93,8 @@ def _list_moves(before: Owners, config: Config, group: RouteGroup) -> Iterator[_
 
 
 def _list_publishers(before: Owners, group: RouteGroup) -> Iterator[_Move]:
-    """Yields the routes of a group whose earlier store held only a topic or a line of the group. These have no counts,
-    so their routes are named instead.
+    """Yields the routes that leave a worker's store which held only a topic or a shared connection of their group.
+    Topics and connections have no counts, so a warning names their routes instead.
     """
     known = [name for name in group.resources if name in before.resources]
     stores = {before.resources[name] for name in known}
@@ -112,8 +114,8 @@ def _list_route_moves(before: Owners, config: Config, name: str) -> Iterator[_Mo
 
 
 def _checks_keys_in_transaction(config: Config, name: str) -> bool:
-    """Whether the route has `once` keys that cannot be looked up in another worker's store: those of split parts, and
-    of messages from other routes.
+    """Whether the route has idempotency keys (`once`) that cannot be looked up in another worker's store, so that
+    duplicates may pass after a move. These are the keys of split parts, and of messages from other routes.
     """
     route = config.routes[name]
     if part_once(route) is not None:

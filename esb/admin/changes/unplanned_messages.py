@@ -15,8 +15,8 @@ def current_hashes(bus: Bus) -> list[str]:
 
 
 async def list_unplanned(bus: Bus) -> list[UnplannedGroup]:
-    """Returns the groups of messages and events in this store for which an earlier configuration will still make
-    deliveries. An update cannot change them, so it names them.
+    """Returns the messages and topic events in this store that an earlier configuration has yet to turn into
+    deliveries, in groups. An update of waiting deliveries cannot change them, so its report names them.
     """
     current = current_hashes(bus)
     subscribers = {str(source.name): route.name for route, source in local_subscriptions(bus.config)}

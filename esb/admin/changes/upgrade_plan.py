@@ -119,7 +119,9 @@ class UpgradeComparison:
         return [f"{title}: {reason}" for reason, title in found.items()]
 
     def _find_other_cause(self, row: OpenMessage) -> str:
-        """The reason why a difference says nothing about this version; "" when it does."""
+        """Returns why a message's new result differs from the stored one for a reason other than the upgrade of esb; ""
+        if there is no such reason.
+        """
         if row.config_hash not in (self._last_hash, "") and row.route in self._changed_since(row.config_hash):
             return "an earlier configuration has made another result"
         first, second = (self._plan(SeenMessages(), row) for _ in range(2))

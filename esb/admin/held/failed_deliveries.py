@@ -107,8 +107,8 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
 
     @property
     def rows(self) -> Sequence[DeliveryDifference]:
-        """The comparison results behind sending a delivered delivery again: one for the delivery, or one for each of
-        its rows.
+        """For the replay of a delivered delivery, how the new content compares with the old one: one result for the
+        delivery, or one for each of its rows.
         """
         return self.repeat.differences if self.repeat else ()
 
@@ -121,7 +121,7 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
 
     @property
     def replaces_edit(self) -> bool:
-        """Whether sending it drops the body that a person has written."""
+        """Whether the replay would discard a body that an operator has edited by hand."""
         is_planned = bool(self.target) and not self.is_as_stored and self.command is not UPDATE
         return is_planned and self.is_edited and self.verdict != "same" and self.is_sent
 
@@ -130,8 +130,8 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
         return replace(self, verdict="untried", details=(*self.details, why), outputs=(), cause=cause)
 
     def marked(self, mark: Callable[[Compared], Compared]) -> DeliveryTrial:
-        """Returns a copy of this preview in which `mark` has marked the comparison results of a repeated delivery. The
-        rows that it marks as outdated are left out of the output.
+        """Returns a copy of this replay preview without the output rows that `mark` declares outdated. `mark` gets the
+        comparison results of a repeated delivery, and the copy has the marked ones.
         """
         if self.repeat is None or not self.outputs:
             return self
@@ -227,8 +227,8 @@ def _try_item(item: StoredItem, rules: Rules | None, mask: Mask, as_sent: bool) 
 
 
 def _check_row(trial: DeliveryTrial, family: Family, rules: Rules) -> DeliveryTrial:
-    """Marks the replay preview of a held row that the earlier steps would now make differently, because its release
-    skips these steps.
+    """Flags the replay preview of a held row of a split, if the steps before the split would now give the row other
+    values. Its release skips these steps, and so would use the stored values.
     """
     cause = find_stale_input(family, rules)
     is_strict = rules.inputs.replanner.config.is_strict(trial.route)
@@ -348,7 +348,7 @@ def _try_delivery(item: StoredItem, sent: Sent, family: Family, rules: Rules) ->
 def _paired_trial(
     trial: DeliveryTrial, sent: Sent, own: Sequence[DeliveryDifference], compared: Compared, command: Command
 ) -> DeliveryTrial:
-    """Previews the replay of a delivery that the new plan sends to the same target."""
+    """Previews the replay of a delivery whose message, when it is processed again, still goes to the same target."""
     found = compared.differences
     changed = [one for one in own if one.kind != "same"]
     needs_same = "same" in command.verdicts or sent.state != "delivered"
@@ -413,8 +413,8 @@ def _moved_trial(
 
 
 def _list_missing(found: Sequence[DeliveryDifference], sent: Sent) -> list[Wanted]:
-    """Returns the deliveries that the new plan makes and the store lacks. For a row that has left its part, the other
-    targets of that part count as reached.
+    """Returns the deliveries that processing the message again would make, and that the store lacks. For a row that was
+    separated from its split part, the other targets of that part count as reached.
     """
     rows = DeliveryRows.of(sent.delivery.values)
     reached = rows.others if rows else ()
@@ -437,7 +437,9 @@ def _check_together(rows: Sequence[DeliveryDifference], wanted: Sequence[Sequenc
 
 
 def _check_move(sent: Sent, row: DeliveryDifference, added: Sequence[Wanted], config: Config) -> None:
-    """Raises _RowsApart if rows cannot move from their target to the `added` ones."""
+    """Checks that the rows of a split part can be redirected from their target to the `added` ones. Raises _RowsApart
+    if they cannot.
+    """
     rows = DeliveryRows.of(sent.delivery.values)
     targets = {one.target for one in row.sides.wanted} if row.sides else set()
     if rows is None or not targets:

@@ -71,7 +71,9 @@ async def replay_to_failure(bus: Bus, record: DeadLetterRecord, data: bytes) -> 
 
 
 def _plan_to_failure(planner: Planner, message: Message, row: OpenMessage, json: Any) -> bytes | None:
-    """Plans until the failure. A part or an aggregated message begins behind the step that made it."""
+    """Runs the steps of a message again, and returns its body at the step that fails. A split part or an aggregated
+    message begins behind the step that made it.
+    """
     listener = FailureListener(message)
     with planning_with(counts=False, logs=False):
         if row.made not in ("part", "gathered"):

@@ -27,9 +27,11 @@ MAX_VALUES: Final = 10_000
 
 
 class FileContent(NamedTuple):
-    """Digests of a file's rows as they are read, and as they are sent.
+    """Hashes of a file's rows, by which a later file is recognised as its repeat or correction.
 
-    The first differ where a head has the time of the export, the second where a map adds a time or an id."""
+    `rows` are hashed as they are read, and `outputs` as they are sent. The first differ where a head has the time of
+    the export, the second where a map adds a time or an id.
+    """
 
     rows: set[int]
     outputs: set[int]

@@ -121,8 +121,8 @@ class OlderFiles:
         return call_with(WORK, work, call, Guess(meaning, remedy, is_notice=True, is_over=is_over))
 
     def _follow_files(self, db: sqlite3.Connection) -> set[_File]:
-        """Compares the new files with the earlier ones. Returns the files that have overwritten newer values, even if
-        those values are back by now.
+        """Checks the files that the route has read since the last call, and returns those that have overwritten values
+        of a newer file at a target, even if those values are back by now.
         """
         found: set[_File] = set()
         last = select_value(db, "SELECT coalesce(max(message), 0) FROM file_name")
@@ -177,7 +177,9 @@ class OlderFileDoubts:
         self._newer: dict[tuple[str, float], tuple[str, set[Place]]] = {}
 
     async def find(self, rows: Sequence[StoredDelivery]) -> list[tuple[StoredDelivery, Doubt]]:
-        """Returns each of these deliveries that would overwrite the values of a newer file, with its doubt."""
+        """Returns each of these deliveries that would overwrite the values of a newer file, with the warning about
+        it.
+        """
         places = self._follow_config()
         found = []
         for row in rows:
@@ -236,7 +238,9 @@ def _overwrites(db: sqlite3.Connection, places: OverwrittenPlaces, row: StoredDe
 def _list_places(
     db: sqlite3.Connection, places: OverwrittenPlaces, deliveries: Iterable[StoredDelivery]
 ) -> Iterator[tuple[Place, Place]]:
-    """Yields each record at a target that these deliveries write, paired with the whole list that it belongs to."""
+    """Yields the identity of each record that these deliveries write at a target, paired with that of the whole list
+    which contains the record.
+    """
     writes = (write for delivery in deliveries for write in places.of_delivery(db, delivery, ()))
     return (((it.target, it.key, it.detail), (it.target, it.scope, WHOLE_LIST)) for it in writes if it.key != ANY_KEY)
 

@@ -14,8 +14,8 @@ from esb.message.part_names import Names
 
 
 def warn_of_passed_work(db: sqlite3.Connection, letters: Sequence[DeadLetter], names: Names) -> list[str]:
-    """Returns a warning for each edited message whose called route has split, gathered or handed over the old
-    content.
+    """Warns of each edited message whose correction comes too late for a route that it has called: that route has
+    already split, gathered or handed over the old content.
     """
     corrected = [item for item in letters if item.edited and not item.target]
     return [

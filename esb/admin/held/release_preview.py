@@ -211,8 +211,8 @@ class _Walk(Struct, frozen=True):
         unmatched: list[EarlierRequest],
         stored: StoredRequests,
     ) -> RequestTurn | None:
-        """Plans the next requests of a step. Adds each changed write to the preview, and goes on with its old answer if
-        it has one.
+        """Works out which requests a step would send next if its message were released. A write request that differs
+        from the one already sent is added to the preview, and the step goes on with its old answer if it has one.
         """
         while len(self.preview["changed"]) < MAX_CHANGES:
             try:
@@ -245,7 +245,9 @@ class _Walk(Struct, frozen=True):
         return describe_difference(change, sent, data, self.replanner.tree, mask)
 
     def _describe_requests(self, turn: RequestTurn, stored: StoredRequests) -> dict[str, Answer]:
-        """Adds the requests of one turn to the preview. Returns the last answers of the requests that only read."""
+        """Adds the requests that a step would send in one round to the preview of a release. Returns the last answers
+        of the requests that only read.
+        """
         reads: dict[str, Answer] = {}
         for (name, about), delivery in zip(turn.requests.items(), turn.progress.deliveries, strict=False):
             new = next((item for item in turn.progress.made if item.route == requested_route(delivery.target)), None)

@@ -115,8 +115,8 @@ class RunningRelease:
             await self.send([Replay(row) for row in some])
 
     async def leave_needless(self, messages: Sequence[DeadLetter]) -> list[int]:
-        """Returns the rows of the messages to release. Unless newer values may be overwritten, it skips and records the
-        messages whose writes are all outdated.
+        """Filters out the held messages whose writes are all outdated by newer values, and records them as skipped.
+        Returns the row IDs of the messages to release, which are all if newer values may be overwritten.
         """
         await self.control.query(self._unguarded.add_messages, [item.row for item in messages])
         found = await find_outdated(self.control, messages, self._guard)
@@ -155,8 +155,8 @@ class RunningRelease:
         return again, count
 
     async def report_dropped(self, response: FailedItems) -> int:
-        """Adds the items that have ended unsent by now to the response. Returns the number of released items that were
-        dropped as a whole.
+        """Adds to the response the messages and deliveries that were dropped or have expired since the release. Returns
+        the number of released items that were dropped as a whole.
         """
         items, count = await self.control.query(released_items.read_dropped, self._watched)
         redactor = masking_redactor(self.control.config, {"withhold": "1"})

@@ -72,7 +72,9 @@ def _overlap(one: str, other: str) -> bool:
 
 
 def _keeps_paths(steps: Sequence[StepSpec], failing: str, paths: Sequence[str]) -> bool:
-    """Whether no step before the failing one can have copied a response to one of these paths."""
+    """Whether the body fields at these paths are certainly free of other systems' responses: no step before the failing
+    one can have copied a response there.
+    """
     end = max((at for at, step in enumerate(steps) if step.component.name == failing), default=len(steps))
     return all(step.effect.body in _KEEPING_EFFECTS and not _sets_any(step, paths) for step in steps[:end])
 

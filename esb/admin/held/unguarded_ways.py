@@ -67,7 +67,9 @@ class UnguardedWays:
         self._add_shared_topics(routes)
 
     def add_deliveries(self, db: sqlite3.Connection, rows: Sequence[int]) -> None:
-        """Adds the deliveries in these rows, whose responses and failures may enter other routes."""
+        """Notes the targets at which releasing these deliveries may overwrite a newer value indirectly, because their
+        responses or failures enter other routes.
+        """
         for route, target, messages in db.execute(_WAYS, (json.dumps(rows),)).fetchall():
             recipients = self._config.routes[route].recipients if route in self._config.routes else ()
             for to in recipients:
@@ -78,8 +80,8 @@ class UnguardedWays:
                         self._add_shared_topics([entered])
 
     def _list_behind(self, routes: Collection[str], *edges: Edge) -> list[str]:
-        """Returns the receivers that messages of these routes can reach through one of these kinds of link between
-        routes.
+        """Returns the targets, routes and topics downstream of these routes that a message reaches by passing from one
+        route to another over one of these kinds of link.
         """
         over_edges = RouteGraph(self._config.routes, edges=edges)
         entered = [name for route in self._graph.paths(routes) for name in over_edges.following(route)]

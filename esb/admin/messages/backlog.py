@@ -176,8 +176,8 @@ class Backlog:
         return {target: {"waiting_rows": rows} for target, rows in joined.items()}
 
     async def count_joined(self, counts: Mapping[str, int], state: str, *, with_own: bool = False) -> dict[str, int]:
-        """Counts, for each target of a split with `size`, the rows beyond the first in its deliveries of this state.
-        `counts` has the number of these deliveries, and `with_own` adds it.
+        """Counts how many more rows than deliveries each target has in this state, where a split with `size` puts
+        several rows into one delivery. `counts` has the number of these deliveries, and `with_own` adds it.
         """
         routes = [route for route in self._config.routes.values() if part_size(route) > 1]
         known = {} if self._bus is None else self._bus.parts[BacklogTrend].joined_rows
@@ -191,9 +191,9 @@ class Backlog:
         return found
 
     async def count_in_turn(self) -> Counter[str]:
-        """For each target, the messages that wait for their turn on a route that may lead to it.
-
-        A turn does not wait for the targets behind a topic."""
+        """Counts for each target the messages that wait behind an earlier one with the same `order_by` key, on a route
+        that may lead to the target. Targets behind a topic do not count, because no message waits for them.
+        """
         found = Counter[str]()
         config = self._config
         for name, count in await self._query(waiting_queries.count_in_turn):

@@ -40,7 +40,7 @@ MAX_POLL_S = 1.0
 
 
 class ProbeFamily(Struct, frozen=True, kw_only=True):
-    """The message of a live test, with its parts and hand-overs.
+    """The progress of a test message in the running bus, including its split parts and its messages in other routes.
 
     `rows` and `deliveries` are their deliveries, for display and as they were sent. `held` has the messages that need
     attention. `staged` means that a message is still to be planned.
@@ -70,7 +70,7 @@ def read_family(db: sqlite3.Connection, uid: str) -> ProbeFamily:
 
 
 def discard_family(transaction: Transaction, found: ProbeFamily, act: OperatorAction) -> ActionResult:
-    """Discards the dead letters of a probe, so that they raise no alert."""
+    """Discards the dead letters that a test message has left in the running bus, so that they raise no alert."""
     stuck = [row.row for row in found.rows if row.state in ("dead", "parked")]
     return discard_deliveries(transaction, stuck, act) + discard_messages(transaction, found.held, act)
 
@@ -115,8 +115,9 @@ def _rejected_outcome(refusal: Invalid, seconds: float) -> MessageOutcome:
 
 
 async def _await_family(bus: Bus, uid: str, within: float) -> ProbeFamily:
-    """Polls the store until everything has ended or the time is over. Only the pauses count as time, however long a
-    read takes."""
+    """Polls the store until a test message and all that it has caused have ended, or the time is over. Only the pauses
+    count as time, however long a read takes.
+    """
     waited = 0.0
     wait = FIRST_POLL_S
     while True:

@@ -192,7 +192,9 @@ async def list_messages(control: ControlBus, request: MessagesRequest) -> Messag
 
 
 def findable_by(control: ControlBus, rows: list[MessageRow], key: str, actor: str) -> list[MessageRow]:
-    """Filters the messages that were found by a key: a user who has signed in must not try out hidden values."""
+    """Removes the search results that match only by a hidden business key, so that a user who has signed in cannot
+    guess hidden values by searching for them.
+    """
     if not key or not actor:
         return rows
     redactor = Redactor(control.config)

@@ -110,7 +110,9 @@ class PastConfigs(Struct, frozen=True):
         return journey
 
     async def raise_if_unstored(self, uid: str) -> None:
-        """Raises NotStored for a message that this node has left in an inbox."""
+        """Raises NotStored, with the message's whereabouts, if this node has accepted it and left it at the broker for
+        another node, which has not stored it.
+        """
         for describe in call_hook(esb_unstored):
             whereabouts = await self.access.query(describe, uid)
             if whereabouts:

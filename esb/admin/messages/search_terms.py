@@ -106,8 +106,9 @@ async def _shows_once_key(control: ControlBus, uid: str, key: str, redactor: Red
 
 
 async def find_key_starts(control: ControlBus, query: str, redactor: Redactor) -> tuple[KeyStart, ...]:
-    """The beginnings of keys that a text can mean. Another route may hide a key of the same name: check each message
-    with `shows_key_start`."""
+    """Returns the prefixes of business keys that a search text can mean. Another route may hide a key of the same name:
+    check each message with `shows_key_start`.
+    """
     shown = {
         name
         for route in control.config.routes.values()

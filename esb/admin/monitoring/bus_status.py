@@ -93,7 +93,9 @@ class NodeStatus(TypedDict):
 
 
 class ShownProblem(TypedDict):
-    """A problem with its `line` in `esb status`. A connection's problem stands for the failures of its `parts`."""
+    """A problem as `esb status` shows it, with the printed text in `line`. The problem of a connection replaces the
+    failures of the components that use it, which `parts` names.
+    """
 
     component: str
     severity: str

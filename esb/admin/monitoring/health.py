@@ -94,7 +94,9 @@ def _component_problems(control: ControlBus) -> list[ProblemJson]:
 
 
 def _find_position_key(control: ControlBus, component: str, code: str) -> str:
-    """Returns the key that `esb sources reset --set` needs to end the doubt with this code; "" for other problems."""
+    """Returns the key to give to `esb sources reset --set`, for a problem whose code says that a source's read position
+    may be wrong; "" for other problems.
+    """
     if code == _DOUBTED_STREAM:
         return "start"
     if code != _DOUBTED_COLUMN:

@@ -205,15 +205,17 @@ def _mark_further_failures(incidents: Sequence[Incident]) -> Iterator[Incident]:
 
 
 def _is_repeated(problem: Incident, incidents: Sequence[Incident]) -> bool:
-    """Whether another problem has the reason of this one already."""
+    """Whether a problem is a duplicate in the status, because another incident of its component already gives the same
+    reason.
+    """
     reason = problem.reason.removeprefix("paused: ").removeprefix("stopped: ")
     shown = (item for item in incidents if item.severity != "paused" and not item.is_repeat and not item.held)
     return any(item.component == problem.component and reason in item.reason for item in shown)
 
 
 def _is_failure_of(parts: Collection[str], item: Incident) -> bool:
-    """Whether an incident is a failure of one of these parts. That includes an unreadable lookup, which only needs
-    attention because it keeps its rows.
+    """Whether an incident reports that one of these components fails. That includes an unreadable lookup, although its
+    severity is only "attention" because it keeps its rows.
     """
     return item.component in parts and (item.severity == "failing" or item.component.startswith("lookup."))
 
@@ -339,7 +341,9 @@ def _severity_of(state: str) -> Severity:
 
 
 def _of_alerts(status: BusStatus, shown: Collection[tuple[str, str]]) -> Iterator[Incident]:
-    """The open incidents of `[alert.*]`. One whose cause is `shown` as a component with a severity is a repeat."""
+    """Yields an incident for each open alert of `[alert.*]`. It is marked as a repeat if its component and severity are
+    among those already `shown`.
+    """
     working = {(f"target.{item['name']}", "down") for item in status["targets"] if item.get("works")}
     for item in status.get("alerts", ()):
         severity = item["severity"]

@@ -86,7 +86,9 @@ def _list_problems(control: ControlBus, stored: Sequence[_Stored]) -> list[Probl
 
 
 def _list_information(control: ControlBus, stored: Sequence[_Stored]) -> list[InformationJson]:
-    """All notices that need nobody, beginning with the ended problems whose messages can be sent again."""
+    """Returns the status entries for all notices that need no action, beginning with the ended problems whose messages
+    can be sent again.
+    """
     ended = [item for item in stored if not item.is_problem and item.can_replay]
     entries: list[InformationJson] = []
     for item in ended:

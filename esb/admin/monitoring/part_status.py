@@ -170,7 +170,9 @@ async def read_stored_figures(control: ControlBus) -> StoredFigures:
 async def _count_joined(
     control: ControlBus, targets: Sequence[message_queries.TargetFigures]
 ) -> dict[str, dict[str, int]]:
-    """Counts the rows beyond the first in the delivered, parked and dead deliveries of each target."""
+    """Counts how many more rows than deliveries each target has in the states delivered, parked and dead. They differ
+    where a split with `size` puts several rows into one delivery.
+    """
     delivered = await control.query(message_queries.joined_rows, JOINED_DELIVERIES)
     parked = await control.backlog.count_joined({item.target: item.parked for item in targets}, "parked")
     dead = await control.backlog.count_joined({item.target: item.dead for item in targets}, "dead")
@@ -185,7 +187,8 @@ async def _count_joined(
 
 
 def _joined_states(entries: Mapping[str, int], has_open: bool) -> JoinedStates:
-    """Counts by state the rows beyond the first in the parts of a route.
+    """Counts by state how many more rows than messages a route has, where a split with `size` puts several rows into
+    one message.
 
     Parts that an older release has made are counted only when they end.
     """

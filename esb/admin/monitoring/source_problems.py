@@ -29,7 +29,9 @@ async def list_source_problems(control: ControlBus) -> list[ProblemJson]:
 
 
 async def with_source_notices(control: ControlBus, problems: list[ProblemJson]) -> list[ProblemJson]:
-    """Gives the command for each stored notice of a source to the problem that advises it."""
+    """Adds the command that dismisses a source's stored notice (`esb resume notice ...`) to the `commands` of each
+    problem whose reason recommends it.
+    """
     notices = [item for item in await control.query(read_problems) if item.key.startswith("notice ")]
     for notice in notices:
         command = f"esb resume {notice.key}"

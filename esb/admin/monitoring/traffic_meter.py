@@ -69,7 +69,9 @@ class TrafficMeter:
         self._counters.failed(route, target, kind, is_retried)
 
     def count_made(self, entries: Mapping[Entry, int]) -> None:
-        """Counts the messages of a commit that no source has handed over: parts, and messages from other routes."""
+        """Adds to the traffic figures the messages that the bus has created itself in one store transaction: split
+        parts, and messages from other routes.
+        """
         for (book, name, _, entry), count in entries.items():
             if book == JOINED_DELIVERIES and self.joined is not None:
                 self.joined.add(("delivered", entry, name), count)

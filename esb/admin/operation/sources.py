@@ -154,7 +154,7 @@ def _encode_reset(control: ControlBus, given_id: str | None, values: dict[str, s
 
 
 def _list_states(control: ControlBus, name: str) -> list[SourceState]:
-    """The states of a source in this process, which opens it again when they change."""
+    """Returns the runtime state objects of a source in this process. The source is opened again when they change."""
     states = () if control.bus is None else control.bus.inbound.sources
     return [state for state in states if state.name == f"route.{name}"]
 

@@ -23,7 +23,9 @@ PairBy = Literal["nothing", "fields", "place"]
 
 
 class Command(Struct, frozen=True, kw_only=True):
-    """The rules of one command that repairs: which deliveries it acts on, and which obstacles it ignores."""
+    """The rules of one command that processes stored messages again, such as a replay: which deliveries it acts on, and
+    which obstacles it ignores.
+    """
 
     verdicts: tuple[str, ...] = ()
     """It acts on the selected deliveries whose trials have these verdicts."""

@@ -97,8 +97,8 @@ class DeliveryDifference(Struct, frozen=True, kw_only=True):
 
 
 class Compared(Struct, frozen=True):
-    """A message and all that it has caused (its `family`), with the differences between its stored deliveries and its
-    new plan.
+    """The differences between a message's stored deliveries and those that processing it again would make. `family` is
+    the message with all that it has caused.
     """
 
     family: Family
@@ -251,7 +251,9 @@ class _Comparison:
         return self._check_repeat(found, wanted) if found.is_sent else found
 
     def _check_repeat(self, found: DeliveryDifference, wanted: Wanted) -> DeliveryDifference:
-        """Leaves out a missing delivery if its target may have got the message in another way."""
+        """Guards against a duplicate: excludes a missing delivery from the replay if its target may have got the
+        message in another way.
+        """
         sides = self._sides
         reach = wanted.start.reach if wanted.start else frozenset()
         reached = {name for member, _ in sides.wrong_ways for name in self._reach_of_way(member)}
@@ -273,9 +275,9 @@ class _Comparison:
         return self._sides.reach_of(member.message.route)
 
     def _check_start(self, item: DeliveryDifference, selected: Sequence[DeliveryDifference]) -> DeliveryDifference:
-        """Leaves out a missing delivery whose message must be planned anew, unless all its deliveries are selected.
+        """Excludes a missing delivery from the replay if sending it would also send deliveries that are not selected.
 
-        The bus plans a message for all its targets, so none of them may be left out.
+        That happens when the bus must process its message anew, because it does so for all targets of the message.
         """
         start = item.wanted.start if item.wanted else None
         if item.kind != "missing" or start is None or not start.is_planned_later:
@@ -364,8 +366,8 @@ def keep_parts_held(found: Sequence[DeliveryDifference]) -> list[DeliveryDiffere
 
 
 def _withdraw(item: DeliveryDifference) -> DeliveryDifference:
-    """Marks an unsent delivery at a wrong target as withdrawn. Callers do so only for a message that gets another
-    delivery.
+    """Marks an unsent delivery for cancellation ("withdrawn") if its message no longer goes to that target. Callers do
+    so only for a message that gets another delivery.
     """
     if item.kind == "wrong" and item.sent and item.sent.is_unsent and not item.sent.delivery.round:
         return replace(item, kind="withdrawn")

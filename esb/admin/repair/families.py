@@ -196,12 +196,12 @@ class Family(Struct, frozen=True, kw_only=True):
 
     @property
     def routes(self) -> tuple[str, ...]:
-        """The routes of the messages that the main message was made from, followed by its own."""
+        """The routes that the message has passed: those of the messages that it was made from, followed by its own."""
         return tuple(member.message.route for member in (*self.origins, self.head))
 
     def head_of(self, member: FamilyMember) -> FamilyMember:
-        """Returns the message under which a member was compared: the family's main message, or the member itself if it
-        is that message or one of its rows.
+        """Returns the top message to which a copy or another derived message belongs: the family's main message. The
+        main message and each of its split rows are their own top message.
         """
         return member if member.message.row == self.head.message.row else self.head
 
@@ -497,8 +497,8 @@ def divide_head(family: Family) -> list[FamilyMember]:
 
 
 def _divide_sent(sent: Sent, count: int) -> dict[int, Sent]:
-    """Divides a delivery of several rows into one for each row, by position. A row that has left the delivery counts as
-    given up, until its own message says more.
+    """Divides a stored delivery with several rows of a split into one delivery for each row, by position. A row that
+    was moved to a message of its own counts as dropped here, until that message says more.
     """
     rows = DeliveryRows.of(sent.delivery.values)
     if rows is None or rows.layout is None:

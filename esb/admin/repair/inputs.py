@@ -60,14 +60,18 @@ class LeftOut(Exception):
 
 
 def check_plan(plan: ReplanResult) -> None:
-    """Raises LeftOut if the new plan of a message fails, or needs a new request."""
+    """Checks that processing a stored message again has given a usable result. Raises LeftOut if it fails, or needs a
+    new request to another system.
+    """
     if plan.state in ("unknown", "quarantined", "dead", "refused"):
         cause = Cause.NEW_REQUEST if plan.state == "unknown" else Cause.FAILS
         raise LeftOut(cause, failure=f"{plan.state}: {plan.reason}")
 
 
 class Input(Struct, frozen=True, array_like=True):
-    """The input of a derived message, as the steps of its origin produce it."""
+    """The body, headers and source with which a derived message, such as a split row, begins. They are rebuilt by
+    running the steps of the message that it was made from.
+    """
 
     body: bytes
     media: str
@@ -177,7 +181,9 @@ class ReplannedMessage(SeenMessages):
         return (self._unpack(self._chunks[chunk]) if chunk < len(self._chunks) else self._rest)[at]
 
     def make_handed(self, parent: FamilyMember, message: OpenMessage, replanner: Replanner) -> Made:
-        """The corrected message that replaces one which was handed to another route."""
+        """Rebuilds a message that `parent` has passed to another route, from the result of processing `parent`
+        again.
+        """
         stored = [child.message for child in parent.children if child.message.route == message.route]
         planned = [Input.of(item.record) for item in self.plan.inner if item.record and item.route == message.route]
         at = next((at for at, one in enumerate(stored) if one.uid == message.uid), len(planned))
@@ -231,7 +237,9 @@ class _EarlierBuilders(Struct, frozen=True):
 
 
 class Inputs:
-    """Plans stored messages again with one configuration, and compares its requests with the sent ones. Blocks."""
+    """Runs the steps of stored messages again with one configuration, and compares the resulting requests to targets
+    with those that were sent. Blocks.
+    """
 
     def __init__(self, replanner: Replanner, origins: Origins | None = None) -> None:
         self.replanner = replanner
@@ -247,7 +255,7 @@ class Inputs:
         listener: PlanListener | None = None,
         each: Callable[[ReplanResult], bool] | None = None,
     ) -> ReplanResult:
-        """Plans a stored message again, without any effect. Raises LeftOut."""
+        """Runs the steps and the routing of a stored message again, without any effect. Raises LeftOut."""
         if not has_body(message):
             raise LeftOut(Cause.DELETED)
         try:
@@ -263,7 +271,9 @@ class Inputs:
         return planner is not None and planner.route.split_index in (0, 1)
 
     def plan_origin(self, message: OpenMessage) -> ReplannedMessage:
-        """Plans a message of which others were made, and caches that plan. Raises LeftOut."""
+        """Runs the steps of a parent message again, such as a file that was split into rows, and caches the result.
+        Raises LeftOut.
+        """
         if message.size > MAX_BODY_BYTES:
             raise LeftOut(Cause.TOO_LARGE)
         key = (message.uid, hash((message.body, message.body_sha256)))
@@ -370,8 +380,8 @@ def _load_builders(services: BusServices, name: str, stored: bytes) -> _EarlierB
 
 
 def _is_as_read(row: OpenMessage, whole: OpenMessage) -> bool:
-    """Whether a stored row can be used without splitting its message again. False for a row that has values of `carry`
-    or of a removed step, if its message can be split again.
+    """Whether a replay can use the stored row of a split as it is, without splitting the whole message again. False for
+    a row that has values of `carry` or of a removed step, if its message can be split again.
     """
     decisions = decisions_of(row)
     can_split = has_body(whole) and whole.size <= MAX_BODY_BYTES and not whole.stage
@@ -405,7 +415,9 @@ def _list_content(result: ReplanResult) -> Iterator[object]:
 
 
 def _list_sent(result: ReplanResult) -> Iterator[object]:
-    """The deliveries of a plan with their content. Copies are left out: only one kind of plan has them all."""
+    """Yields the deliveries of a dry run with their content, so that two runs can be compared. Copies by `tap` are left
+    out: only one kind of run has them all.
+    """
     for plan in with_successors(result):
         if not plan.tapped:
             yield from ((delivery, plan.content(delivery)) for delivery in plan.deliveries)

@@ -9,7 +9,9 @@ Kind = Literal["same", "different", "missing", "wrong", "withdrawn", "outdated",
 
 
 class Cause(Enum):
-    """Why a repair leaves out or doubts a message or delivery. Its sentence has places for names, and never a value."""
+    """The reasons why a replay or another repair skips a message or delivery, or warns of it. Each text may have
+    placeholders for names, and never has a value from a message.
+    """
 
     # The stored message
     DELETED = "its body is deleted"

@@ -227,5 +227,7 @@ def find_newer(
     part: int | None = None,
     is_correction: bool = False,
 ) -> Outdated | None:
-    """The newer value that a planned delivery of the message in this row would overwrite."""
+    """Returns the newer value at a target that a new delivery would overwrite, or None. `row` is the row ID of the
+    delivery's message.
+    """
     return next(iter(guard.find_planned(db, {row: ("", [planned])}, part=part, is_correction=is_correction)), None)

@@ -42,8 +42,8 @@ class Matching:
         self._pair_where(lambda old, new: (old.member.message.made == "tap") == new.is_copy)
 
     def is_unsure(self, stored: Stored) -> bool:
-        """Whether a stored delivery may have been paired with the planned delivery of another one, so that the target
-        would get that twice.
+        """Whether it is uncertain which new delivery replaces this stored one. It may have been paired with the
+        replacement of another one, so that the target would get that twice.
         """
         return any(stored is other for other in self._unsure)
 
@@ -92,8 +92,8 @@ class Matching:
                     self._pair(stored[at], wanted[to])
 
     def _is_harmless(self, doubtful: Sequence[Stored], *, lacks_some: bool) -> bool:
-        """Whether the target gets the same documents, however these doubtful deliveries are paired with the planned
-        ones.
+        """Whether it does not matter which new delivery replaces which of these stored ones, because the target gets
+        the same documents in any case.
         """
         if all(one.rounds[0].state == "delivered" for one in doubtful):
             return True
@@ -130,8 +130,8 @@ def is_same(sent: Sent, wanted: Wanted) -> bool:
 
 
 def list_other_marks(old: StoredDelivery, new: NewDelivery) -> list[str]:
-    """Names the differences between two deliveries in address and headers. A replaced output keeps the values of older
-    plans too.
+    """Says whether a new delivery has another address or other headers than the stored one, with a text for each. The
+    stored one may have further values, because a replaced output keeps those of earlier processing.
     """
     found = []
     if not planned_values(new.values).items() <= old.values.items():

@@ -29,7 +29,9 @@ _REASON: Final = "outdated: it may overwrite a newer value, that of {}"
 
 
 class OvertakenRetries:
-    """Finds retries of repaired deliveries that would overwrite a newer value of another worker."""
+    """Finds replayed deliveries whose retry would overwrite newer data that another worker has meanwhile sent to the
+    target.
+    """
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus

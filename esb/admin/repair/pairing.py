@@ -65,8 +65,8 @@ class Stored(Struct, frozen=True):
 
 
 class Start(Struct, frozen=True, eq=False):
-    """A message that a repair must create, or release if it has no `record`, before its missing deliveries can be
-    sent.
+    """A message that a replay must first create, so that it can send the deliveries which are missing. Without a
+    `record` the message exists, and must be released instead.
     """
 
     record: NewMessage | None
@@ -79,7 +79,9 @@ class Start(Struct, frozen=True, eq=False):
 
 
 class Wanted(Struct, frozen=True, kw_only=True):
-    """A planned delivery of the message `uid`. `member` is that message, or the one that makes it."""
+    """A delivery that processing the message `uid` again would make. `member` is that message, or the one that makes
+    it.
+    """
 
     member: FamilyMember
     routes: Routes
@@ -94,8 +96,8 @@ class Wanted(Struct, frozen=True, kw_only=True):
 
     @property
     def line_key(self) -> str | None:
-        """The order key of the new delivery, or else the `order_by` key of its route. A new delivery does not queue in
-        its route, so its target keeps that order.
+        """The key by which the new delivery is kept in sequence at its target: its own order key, or else the
+        `order_by` key of its route. A new delivery does not queue in its route, so its target keeps that order.
         """
         return self.delivery.order_key or self.turn_key
 
@@ -133,12 +135,16 @@ class Pairing:
             self.left_out.append((head, family.routes, reason))
 
     def reach_of(self, route: str) -> frozenset[str]:
-        """The targets behind a route or a topic. A removed route may have had any."""
+        """Returns the targets that a message can reach from a route or a topic. For a removed route these are all
+        targets, because it may have had any.
+        """
         is_known = route in self._config.routes or route.startswith(TOPIC_PREFIX)
         return frozenset(targets_behind(self._config, self._list_entered(route)) if is_known else self._config.targets)
 
     def _list_entered(self, way: str) -> list[str]:
-        """Returns the routes that a message enters at this name: the route itself, or the subscribers of a topic."""
+        """Resolves the name of a route or topic to the routes that receive its messages: the route itself, or the
+        subscribers of the topic.
+        """
         if way.startswith(TOPIC_PREFIX):
             return list(RouteGraph(self._config.routes).subscribers(way.removeprefix(TOPIC_PREFIX)))
         return [way]
@@ -164,8 +170,8 @@ class Pairing:
             yield "another route or variables for the response"
 
     def find_hidden(self) -> Mask:
-        """Returns a mask that knows the message's hidden values from each route that it has passed. Only running the
-        steps finds them all.
+        """Returns a mask that hides the message's sensitive values from every route that it has passed. Only running
+        the steps finds them all.
         """
         while self._unseen:
             with suppress(LeftOut), previewing():
@@ -204,7 +210,7 @@ class Pairing:
         self._pair(head, plan, routes, is_same_input=message is head.message)
 
     def _has_new_way(self, head: FamilyMember) -> bool:
-        """Whether the message that `head` was made from may now reach the route of `head` by another path, as after the
+        """Whether a derived message (`head`) may now reach its route from its parent by another path, as after the
         renaming of a topic.
         """
         known = {one.message.route for origin in self._family.origins for one in origin.with_children()}
@@ -213,8 +219,8 @@ class Pairing:
         return head.message.route in RouteGraph(self._config.routes).paths(starts)
 
     def _make_input(self, head: FamilyMember, routes: Routes) -> OpenMessage | None:
-        """Rebuilds the input of `head` by running the steps of the messages that it was made from. Notes those whose
-        steps cannot run again.
+        """Rebuilds a derived message (`head`), such as a split row, by running the steps of the messages that it was
+        made from. Notes those whose steps cannot run again.
         """
         first = (*self._family.origins, head)[0]
         made = first.message.made
@@ -295,8 +301,8 @@ class Pairing:
         self._pair_children(member, plan, routes, start)
 
     def _pair_children(self, member: FamilyMember, plan: ReplanResult, routes: Routes, release: Start | None) -> None:
-        """Pairs the stored and the planned child messages by route and order, since an ID may come from a key or from
-        the number of a step.
+        """Matches the stored child messages of a message with those that processing it again would make. They are
+        matched by route and order, since an ID may come from a key or from the number of a step.
         """
         stored = group_by(member.children, _kind_of_stored)
         planned = group_by(_list_children(plan), _kind_of_planned)
@@ -372,7 +378,9 @@ def _is_replaced(member: FamilyMember) -> bool:
 
 
 def _has_doubtful_miss(member: FamilyMember) -> bool:
-    """Whether a lookup of the message has got a web page in place of "not found"."""
+    """Whether a "not found" reply to one of the message's lookup requests may be false, because the server has sent a
+    web page in its place.
+    """
     answers = (answer for of_step in member.message.answers.values() for answer in of_step.values())
     return any(answer.rejected and answer.status for answer in answers)
 
@@ -401,8 +409,8 @@ def _check_only_delivers(member: FamilyMember, plan: ReplanResult) -> None:
 
 
 def _has_other_shape(member: FamilyMember, plan: ReplanResult) -> bool:
-    """Whether the stored message and its new plan cannot be compared, because only one of them is split or gathered, or
-    the plan has no result yet.
+    """Whether a stored message cannot be compared with the result of processing it again, because only one of them is
+    split or gathered, or the processing has no result yet.
     """
     staged = ("split", "gathered")
     is_undecided = plan.state == "open" and not plan.deliveries and not plan.tapped
@@ -428,8 +436,8 @@ def _without_turns(record: NewMessage) -> NewMessage:
 
 
 def _list_children(plan: ReplanResult) -> Iterator[ReplanResult]:
-    """Yields the planned child messages. They include the copies before a staged step, but not those that only serve a
-    comparison of targets.
+    """Yields the child messages that processing a message again would make. They include the copies by `tap` before a
+    step at which the message is stored and waits, but not those that only serve a comparison of targets.
     """
     known = {item.uid for item in plan.inner}
     early = [new for new in _record_of(plan).made_messages if new.made == "tap" and new.uid not in known]

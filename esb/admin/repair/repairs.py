@@ -66,9 +66,9 @@ def output_of(new: NewDelivery, shared: bytes = b"") -> ReplacementContent:
 
 
 def _in_place_of(sent: Sent, new: NewDelivery) -> NewDelivery:
-    """Returns a planned delivery as the replacement of a stored one, with the values of both.
+    """Prepares a new delivery to replace a stored one, by merging the `values` of both.
 
-    The running target may need values that only the older plan has.
+    The running target may need values that only the stored delivery has.
     """
     older = {key: value for key, value in sent.delivery.values.items() if key not in RESPONSE_KEYS}
     if sent.edited_at:
@@ -77,10 +77,10 @@ def _in_place_of(sent: Sent, new: NewDelivery) -> NewDelivery:
 
 
 def make_output(sent: Sent, wanted: Mapping[int, Wanted]) -> ReplacementContent:
-    """Builds the content that replaces a selected delivery, from its newly planned rows by position. It names no target
-    if that stays the same.
+    """Builds the new content for a delivery that is replayed or updated, from the results of processing its rows again.
+    It names no target if that stays the same.
 
-    Only the delivery of a split part has more than one row.
+    `wanted` has the rows by position. Only the delivery of a split part has more than one row.
     """
     first = next(iter(wanted.values()))
     new = replace(first.delivery, body=NewBody(data=first.body, size=len(first.body), media=first.delivery.media))
@@ -145,8 +145,8 @@ def _with_only(record: NewMessage, wanted: Mapping[str, Sequence[Wanted]], confi
 
 
 def _repair_part(head: FamilyMember, found: Sequence[DeliveryDifference], config: Config) -> Iterator[Repair]:
-    """Yields the repairs for a split part with several rows. Rows with the same address and headers stay in one
-    delivery, and each other row gets a message of its own.
+    """Yields the changes to the store that correct the deliveries of a split part with several rows. Rows with the same
+    address and headers stay in one delivery, and each other row gets a message of its own.
     """
     rounds = group_by(head.sent, lambda sent: (sent.delivery.target, sent.delivery.nr))
     for name, group in group_by(found, _delivery_name).items():
@@ -184,9 +184,10 @@ def _delivery_name(item: DeliveryDifference) -> tuple[str, int]:
 
 
 def _change_rows(sent: Sent, bodies: dict[int, bytes], withdrawn: Sequence[int]) -> NewDelivery | None:
-    """Rebuilds a delivery of several rows with new `bodies`, by position. None if no row is left in it.
+    """Replaces or removes rows in a delivery that has several rows of a split. None if no row is left in it.
 
-    The repeat of a delivered one sends only these rows. One that has not arrived sends all but the `withdrawn` ones.
+    `bodies` has the new rows by position. The repeat of a delivered one sends only these rows. One that has not arrived
+    sends all but the `withdrawn` ones.
     """
     old = sent.delivery
     rows = DeliveryRows.of(old.values)
@@ -208,8 +209,9 @@ def _change_rows(sent: Sent, bodies: dict[int, bytes], withdrawn: Sequence[int])
 
 
 def _join_missing(head: FamilyMember, deliveries: Sequence[NewDelivery], config: Config) -> NewDelivery | None:
-    """Joins the missing deliveries of all rows of a split part into one. None unless they differ only in body and order
-    key, and the target takes several rows at once.
+    """Combines the new deliveries for the single rows of a split part, which their target has not got yet, into one
+    delivery. None unless they cover all rows and differ only in body and order key, and the target takes several rows
+    at once.
     """
     rows = read_part_rows(head.message.trace)
     assert rows is not None
@@ -226,7 +228,9 @@ def _join_missing(head: FamilyMember, deliveries: Sequence[NewDelivery], config:
 
 
 def _make_single_row(item: DeliveryDifference, delivery: NewDelivery) -> NewMessage:
-    """A message for one row that goes without its part. The target gets an id that it has not seen."""
+    """Creates a message that delivers one row of a split separately from the other rows of its part. The target gets an
+    id that it has not seen.
+    """
     assert item.wanted is not None
     row = item.member.message
     earlier = [sent.delivery for sent in item.member.sent]

@@ -155,7 +155,9 @@ class RowMatch:
         return all(len({column[at] for at in rows}) <= 1 for column in others)
 
     def pair_equal(self) -> Pairs:
-        """Pairs the unchanged rows. Of equal rows that have become fewer, it is doubtful which are left."""
+        """Matches each old row with a new row of identical content. If there are now fewer copies of a row, it is
+        unknown which are left, so they are marked as doubtful.
+        """
         old = self._old[WHOLE]
         new = self._new[WHOLE]
         partners = {at: at for at, (was, now) in enumerate(zip(old, new, strict=False)) if was == now}
@@ -221,7 +223,9 @@ def _list_fields(old: Columns, new: Columns, numbers: Collection[str]) -> Iterat
 
 
 def _join_fields(fields: Iterable[_Field]) -> Iterator[_Field]:
-    """Yields one field for several that may identify a row only together, such as an article and its plant."""
+    """Combines several fields into a composite key, because they may identify a row only together, such as an article
+    and its plant. Yields nothing for fewer than two fields.
+    """
     some = list(fields)
     if len(some) > 1:
         old = list(map(hash, zip(*(field.old for field in some), strict=True)))

@@ -19,7 +19,8 @@ from esb.message.csv.joined_rows import DeliveryRows
 
 
 def compare_delivery(family: Family, last: Sent, rules: Rules) -> list[DeliveryDifference]:
-    """Compares one delivery's message, or each of its rows, with the new plan. Raises BodyDamaged and OSError.
+    """Processes the message of one delivery again, and returns how the results differ from the stored ones, for the
+    message or each of its rows. Raises BodyDamaged and OSError.
 
     Where earlier steps cannot run again, only the later ones do, with the stored input. Where they have run and given
     other rows, that input serves only to correct a row that the target has already, and not under `strict`.
@@ -64,8 +65,8 @@ def find_owner(family: Family, sent: StoredDelivery) -> FamilyMember:
 
 
 def list_own(found: Sequence[DeliveryDifference], sent: StoredDelivery) -> list[DeliveryDifference]:
-    """Picks the comparison result for one delivery, or one for each of its rows. If it has not arrived, only the rows
-    of this very sending count, not those of other repeats.
+    """Filters the comparison results of a message down to those of one delivery: one result, or one for each of its
+    rows. If the delivery has not arrived, only its own rows count, not those of its other repeats.
     """
     rounds = [(item, item.sent) for item in found if item.sent and item.sent.is_round_of(sent)]
     rounds = [(item, last) for item, last in rounds if item.cause is not Cause.WRONG_ADDRESS]
@@ -74,8 +75,8 @@ def list_own(found: Sequence[DeliveryDifference], sent: StoredDelivery) -> list[
 
 
 def find_stale_input(family: Family, rules: Rules) -> Cause | None:
-    """Returns a cause if the earlier steps would no longer make this stored message as it is, else None. Raises
-    BodyDamaged and OSError.
+    """Checks whether a derived message, such as a split row, is out of date: the steps that made it would no longer
+    give the stored content. Returns the cause, or None. Raises BodyDamaged and OSError.
     """
     stored = family.head.message
     try:

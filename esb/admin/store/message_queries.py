@@ -239,8 +239,8 @@ def routes(db: sqlite3.Connection) -> list[RouteFigures]:
 
 
 def joined_rows(db: sqlite3.Connection, book: str) -> dict[str, dict[str, int]]:
-    """Reads the totals of one `book` of the accounting, by route or target. It serves the books that count the rows
-    beyond the first in the parts of a split with `size`.
+    """Reads how many more rows than messages or deliveries each route or target has had, where a split with `size` puts
+    several rows into one message. `book` names the counters of the accounting to read.
     """
     return nest_counts(db.execute("SELECT name, entry, n FROM account_total WHERE book = ?", (book,)))
 

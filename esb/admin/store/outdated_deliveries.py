@@ -63,7 +63,7 @@ AND {inherited.CONFIG_HASH} NOT IN (SELECT value FROM json_each(:current)) LIMIT
 
 
 class UnplannedGroup(Struct, frozen=True):
-    """The number of messages that a route has still to plan for one reason, and the ids of some."""
+    """The messages of one route that have no deliveries yet for the same reason: their number, and the ids of some."""
 
     route: str
     finding: str
@@ -104,7 +104,9 @@ def read_candidates(
 
 
 def read_unfinished(db: sqlite3.Connection, current: Sequence[str], limit: int) -> list[UnplannedGroup]:
-    """The messages that an earlier configuration still plans or gathers, with `limit` examples for each group."""
+    """Counts the messages that are still being processed or aggregated under an earlier configuration, in groups with
+    `limit` examples each.
+    """
     return _to_groups(db.execute(_UNFINISHED, (json.dumps([*current, ""]), limit)))
 
 

@@ -82,7 +82,9 @@ def read_held_again(db: sqlite3.Connection, watched: Watched) -> tuple[list[Dead
 
 
 def read_dropped(db: sqlite3.Connection, watched: Watched) -> tuple[list[DroppedItem], int]:
-    """The first items that have ended unsent, and the number of released items of which nothing else is left."""
+    """Returns the first messages and deliveries that were dropped or have expired after a release, and the number of
+    released items that have had no other outcome.
+    """
     items: list[DroppedItem] = []
     with_drops: set[int] = set()
     with_others: set[int] = set()

@@ -101,7 +101,9 @@ class AcceptedCounter:
 
 
 def count_joined(db: sqlite3.Connection, hour: int) -> list[tuple[str, int]]:
-    """Counts the rows beyond the first in the parts of each route, in this hour and later."""
+    """Counts how many more rows than messages each route has had in this hour and later. They differ where a split with
+    `size` puts several rows into one message.
+    """
     query = f"SELECT name, sum(n) FROM account WHERE book = '{ROWS_BOOK}' AND hour >= ? GROUP BY name"
     return db.execute(query, (hour,)).fetchall()
 
@@ -149,7 +151,9 @@ def read_repair_counts(db: sqlite3.Connection) -> dict[str, dict[str, int]]:
 def read_unsaved_count(
     db: sqlite3.Connection, route: str | None, target: str | None, since: float | None, until: float | None
 ) -> int:
-    """The deliveries that were not kept, of the whole hours in which a period lies. None selects all."""
+    """Counts the deliveries of a period that the store has not kept (`keep = "undelivered"`), so that they cannot be
+    replayed. The period is widened to whole hours. An argument that is None selects all.
+    """
     hours = [None if at is None else hour_of(at) for at in (since, until)]
     count: int = db.execute(_UNSAVED_COUNT, (route, target, *hours)).fetchone()[0]
     return count

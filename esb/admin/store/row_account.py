@@ -104,8 +104,8 @@ def count_rows(db: sqlite3.Connection, uid: str) -> RowAccount | None:
 
 
 def _outcomes_in_lists(lists: Iterable[tuple[str, bytes | None]]) -> Iterator[tuple[Iterable[int], _RowOutcome]]:
-    """Yields the row numbers and the outcome of each delivery that sends rows as a whole list, from the split message
-    itself.
+    """Yields the row numbers and the outcome of each delivery that sends the rows of a split together as one list. Such
+    deliveries belong to the split message itself, and not to its parts.
     """
     for state, params in lists:
         if (rows := DeliveryRows.of(read_params(params).values, LISTED_KEY)) is not None:

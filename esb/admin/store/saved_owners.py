@@ -27,7 +27,7 @@ def read_saved_owners(data: Path) -> Owners | None:
 
 
 def read_owners(config: Config, load_last: LoadLast = lambda: None) -> Owners:
-    """Returns which stores the routes had in the last run. Raises StoreError."""
+    """Returns which worker's store held each route when the bus last ran. Raises StoreError."""
     data = bus_data_folder(config.data_folder)
     stores = find_stores(data)
     if not stores:

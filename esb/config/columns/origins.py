@@ -37,10 +37,12 @@ _CONVERTING: Final = {*LOOP_FORMS, "bind"} - {"filter"}
 
 
 class TableOrigin(Struct, frozen=True):
-    """Says from which tables a value, or the items of a list, may be a row.
+    """Tracks from which files or tables a value in an expression may come, so that its fields can be recognised as
+    columns.
 
-    `tables` are the places of reads, lookups and decisions. `fields` are no columns: the configuration has put them
-    there. The variables of an expression are the fields of one origin, its scope.
+    The value, or each item of a list, may be a row of one of the `tables`. These are the places of reads, lookups and
+    decisions. `fields` are no columns: the configuration has put them there. The variables of an expression are the
+    fields of one origin, its scope.
     """
 
     tables: frozenset[Place] = frozenset()
@@ -56,7 +58,9 @@ class TableOrigin(Struct, frozen=True):
         return TableOrigin(self.tables, {**self.fields, keys[0]: inner}, self.uncertain - {keys[0]})
 
     def with_item(self, item: TableOrigin) -> TableOrigin:
-        """Returns the origins of the variables within an `each`, whose items have the origin `item`."""
+        """Returns the scope within an `each` loop: it adds the loop's variables, with the tables that they may come
+        from. `item` describes the items of the loop.
+        """
         outer = self.fields.get("item") or self.fields.get("body", NO_ROW)
         return TableOrigin(fields={**self.fields, "item": item, "group": item, "outer": outer})
 

@@ -99,8 +99,8 @@ class _Flow:
         self._within: list[Place] = []
 
     def _is_new(self, place: Place, scope: TableOrigin) -> bool:
-        """Records a visit of a route or a target, and returns whether it must be walked. It need not in a cycle, or
-        when an earlier visit had variables with the same origins.
+        """Records a visit of a route or a target in the search for column names, and returns whether it must be
+        searched. It need not in a cycle, or when an earlier visit had variables from the same tables.
         """
         seen = self._entered.setdefault(place, [])
         if place in self._within or scope in seen:
@@ -170,7 +170,9 @@ class _Flow:
         return scope
 
     def _after_step(self, step: StepSpec, scope: TableOrigin, owner: str) -> TableOrigin:
-        """Collects the columns that one step names, and returns the origins of the variables after it."""
+        """Collects the table columns that one step refers to, and returns from which tables each variable may come
+        after the step.
+        """
         effect = step.effect
         if not _names_its_columns(step):
             self.columns.add_whole(scope)
@@ -194,8 +196,8 @@ class _Flow:
         return scope.with_field(_BODY, result) if effect.body == "mapped" or is_code else scope
 
     def _add_step(self, step: StepSpec, scope: TableOrigin) -> dict[str, TableOrigin]:
-        """Notes the columns that a step names. Returns the origin of each expression and request in its options, by
-        key.
+        """Notes the table columns that a step refers to. Returns, by option key, from which tables the value of each
+        expression and request may come.
         """
         effect = step.effect
         body = scope.fields["body"]
@@ -218,7 +220,7 @@ class _Flow:
         return values
 
     def _result_of(self, step: StepSpec, scope: TableOrigin, place: Place) -> TableOrigin:
-        """The origin of the value that a step takes from its map or its table."""
+        """Returns from which tables the result of a step's map, lookup or decision table may come."""
         effect = step.effect
         if (decision := self._config.decisions.get(effect.decision or "")) is not None:
             for text in decision.when.values():
@@ -230,8 +232,8 @@ class _Flow:
         return self._add_map(effect.map or "", scope) if each is None else self._add_value(each, scope)
 
     def _add_options(self, options: Any, scope: TableOrigin) -> dict[str, TableOrigin]:
-        """Notes the columns that options name, and returns the origin of each expression and request by its key. An
-        expression whose key is a path has the variable `item`.
+        """Notes the table columns that options refer to. Returns, by option key, from which tables the value of each
+        expression and request may come. An expression whose key is a path has the variable `item`.
         """
         values = {}
         for path, text in leaves(options):

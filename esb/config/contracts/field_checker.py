@@ -185,7 +185,7 @@ class ValueFinder:
         return is_name and self._rules.of_message is not None and self._rules.of_message(name)
 
     def find(self, steps: Steps) -> list[list[FoundValue]]:
-        """The items at a path, in one list for each owner that is present."""
+        """Returns the values at a path of the body, with one list for each parent element that is present."""
         owners = [items_of(FoundValue(self._above, self._tree))]
         for depth, step in enumerate(steps):
             if isinstance(step, PathChoice):

@@ -77,7 +77,9 @@ def _reads_what_it_writes(form: str) -> bool:
 
 
 def _rules_about_forbidden_fields(field_list: FieldList) -> Iterator[Finding]:
-    """The rules that misspell a field. With `others = false` a valid message has only the fields of the lines."""
+    """Reports the rules that can never apply because they misspell a field. With `others = false` a valid message has
+    only the listed fields.
+    """
     names = {*field_list.root.subfields, *field_list.whole_names()}
     for rule in field_list.rules:
         fields = [field.split(".")[1] for field in sorted(rule.program.fields) if field.startswith("body.")]

@@ -66,8 +66,9 @@ class _Pair:
         return self._compare()
 
     def steps(self) -> _Steps:
-        """Returns the stricter rules and inner pairs, taking for each old alternative the new one with the fewest
-        breaking changes.
+        """Returns the result of comparing the old type with the new one: the rules that became stricter, and the pairs
+        of nested types to compare next. Each alternative of the old type is matched with the new one that has the
+        fewest breaking changes.
         """
         return [step for one in self.results for step in (min(one, key=_count_breaks) if one[1:] else one[0])]
 
@@ -100,8 +101,8 @@ def _note_other_places(paths: Sequence[Path]) -> str:
 
 
 def _count_again(root: _Pair) -> bool:
-    """Recounts the breaking changes in and below each pair. Returns whether another round is needed, because further
-    pairs have proved broken or other alternatives may now fit better.
+    """Recounts the breaking changes in and below each pair of an old and a new schema type. Returns whether another
+    round is needed, because further pairs have proved incompatible or other alternatives may now fit better.
     """
     pairs = [root]
     seen = {root}

@@ -114,8 +114,8 @@ class UnusedLines:
         return counts if any(counts) else None
 
     def can_add(self, counts: LineCounts) -> bool:
-        """Whether the counts of a pool process can simply be added: with them, neither a comparison of names nor a
-        report is due.
+        """Whether the counts of checked messages and skipped rules from a helper process can simply be added to these.
+        False if they would make a check for misspelt field names or a report due.
         """
         if counts.messages and counts.messages >= self._until_next:
             return False

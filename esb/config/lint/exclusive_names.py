@@ -119,7 +119,9 @@ class ExclusiveNames:
         return [str(place[1]) for place in places if place is not None]
 
     def _called_paths(self, target: TargetSpec) -> Iterator[str]:
-        """The URL of a target as an exclusive name on this bus's own listeners, if it leads to one."""
+        """Yields a text such as "POST /orders on listener main" if a target's URL points to one of this bus's own
+        listeners. Sources claim their paths in the same form.
+        """
         found = _URL.match(str(target.main_value))
         if found is None:
             return

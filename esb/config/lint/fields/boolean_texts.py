@@ -161,8 +161,8 @@ class _BooleanFlow:
         return next((self._received_by(member) for member in members if member.place in self._peers), NO_TEXT)
 
     def _after_steps(self, steps: Sequence[StepSpec], state: _State) -> _State:
-        """Returns the state of a message after these steps, and follows their copies and requests. A step with an `if`
-        is taken to run.
+        """Tracks through these steps which fields of a message are strings that may stand for booleans, also in the
+        copies and requests that they send. Returns the state after them. A step with an `if` is taken to run.
         """
         for step in steps:
             self._follow_side_ways(step, state)
@@ -197,7 +197,9 @@ class _BooleanFlow:
         return replace(state, body=NO_TEXT)
 
     def _checked(self, state: _State, contract: str) -> TextValue:
-        """The body with the declarations of a contract. An XML Schema also describes bytes, for a later read."""
+        """Returns what is known about the body once a contract has declared the types of its fields. An XML Schema also
+        describes a body that is still bytes, for a later read.
+        """
         body = state.body
         shape = self._shape_of(contract)
         is_written_xml = TreeRules.of(state.format).xml and bool(state.written_at)

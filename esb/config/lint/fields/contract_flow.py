@@ -86,8 +86,9 @@ class ContractFlow:
                 )
 
     def _accepted_contract(self, to: RecipientSpec) -> tuple[str, str, str]:
-        """The contract of the recipient, the recipient, and its owner. The contract is "" when there is none, or
-        when messages that break it go on."""
+        """Returns the name of the contract that a target, topic or following route requires, a label for that
+        recipient, and its owner. The contract is "" when there is none, or when messages that break it go on.
+        """
         target = self._config.targets.get(to.target or "")
         topic = self._config.topics.get(to.topic or "")
         goes_on = self._route.bad.kind == "note"

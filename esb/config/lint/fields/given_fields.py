@@ -107,8 +107,8 @@ class GivenFields:
 
     @cached_property
     def _whole_places(self) -> frozenset[tuple[str, Place]]:
-        """The places at which a message is whole and so has no `part`: before a split, and after its parts are joined.
-        Each comes with the name of its route.
+        """The places in the configuration at which expressions lack the variable `part`: before a split, and after its
+        parts are joined. Each comes with the name of its route.
         """
         return frozenset((route.name, reading.place) for route, reading in self.readings if reading.is_whole)
 

@@ -75,7 +75,9 @@ class ShapedBody(Struct, frozen=True):
 
 
 def first_list(shape: Shape, listed: Collection[str]) -> str:
-    """The path of a field in a shape that may repeat, and whose name is not `listed`; "" if there is none."""
+    """Returns the path of the first field that a schema allows to repeat, and whose name is not among those `listed` as
+    lists; "" if there is none.
+    """
     fields = ((path, shape.at(path[:-1]).fields()[path[-1]]) for path in first_paths(shape))
     return next((".".join(path) for path, field in fields if field.most > 1 and path[-1] not in listed), "")
 
