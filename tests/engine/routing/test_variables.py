@@ -153,7 +153,7 @@ async def test_stored_variables_are_deleted_with_the_body() -> None:
 async def test_variables_that_are_too_large_for_each_part_quarantine_the_message() -> None:
     async with open_harness(config(f'{SET}, {{ split = "body.lines" }}, {SHOW}')) as bus:
         state, reason = await fate(bus, await sent(bus, json.dumps({"who": "x" * 1_000_001, "lines": [1]})))
-        assert state == "quarantined" and "remove local.who" in reason
+        assert state == "quarantined" and "Remove local.who" in reason
 
 
 def test_each_type_of_value_is_stored_exactly() -> None:

@@ -15,6 +15,7 @@ import time
 from collections.abc import Sequence
 from contextlib import chdir, closing, nullcontext
 from http.client import HTTPConnection
+from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -28,7 +29,6 @@ from support.operation.partners import Api, Chat, Database, Folder
 
 from esb.cli import esb
 from esb.cli.run import _run_bus, _select_config
-from esb.cli.service_manager import ServiceManager
 
 KINDS = ("dead", "parked", "quarantine")
 DAY_S = 86400.0
@@ -77,9 +77,9 @@ class Site:
 
     def _start(self) -> None:
         config, registry, notice = _select_config(Path("routes.toml").absolute(), False)
-        self._bus = self._machine.create_task(
-            _run_bus(config, registry, None, lambda same: same, notice, ServiceManager())
-        )
+        module = "esb.cli.service_manager"  # since 1.0
+        managers = [import_module(module).ServiceManager()] if find_spec(module) else []
+        self._bus = self._machine.create_task(_run_bus(config, registry, None, lambda same: same, notice, *managers))
         self._machine.run_for(WORK_S)
         assert not self._bus.done(), self._bus.result()
 
