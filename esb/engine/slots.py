@@ -35,7 +35,7 @@ T = TypeVar("T")
 
 
 class Parts:
-    """The objects that features and the admin API keep at a bus, by their class."""
+    """A registry of the objects that features and the admin API add to a bus. Each is looked up by its class."""
 
     def __init__(self) -> None:
         self._parts: dict[type, object] = {}

@@ -15,9 +15,10 @@ from esb.engine.store.store import Store
 
 
 class StoredDocuments:
-    """Saves to the store the evidence of which documents the bus usually reads, and restores it at the start.
+    """Saves and restores what the good responses and files of each partner look like, so that an error page is still
+    recognised after a restart.
 
-    The evidence is saved when it changes. That is rare, so a usual message writes nothing.
+    This knowledge is called evidence. It is saved when it changes. That is rare, so a usual message writes nothing.
     """
 
     def __init__(self, running: RunningConfig, store: Store) -> None:
@@ -28,13 +29,17 @@ class StoredDocuments:
         self._unsaved: set[str] = set()
 
     async def restore(self) -> None:
-        """Reads the evidence of earlier runs. Call it before any component is opened."""
+        """Loads from the store what each partner's good responses and files have looked like in earlier runs, so that
+        an unexpected error page is recognised at once.
+
+        Call it before any component is opened.
+        """
         self._documents.evidence = await self._store.read(read_evidence)
         self._documents.on_change = self._on_change
         self._documents.is_waived = self._is_waived
 
     async def save_again(self) -> None:
-        """Repeats the writes that have failed."""
+        """Tries again to save what was learned about the partners' documents, after a write to the store has failed."""
         if self._unsaved:
             self._save(tuple(self._unsaved))
             self._unsaved.clear()

@@ -58,7 +58,9 @@ class LookupLogin:
 
 
 class LookupLogins:
-    """Keeps the `LookupLogin` of each lookup."""
+    """Keeps a `LookupLogin` for each SQL lookup, which stops the lookup from trying a refused database password too
+    often.
+    """
 
     def __init__(self, make_due: Callable[[str], None]) -> None:
         self._make_due = make_due

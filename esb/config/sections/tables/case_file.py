@@ -58,8 +58,10 @@ class CaseFileOptions(FileForm, frozen=True, forbid_unknown_fields=True, kw_only
 
 
 class CellPositions:
-    """Positions of the cases in their CSV file: `(4, "to")` is a cell of the fifth row. It replaces the positions of
-    a TOML file."""
+    """Finds the line and column of a routing table's cell in its CSV file, for error messages.
+
+    `(4, "to")` is a cell of the fifth row. It takes the place of the positions of a TOML file.
+    """
 
     def __init__(self, file: CsvFile) -> None:
         self._file = file
