@@ -239,6 +239,7 @@ class RabbitMQBroker:
         self._closing_reason = ""
         self._up = asyncio.Event()
         self._changed = asyncio.Event()
+        self._check: asyncio.Task[None] | None = None
         self._started_at: float | None = asyncio.get_running_loop().time()
         self._has_duplicate = self._has_failed = False
         self.has_found_others = False
@@ -464,7 +465,7 @@ class RabbitMQBroker:
         for name in ("out", "in"):  # each is noted at once, so that it is closed if the next one fails
             connection = await self._connect(name)
             self._connections.append(connection)
-            connection.close_callbacks.add(lambda _, error: self._note_closure(error))
+            connection.close_callbacks.add(self._note_closure)
         publishing, consuming = self._connections
         self.exclusive_locks.on_connected(consuming)
         self.permanent_locks.on_connected(consuming)
@@ -487,12 +488,15 @@ class RabbitMQBroker:
         self._health("broker", "up", "")
         log.info("connected to the broker %r", self._server)
 
-    def _note_closure(self, error: BaseException | None) -> None:
+    def _note_closure(self, connection: AbstractConnection | None, error: BaseException | None) -> None:
         """Wakes the supervisor, and keeps the reason if the broker gave one, such as its shutdown."""
         # Without arguments the error comes from this node's own `close`, and would hide the reason for that.
         if isinstance(error, aiormq.exceptions.ConnectionClosed) and error.args:
             self._closing_reason = self._server.without_password(str(error.args[-1]))
         self._changed.set()
+        # aiormq may leave a request on a lost connection waiting until its timeout, which would delay the reconnect.
+        if self._check is not None and connection in self._connections:
+            self._check.cancel()
 
     async def _has_other_nodes(self, connection: AbstractConnection) -> bool:
         """Whether other nodes are connected. Each node consumes the queue of dead frames, and this one has not begun
@@ -524,11 +528,19 @@ class RabbitMQBroker:
             self._changed.clear()  # a change from here on wakes the next pass
             if any(item.is_closed for item in self._connections) or not self._can_publish():
                 return
-            await self._queues.restore_missing(self._consumers)
-            await self.exclusive_locks.update()
-            await self._consumers.start_missing()
-            self._health("broker", *await self._health_state())
+            self._check = asyncio.create_task(self._check_resources())
+            try:
+                await self._check
+            finally:
+                self._check = None
             raise_if_cancelled()
+
+    async def _check_resources(self) -> None:
+        """Restores missing queues, locks and consumers at the broker. The loss of a connection cancels it."""
+        await self._queues.restore_missing(self._consumers)
+        await self.exclusive_locks.update()
+        await self._consumers.start_missing()
+        self._health("broker", *await self._health_state())
 
     async def _health_state(self) -> tuple[str, str]:
         """The broker's state and its reason, while this node is connected."""

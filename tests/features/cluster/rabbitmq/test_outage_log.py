@@ -14,6 +14,7 @@ from support.servers.rabbit import Rabbit
 from support.waiting import record_calls, until
 
 from esb.features.cluster.rabbitmq.closures import is_repeated_by_esb
+from esb.features.cluster.rabbitmq.queues import DeclaredQueues
 
 CLOSE_ALL = '[catch rabbit_networking:close_connection(P, "maintenance") || P <- rabbit_networking:connections()]'
 
@@ -51,6 +52,29 @@ async def test_the_line_has_the_reason_that_the_broker_gives(
         await until(lambda: "broker is degraded" in caplog.text and connection.connected)
         (line,) = [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
     assert "CONNECTION_FORCED - maintenance" in line
+
+
+async def test_a_loss_is_reported_although_a_check_still_waits_for_its_reply(
+    broker: Rabbit, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """aiormq does not always end a request whose connection is lost."""
+    proxy = Proxy(broker.port)
+    is_waiting = asyncio.Event()
+
+    async def wait_for_ever(*_: object) -> None:
+        monkeypatch.undo()
+        is_waiting.set()
+        await asyncio.Event().wait()
+
+    async with proxy.serving(), node(tmp_path, proxy.url, PLAIN, f"g{uuid4().hex[:8]}") as one:
+        await one.is_up()
+        connection = one.bus.cluster.node.broker
+        await until(lambda: connection.connected)
+        monkeypatch.setattr(DeclaredQueues, "restore_missing", wait_for_ever)
+        await until(is_waiting.is_set)
+        caplog.clear()
+        proxy.cut()
+        await until(lambda: "broker is degraded" in caplog.text and connection.connected)
 
 
 def test_another_fault_of_the_client_keeps_its_traceback() -> None:
