@@ -183,7 +183,7 @@ TRIALS = {
     "enrich.negative": Trial(ENRICH + '"none"«¦, negative = "1m"»', "none got 1", TWICE),
     "expire": Trial('expire = "«9s¦1s»"', "is expired", [ORDER, 3], '{ delay = "2s" }, @'),
     "fetch_body": Trial('«log = "x"¦fetch_body = true»', ORDER, around=STORED),
-    "fetch_body.by": Trial('fetch_body = true«¦, by = "{body.s}"»', "body 7 is not kept"),
+    "fetch_body.by": Trial('fetch_body = true«¦, by = "{body.s}"»', "body 7 is not in the store"),
     "gather": Trial('until = { count = "2" }, gather = "«{body.n}¦all»"', '[{"n":1},{"n":2}]', numbered(1, 2)),
     "gather.until": Trial('gather = "all", until = { «idle¦max_age» = "3s" }', "out got 1", [ORDER, 2, ORDER, 2]),
     "gather.late": Trial(GATHER + '«¦, late = "drop"»', "is dropped", numbered(1, 2, 3)),

@@ -92,7 +92,7 @@ def check_absent_list(tree: Any, keys: Sequence[str], place: str = "body", *, is
     if keys[0] in tree:
         check_absent_list(tree[keys[0]], keys[1:], path, is_file=is_file)
     elif similar := find_similar_name(keys[0], tree, place.rpartition(".")[2]):
-        raise MessageError(f'{path} is missing; did you mean "{similar:.80}"?', code="M283", place=path)
+        raise MessageError(f'{path} is missing. Hint: did you mean "{similar:.80}"?', code="M283", place=path)
     elif is_file:
         rows = _find_rows(tree, place)
         if rows:

@@ -33,4 +33,4 @@ def refuse_other_case(owner: Any, name: Any, place: str, *, is_removed: bool = F
     It raises no MissingField, because that would only make a case false.
     """
     if other := find_other_case(owner, name, is_removed=is_removed):
-        raise ExpressionError(f'{place} is missing; did you mean "{other}"?', code=MissingField.code, place=place)
+        raise ExpressionError(f'{place} is missing. Hint: did you mean "{other}"?', code=MissingField.code, place=place)
