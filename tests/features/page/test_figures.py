@@ -166,7 +166,7 @@ async def test_problems_show_cause_start_owner_and_advice_with_the_worst_first(t
     assert dead.startswith("Target erp has 2 held items The target has refused it: status 422")
     assert "returns" in dead
     assert "orders" not in dead
-    assert quarantined.startswith("Route orders has 1 held item not JSON")
+    assert quarantined.startswith("Route orders has 1 held item The content cannot be read: not JSON")
     assert paused.endswith("esb resume target archive")
 
 
