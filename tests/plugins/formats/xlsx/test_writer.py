@@ -104,5 +104,5 @@ def test_written_values_are_read_again(values: list[Any]) -> None:
 
 @pytest.mark.parametrize("text", ["1.234,50", "1.234"])
 def test_a_text_that_does_not_fit_its_type_names_its_cell_and_the_step_that_needs_the_option(text: str) -> None:
-    with pytest.raises(EncodeError, match=r'types of the write step, row 2, column "total": .*Write decimal = ","'):
+    with pytest.raises(EncodeError, match=r'types of the write step, row 2, column "total": .*[Ww]rite decimal = ","'):
         xlsx_codec(types={"total": "decimal"}).encode([{"total": "1"}, {"total": text}])
