@@ -200,11 +200,11 @@ class OlderFileDoubts:
             self._newer.clear()
         return self._places
 
-    async def _find_newer(self, places: OverwrittenPlaces, row: StoredDelivery) -> tuple[str, set[Place]]:
-        file = row.uid.rpartition("-")[0], row.accepted_at  # the ids of rows differ only at the end
+    async def _find_newer(self, places: OverwrittenPlaces, delivery: StoredDelivery) -> tuple[str, set[Place]]:
+        file = delivery.uid.rpartition("-")[0], delivery.accepted_at  # the ids of rows differ only at the end
         if file in self._newer:
             return self._newer[file]
-        newer = await self._bus.store.read(_read_newer, places, row.uid)
+        newer = await self._bus.store.read(_read_newer, places, delivery.uid)
         self._newer[file] = newer
         if len(self._newer) > _KEPT_FILES:
             del self._newer[next(iter(self._newer))]
@@ -231,8 +231,8 @@ def _read_newer(db: sqlite3.Connection, places: OverwrittenPlaces, uid: str) -> 
     return route, {place for place, _ in islice(_list_places(db, places, deliveries), MAX_WRITES)}
 
 
-def _overwrites(db: sqlite3.Connection, places: OverwrittenPlaces, row: StoredDelivery, newer: set[Place]) -> bool:
-    return any(place in newer or whole in newer for place, whole in _list_places(db, places, [row]))
+def _overwrites(db: sqlite3.Connection, places: OverwrittenPlaces, delivery: StoredDelivery, newer: set[Place]) -> bool:
+    return any(place in newer or whole in newer for place, whole in _list_places(db, places, [delivery]))
 
 
 def _list_places(

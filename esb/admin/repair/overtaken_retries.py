@@ -50,11 +50,11 @@ class OvertakenRetries:
             self._parked_at[late[row].target] = self._bus.clock.now()
         return [(late[row], NeedsAttention(_REASON.format(name))) for row, name in newer.items()]
 
-    def _is_late(self, row: StoredDelivery) -> bool:
-        if row.order_key is None or row.batch or row.is_released:
+    def _is_late(self, delivery: StoredDelivery) -> bool:
+        if delivery.order_key is None or delivery.batch or delivery.is_released:
             return False
-        parked_at = self._parked_at.get(row.target, 0.0)
-        return row.attempts > 0 or (row.since <= parked_at and self._bus.clock.now() < parked_at + KEPT_S)
+        parked_at = self._parked_at.get(delivery.target, 0.0)
+        return delivery.attempts > 0 or (delivery.since <= parked_at and self._bus.clock.now() < parked_at + KEPT_S)
 
     def _open_readers(self) -> tuple[RecordKeys, OtherValues]:
         if self._readers is None:

@@ -104,33 +104,40 @@ class Admission:
         is_repeat = batch.id == batch.rows[0].batch and len(rows) + erased_count == len(batch.rows)
         return Batch(batch.id, rows) if is_repeat else self._grouping.regroup(rows)
 
-    def _settle_if_unsendable(self, row: StoredDelivery, now: float, *, may_expire: bool) -> bool:
+    def _settle_if_unsendable(self, delivery: StoredDelivery, now: float, *, may_expire: bool) -> bool:
         """Settles a delivery that must not be sent, and returns whether it did so.
 
         An erased or expired delivery ends. An unreadable one is parked. So is one that was under way when a process
         ended, where an operator has to decide.
         """
-        if row.is_withdrawn or row.row in self._context.store.erased_deliveries:
-            outcome = Settlement(delivery=row, state="dropped", reason="erased", counts=False)
-            if CALLER_HEADER in row.headers:
+        if delivery.is_withdrawn or delivery.row in self._context.store.erased_deliveries:
+            outcome = Settlement(delivery=delivery, state="dropped", reason="erased", counts=False)
+            if CALLER_HEADER in delivery.headers:
                 # This outcome may overtake the write that ends the request of a caller who has left.
                 outcome = replace(outcome, state="expired", reason="expired")
             self._commits.settle(outcome)
             return True
-        damage = why_unreadable(row.values, row.headers)
+        damage = why_unreadable(delivery.values, delivery.headers)
         if damage:
-            self._failures.park(row, damage, maybe_sent=False, cause="unstored" if UNSTORED_KEY in row.headers else "")
+            self._failures.park(
+                delivery, damage, maybe_sent=False, cause="unstored" if UNSTORED_KEY in delivery.headers else ""
+            )
             return True
-        if may_expire and row.expires is not None and now >= row.expires and not self._settings.expiry_suspended:
-            self._commits.settle(Settlement(delivery=row, state="expired", reason="expired", counts=False))
+        if (
+            may_expire
+            and delivery.expires is not None
+            and now >= delivery.expires
+            and not self._settings.expiry_suspended
+        ):
+            self._commits.settle(Settlement(delivery=delivery, state="expired", reason="expired", counts=False))
             return True
-        if (row.crashes or row.maybe_received) and self._failures.policy.parks_unknown(row):
-            self._failures.park(row, ENDED_DURING_ATTEMPT)
+        if (delivery.crashes or delivery.maybe_received) and self._failures.policy.parks_unknown(delivery):
+            self._failures.park(delivery, ENDED_DURING_ATTEMPT)
             return True
-        if may_expire and STALE_KEY in row.values:
-            error = self._context.doubts.find_stale(row, now)
+        if may_expire and STALE_KEY in delivery.values:
+            error = self._context.doubts.find_stale(delivery, now)
             if error is not None:
-                self._failures.failed(row, error, now)
+                self._failures.failed(delivery, error, now)
                 return True
         return False
 
@@ -151,14 +158,16 @@ class Admission:
             )
         return True
 
-    def _needs_attempt(self, row: StoredDelivery) -> bool:
+    def _needs_attempt(self, delivery: StoredDelivery) -> bool:
         """Whether a delivery must be tried although its target is unreachable, instead of being deferred.
 
         Somebody waits for the result, or a deferral would lose something: the count of crashes, the note of a release
         or of an `ask_first` question, or the id of a batch, which needs all its members due together.
         """
-        has_history = row.crashes or row.is_released or row.question or row.maybe_received or row.batch
-        return bool(has_history) or self._context.is_awaited(row) or is_marked(row.headers)
+        has_history = (
+            delivery.crashes or delivery.is_released or delivery.question or delivery.maybe_received or delivery.batch
+        )
+        return bool(has_history) or self._context.is_awaited(delivery) or is_marked(delivery.headers)
 
     async def _send_pooled(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
         """Sends a batch over a pooled connection. It does not count as in flight while it waits for that connection."""

@@ -73,6 +73,6 @@ class BatchCollector:
                 size += row.size
 
 
-def _has_waited(row: StoredDelivery) -> bool:
+def _has_waited(delivery: StoredDelivery) -> bool:
     """Whether a delivery has waited behind another one with its order key."""
-    return row.order_key is not None and row.due > row.accepted_at and not row.is_released
+    return delivery.order_key is not None and delivery.due > delivery.accepted_at and not delivery.is_released

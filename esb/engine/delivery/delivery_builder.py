@@ -145,41 +145,41 @@ class DeliveryBuilder:
             delivery = replace(delivery, id=row.values.get(REQUEST_ID_KEY, row.id), wants_response=True)
         return replace(delivery, trace_headers=row.trace_headers) if row.trace_headers else delivery
 
-    async def check_body(self, row: StoredDelivery) -> None:
+    async def check_body(self, delivery: StoredDelivery) -> None:
         """Checks a body that is in a file. Raises BodyDamaged when the file has changed.
 
         Call this before the target is given anything.
         """
-        if row.content is None and row.body_file is not None:
-            await self._store.body_rows.check(row.body_file)
+        if delivery.content is None and delivery.body_file is not None:
+            await self._store.body_rows.check(delivery.body_file)
 
-    def _wants_response(self, row: StoredDelivery) -> bool:
+    def _wants_response(self, delivery: StoredDelivery) -> bool:
         """Whether a step, a route or a waiting sender uses the target's response."""
-        if row.is_request or RESPONSE_ROUTE_KEY in row.values:
+        if delivery.is_request or RESPONSE_ROUTE_KEY in delivery.values:
             return True
-        spec = reply_spec_for(self._replies, row)
+        spec = reply_spec_for(self._replies, delivery)
         return spec is not None and spec.kind == "from"
 
     def _address_of(self, values: Mapping[str, str]) -> str:
         return f"{self._kind} {values.get(self._main_option, self._address)}"
 
-    def _fill_secret_templates(self, row: StoredDelivery, sent: SentSecrets) -> dict[str, str]:
+    def _fill_secret_templates(self, delivery: StoredDelivery, sent: SentSecrets) -> dict[str, str]:
         """Fills the templates that name secrets, and notes these secrets in `sent`.
 
         The secrets go into the template before the values of the message do, so that no value can name one.
         """
         assert self._secrets is not None
         return {
-            path: fill_template(self._secrets.write(program, quote, sent), quote, row.values)
+            path: fill_template(self._secrets.write(program, quote, sent), quote, delivery.values)
             for path, (program, quote) in self._secret_templates.items()
         }
 
-    def _fill_templates(self, row: StoredDelivery) -> dict[str, str]:
+    def _fill_templates(self, delivery: StoredDelivery) -> dict[str, str]:
         """Fills all templates with the planned values of a row. Raises ValueMissing."""
         values = dict(self._constants)
         for path, (program, quote) in self._templates.items():
             try:
-                values[path] = fill_template(program, quote, row.values)
+                values[path] = fill_template(program, quote, delivery.values)
             except KeyError as error:
                 raise ValueMissing(
                     f"no-value: {path} asks for {{{error.args[0]}}}, which this message was not planned with"

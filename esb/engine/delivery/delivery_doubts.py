@@ -35,32 +35,32 @@ class DeliveryDoubts:
         self.find_overtaken: Callable[[Sequence[StoredDelivery]], Awaitable[HeldRows]] | None = None
         """Finds the deliveries for which another worker has a newer value, also without `strict`."""
 
-    def hold_of(self, row: StoredDelivery) -> Listener | None:
+    def hold_of(self, delivery: StoredDelivery) -> Listener | None:
         """Returns the callback that parks a delivery when its adapter reports a doubtful guess before sending
         (`Exchange.hold`).
 
         The callback raises the error that parks the delivery, unless an operator has insisted. A route without `strict`
         has none.
         """
-        if not self.is_strict(row.route):
+        if not self.is_strict(delivery.route):
             return None
-        return ignore_guess if INSISTED_KEY in row.values else partial(self._hold, row.route)
+        return ignore_guess if INSISTED_KEY in delivery.values else partial(self._hold, delivery.route)
 
-    def find_stale(self, row: StoredDelivery, now: float) -> Rejected | None:
+    def find_stale(self, delivery: StoredDelivery, now: float) -> Rejected | None:
         """Returns the error that parks a delivery whose sender's expiration has passed, else None."""
-        work = replace(WORK.get(), report=ignore_guess, keep_doubt=self.hold_of(row), is_strict=True)
+        work = replace(WORK.get(), report=ignore_guess, keep_doubt=self.hold_of(delivery), is_strict=True)
         try:
-            call_with(WORK, work, note_if_stale, row, now)
+            call_with(WORK, work, note_if_stale, delivery, now)
         except Rejected as error:
             return error
         return None
 
-    def note_sent(self, row: StoredDelivery, sent_at: float) -> None:
+    def note_sent(self, delivery: StoredDelivery, sent_at: float) -> None:
         """Warns the operator if a delivery was sent after the expiration time that its sender had set, unless an
         operator has insisted on sending it.
         """
-        if INSISTED_KEY not in row.values:
-            note_if_stale(row, sent_at)
+        if INSISTED_KEY not in delivery.values:
+            note_if_stale(delivery, sent_at)
 
     async def find_held(self, rows: Sequence[StoredDelivery]) -> HeldRows:
         """Returns the deliveries that must be parked instead of sent, each with its error.

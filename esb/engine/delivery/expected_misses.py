@@ -27,14 +27,14 @@ class ExpectedMiss(Receipt, frozen=True):
     """The receipt for a "not found" response that the asking step expects."""
 
 
-async def accept_miss(row: StoredDelivery, sending: Awaitable[Receipt | None]) -> Receipt | None:
+async def accept_miss(delivery: StoredDelivery, sending: Awaitable[Receipt | None]) -> Receipt | None:
     """Awaits an attempt, and returns a receipt in place of the rejection "not found"."""
     try:
         return await sending
     except Rejected as error:
         if not error.is_not_found:
             raise
-    is_gone = row.exchange is not None and row.exchange.status == HTTPStatus.GONE
+    is_gone = delivery.exchange is not None and delivery.exchange.status == HTTPStatus.GONE
     status = 410 if is_gone else 404
     return ExpectedMiss(note=f"{status} not found", reply=Reply(status=status))
 

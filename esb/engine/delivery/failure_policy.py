@@ -37,12 +37,12 @@ class LaneSettings(Struct):
     expiry_suspended: bool = False
     """True while a jump of the clock waits for an operator: the age of a delivery is unknown, so none expires."""
 
-    def policy_of(self, row: StoredDelivery) -> RetryPolicy:
+    def policy_of(self, delivery: StoredDelivery) -> RetryPolicy:
         """Returns the retry policy for a delivery: that of its route, else the target's. With `strict`, a forwarded
         POST or PATCH whose outcome is unknown is parked instead of repeated.
         """
-        policy = self.route_policies.get(row.route, self.policy)
-        if row.route in self.unrepeated.get(self.spec.name, ()) and not is_idempotent(row.headers):
+        policy = self.route_policies.get(delivery.route, self.policy)
+        if delivery.route in self.unrepeated.get(self.spec.name, ()) and not is_idempotent(delivery.headers):
             return replace(policy, unknown=UnknownPolicy("park"))
         return policy
 
@@ -50,10 +50,10 @@ class LaneSettings(Struct):
 class FailurePolicy(Protocol):
     """Decides what follows a failed attempt: a retry, a dead letter, a parked delivery or a paused target."""
 
-    def parks_unknown(self, row: StoredDelivery, /) -> bool:
+    def parks_unknown(self, delivery: StoredDelivery, /) -> bool:
         """Whether the delivery is parked for an operator when its outcome is unknown."""
 
-    def needs_begin_record(self, row: StoredDelivery, /) -> bool:
+    def needs_begin_record(self, delivery: StoredDelivery, /) -> bool:
         """Whether the start of this delivery must be recorded for the other nodes, because they may take it over only
         if this node had not begun to send it.
         """
@@ -67,17 +67,24 @@ class FailurePolicy(Protocol):
         """The age of a delivery in seconds, without the time in which its target was paused."""
 
     def decide(
-        self, row: StoredDelivery, failure: Failure, history: DeliveryHistory, now: float, /, *, counts: bool = True
+        self,
+        delivery: StoredDelivery,
+        failure: Failure,
+        history: DeliveryHistory,
+        now: float,
+        /,
+        *,
+        counts: bool = True,
     ) -> Disposition:
         """Decides the consequence of a failure. The failure counts against the target unless `counts` is false."""
 
-    def complete(self, row: StoredDelivery, attempt: AttemptRecord, /) -> AttemptRecord:
+    def complete(self, delivery: StoredDelivery, attempt: AttemptRecord, /) -> AttemptRecord:
         """Adds to the record of an attempt which target was tried."""
 
-    def interrupted(self, row: StoredDelivery, now: float, /) -> AttemptRecord | None:
+    def interrupted(self, delivery: StoredDelivery, now: float, /) -> AttemptRecord | None:
         """Returns the record of an attempt that was cut off; None when only one target can have been tried."""
 
-    def on_committed(self, row: StoredDelivery, /) -> None:
+    def on_committed(self, delivery: StoredDelivery, /) -> None:
         """Called when the outcome of the delivery is on disk."""
 
 
@@ -94,16 +101,16 @@ class TargetFailurePolicy:
         self._repeats_all = settings.spec.only_reads or settings.spec.safe_to_repeat
         self._may_park = not (repeatable or self._asks_first or self._repeats_all)
 
-    def parks_unknown(self, row: StoredDelivery) -> bool:
-        parks = self._may_park and self._settings.policy_of(row).unknown.as_ == "park"
-        return parks and REPEATABLE_KEY not in row.values
+    def parks_unknown(self, delivery: StoredDelivery) -> bool:
+        parks = self._may_park and self._settings.policy_of(delivery).unknown.as_ == "park"
+        return parks and REPEATABLE_KEY not in delivery.values
 
-    def needs_begin_record(self, row: StoredDelivery) -> bool:
+    def needs_begin_record(self, delivery: StoredDelivery) -> bool:
         """Whether other nodes must learn that this node has begun the delivery.
 
         On a broker the next node would otherwise repeat it by itself.
         """
-        return self._asks_first or self.parks_unknown(row)
+        return self._asks_first or self.parks_unknown(delivery)
 
     def recorded_begins(self) -> int:
         settings = self._settings
@@ -115,7 +122,7 @@ class TargetFailurePolicy:
         return self._flow.age(since, now)
 
     def decide(
-        self, row: StoredDelivery, failure: Failure, history: DeliveryHistory, now: float, *, counts: bool = True
+        self, delivery: StoredDelivery, failure: Failure, history: DeliveryHistory, now: float, *, counts: bool = True
     ) -> Disposition:
         """Counts the failure against the target, and applies the retry policy.
 
@@ -123,12 +130,12 @@ class TargetFailurePolicy:
         become a dead letter because it happened to be the one.
         """
         is_probing = self._flow.next_probe is not None
-        policy = self._settings.policy_of(row)
-        is_among_good = failure.kind == "permanent" and AMONG_GOOD_KEY in row.values and not row.since
+        policy = self._settings.policy_of(delivery)
+        is_among_good = failure.kind == "permanent" and AMONG_GOOD_KEY in delivery.values and not delivery.since
         if counts and (is_probing or not is_among_good):
             self._flow.record_failure(failure, policy)
         if failure.kind == "unknown":
-            if self._repeats_all or REPEATABLE_KEY in row.values:
+            if self._repeats_all or REPEATABLE_KEY in delivery.values:
                 failure = replace(failure, kind="transient")
             elif self._asks_first:  # the question has its own wait, and applies the limits of the policy
                 return RetryAt(now)
@@ -141,11 +148,11 @@ class TargetFailurePolicy:
                 return RetryAt(next_probe)
         return disposition
 
-    def complete(self, row: StoredDelivery, attempt: AttemptRecord) -> AttemptRecord:
+    def complete(self, delivery: StoredDelivery, attempt: AttemptRecord) -> AttemptRecord:
         return attempt
 
-    def interrupted(self, row: StoredDelivery, now: float) -> AttemptRecord | None:
+    def interrupted(self, delivery: StoredDelivery, now: float) -> AttemptRecord | None:
         return None
 
-    def on_committed(self, row: StoredDelivery) -> None:
+    def on_committed(self, delivery: StoredDelivery) -> None:
         """Does nothing: this policy keeps no state for a delivery."""

@@ -114,26 +114,28 @@ class FailureWriter:
         self._message_mask: Mask | None = None
         """The mask that `record_masked` has found, while it records."""
 
-    def failed(self, row: StoredDelivery, error: BaseException, started: float, batch: BatchFailure = ALONE) -> None:
+    def failed(
+        self, delivery: StoredDelivery, error: BaseException, started: float, batch: BatchFailure = ALONE
+    ) -> None:
         """Records the error of a delivery.
 
         Some errors park or postpone the delivery, and do not count as an attempt.
         """
         if isinstance(error, (NeedsAttention, BodyDamaged)):
-            self.park(row, str(error), maybe_sent=not isinstance(error, (ValueMissing, BodyDamaged)))
+            self.park(delivery, str(error), maybe_sent=not isinstance(error, (ValueMissing, BodyDamaged)))
             return
         if isinstance(error, Rejected) and error.needs_consent:
             cause: Cause = "doubted" if is_doubted(error) else "unconfirmed"
-            self.park(row, self.mask_for(row).text(str(error)), maybe_sent=False, cause=cause)
+            self.park(delivery, self.mask_for(delivery).text(str(error)), maybe_sent=False, cause=cause)
             return
         if isinstance(error, Occupied):
-            self._wait_until_free(row, error)
+            self._wait_until_free(delivery, error)
             return
         tries_next_member = isinstance(error, Unmounted) and self._settings.spec.members
         if isinstance(error, NotAttempted) and not tries_next_member:
-            self._postpone(row, error)
+            self._postpone(delivery, error)
             return
-        self._record_failed_attempt(row, error, started, batch)
+        self._record_failed_attempt(delivery, error, started, batch)
 
     def _record_failed_attempt(
         self, row: StoredDelivery, error: BaseException, started: float, batch: BatchFailure
@@ -195,7 +197,7 @@ class FailureWriter:
             outcome = replace(outcome, cause="" if is_not_found else "rejected")
         self._commits.settle(replace(outcome, leaves_batch=batch.leaves_batch, sent=sent), reply)
 
-    def _classify(self, row: StoredDelivery, error: BaseException, exchange: Exchange | None) -> Failure:
+    def _classify(self, delivery: StoredDelivery, error: BaseException, exchange: Exchange | None) -> Failure:
         """Finds the kind of a failure, by which the retry policy decides.
 
         With `ask_first` a server's error may hide a success. The fault of a waiting caller is permanent.
@@ -204,79 +206,91 @@ class FailureWriter:
         spec = self._settings.spec
         if spec.ask_first is not None and _may_have_acted(failure, exchange):
             return replace(failure, kind="unknown")
-        has_caller = CALLER_HEADER in row.headers and not row.is_released and self._context.is_awaited(row)
-        if has_caller and is_callers_fault(failure.kind, exchange, self._context.login_owner(row.route, row.target)):
+        has_caller = (
+            CALLER_HEADER in delivery.headers and not delivery.is_released and self._context.is_awaited(delivery)
+        )
+        if has_caller and is_callers_fault(
+            failure.kind, exchange, self._context.login_owner(delivery.route, delivery.target)
+        ):
             if not spec.component.trusted or refuses_value(
                 error, exchange, passes_headers=bool(spec.option("pass_headers"))
             ):
-                self.wrong_values.append(row.row)
+                self.wrong_values.append(delivery.row)
             return replace(failure, kind="permanent", is_about_values=True)
-        if self._is_unknown_key(row, error):
+        if self._is_unknown_key(delivery, error):
             return replace(failure, is_about_values=True)
         return failure
 
-    def _is_unknown_key(self, row: StoredDelivery, error: BaseException) -> bool:
+    def _is_unknown_key(self, delivery: StoredDelivery, error: BaseException) -> bool:
         """Whether a step expects this "not found" of a target that has returned data. It must not pause the target."""
         is_not_found = isinstance(error, Rejected) and error.is_not_found
-        return is_not_found and MAY_MISS_KEY in row.values and self._data_evidence.exists
+        return is_not_found and MAY_MISS_KEY in delivery.values and self._data_evidence.exists
 
-    def interrupted(self, row: StoredDelivery) -> None:
+    def interrupted(self, delivery: StoredDelivery) -> None:
         """Records a cancelled attempt: the target may have the delivery."""
         now = self._context.clock.now()
-        attempt = self.policy.interrupted(row, now)
-        if self.policy.parks_unknown(row):
-            self.park(row, "outcome unknown: the delivery was interrupted when the bus stopped", attempt)
+        attempt = self.policy.interrupted(delivery, now)
+        if self.policy.parks_unknown(delivery):
+            self.park(delivery, "outcome unknown: the delivery was interrupted when the bus stopped", attempt)
             return
         outcome = Settlement(
-            delivery=row, state="due", due=now, counts=False, maybe_sent=True, reason="interrupted", attempt=attempt
+            delivery=delivery,
+            state="due",
+            due=now,
+            counts=False,
+            maybe_sent=True,
+            reason="interrupted",
+            attempt=attempt,
         )
         self._commits.settle(outcome)
 
-    def end(self, row: StoredDelivery, disposition: Dead | Park, record: AttemptRecord) -> None:
+    def end(self, delivery: StoredDelivery, disposition: Dead | Park, record: AttemptRecord) -> None:
         """Makes a delivery a dead letter, or parks it, without another attempt."""
         failure = Failure(
             kind="unknown" if isinstance(disposition, Park) else "transient", code=record.code, text=disposition.reason
         )
-        outcome, reply = self._apply_disposition(row, failure, disposition, record, batch=ALONE, refusal=None)
+        outcome, reply = self._apply_disposition(delivery, failure, disposition, record, batch=ALONE, refusal=None)
         self._commits.settle(replace(outcome, counts=False, leaves_batch=True), reply)
 
-    def age(self, row: StoredDelivery, now: float) -> float:
+    def age(self, delivery: StoredDelivery, now: float) -> float:
         """Returns the age of a delivery in seconds, as the retry policy limits it. The wait for an occupied target does
         not count.
         """
-        return self.policy.age(max(row.since or row.accepted_at, self.occupancy.seen_at), now)
+        return self.policy.age(max(delivery.since or delivery.accepted_at, self.occupancy.seen_at), now)
 
-    def _wait_until_free(self, row: StoredDelivery, error: Occupied) -> None:
+    def _wait_until_free(self, delivery: StoredDelivery, error: Occupied) -> None:
         """Puts off a delivery because its receiver has not yet taken an earlier message. The target has answered, so an
         outage is over.
         """
         now = self._context.clock.now()
         recorder = self._recorder
-        recorder.take_exchange(row, self._context.mask.secret_values())
-        reason = self.mask_for(row).text(recorder.without_secrets(f"{error.code} {error}"))
+        recorder.take_exchange(delivery, self._context.mask.secret_values())
+        reason = self.mask_for(delivery).text(recorder.without_secrets(f"{error.code} {error}"))
         self._flow.record_success()
-        self._outage.record_answer(now, is_retry=row.attempts > 0)
-        age = self.policy.age(row.since or row.accepted_at, now)
-        is_overdue = age > self._settings.policy_of(row).transient.max_age
-        self.occupancy.record(row.id, Wait(reason, now, is_overdue))
-        due = now + wait_for_age(now - row.accepted_at)
+        self._outage.record_answer(now, is_retry=delivery.attempts > 0)
+        age = self.policy.age(delivery.since or delivery.accepted_at, now)
+        is_overdue = age > self._settings.policy_of(delivery).transient.max_age
+        self.occupancy.record(delivery.id, Wait(reason, now, is_overdue))
+        due = now + wait_for_age(now - delivery.accepted_at)
         self._commits.settle(
-            Settlement(delivery=row, state="due", due=due, counts=False, reason=reason, cause=error.cause)
+            Settlement(delivery=delivery, state="due", due=due, counts=False, reason=reason, cause=error.cause)
         )
 
-    def _postpone(self, row: StoredDelivery, error: NotAttempted) -> None:
+    def _postpone(self, delivery: StoredDelivery, error: NotAttempted) -> None:
         """Puts off a delivery that no target could take. This waiting never makes it a dead letter."""
         now = self._context.clock.now()
-        policy = self._settings.policy_of(row).transient
-        age = now - (row.since or row.accepted_at)
+        policy = self._settings.policy_of(delivery).transient
+        age = now - (delivery.since or delivery.accepted_at)
         wait = min(max(float(policy.first), age), float(policy.cap))
         self._commits.settle(
-            Settlement(delivery=row, state="due", due=now + wait, counts=False, reason=str(error), cause=error.cause)
+            Settlement(
+                delivery=delivery, state="due", due=now + wait, counts=False, reason=str(error), cause=error.cause
+            )
         )
 
     def park(
         self,
-        row: StoredDelivery,
+        delivery: StoredDelivery,
         reason: str,
         attempt: AttemptRecord | None = None,
         *,
@@ -284,16 +298,16 @@ class FailureWriter:
         cause: Cause = "",
     ) -> None:
         """Parks a delivery, so that it waits for an operator's decision, and counts and logs that."""
-        self._counters(row).ended(row.route, row.target, "parked")
+        self._counters(delivery).ended(delivery.route, delivery.target, "parked")
         log.warning(
             "%s of route %s is parked: %s",
-            row.id,
-            row.route,
-            self.mask_for(row).text(reason)[:300],
-            extra=about_delivery(row, "delivery.parked"),
+            delivery.id,
+            delivery.route,
+            self.mask_for(delivery).text(reason)[:300],
+            extra=about_delivery(delivery, "delivery.parked"),
         )
         outcome = Settlement(
-            delivery=row,
+            delivery=delivery,
             state="parked",
             reason=reason,
             cause=cause,
@@ -306,7 +320,7 @@ class FailureWriter:
 
     def _apply_disposition(
         self,
-        row: StoredDelivery,
+        delivery: StoredDelivery,
         failure: Failure,
         disposition: Disposition,
         attempt: AttemptRecord,
@@ -324,26 +338,33 @@ class FailureWriter:
         match disposition:
             case RetryAt(at=at):
                 outcome = Settlement(
-                    delivery=row, state="due", due=at, attempt=attempt, maybe_sent=maybe_sent, reason=failure.code
+                    delivery=delivery, state="due", due=at, attempt=attempt, maybe_sent=maybe_sent, reason=failure.code
                 )
             case Dead(reason=reason):
-                if not row.is_request and reply_spec_for(self._context.replies, row) is not None:
-                    reply = refusal or failed_reply(row.uid, "dead", reason)
-                outcome = self._final_outcome(row, "dead", reason, attempt=attempt, reply=reply, maybe_sent=maybe_sent)
+                if not delivery.is_request and reply_spec_for(self._context.replies, delivery) is not None:
+                    reply = refusal or failed_reply(delivery.uid, "dead", reason)
+                outcome = self._final_outcome(
+                    delivery, "dead", reason, attempt=attempt, reply=reply, maybe_sent=maybe_sent
+                )
             case Park(reason=reason):
-                outcome = self._final_outcome(row, "parked", reason, attempt=attempt, reply=None, maybe_sent=maybe_sent)
+                outcome = self._final_outcome(
+                    delivery, "parked", reason, attempt=attempt, reply=None, maybe_sent=maybe_sent
+                )
             case PauseTarget(at=at, probe=probe, reason=reason):
                 if batch.counts:
-                    is_shared = failure.is_about_login and self._context.login_owner(row.route, row.target) != "caller"
-                    self._flow.record_refused_login(batch.id or row.uid, probe, reason, is_shared=is_shared)
+                    is_shared = (
+                        failure.is_about_login
+                        and self._context.login_owner(delivery.route, delivery.target) != "caller"
+                    )
+                    self._flow.record_refused_login(batch.id or delivery.uid, probe, reason, is_shared=is_shared)
                 if self._flow.pause is not None:  # the pause paces the attempts, and may end at any time
-                    at = min(at, attempt.at + float(self._settings.policy_of(row).transient.first))
-                outcome = Settlement(delivery=row, state="due", due=at, attempt=attempt, reason=failure.code)
+                    at = min(at, attempt.at + float(self._settings.policy_of(delivery).transient.first))
+                outcome = Settlement(delivery=delivery, state="due", due=at, attempt=attempt, reason=failure.code)
         return outcome, reply
 
     def _final_outcome(
         self,
-        row: StoredDelivery,
+        delivery: StoredDelivery,
         state: Literal["dead", "parked"],
         reason: str,
         attempt: AttemptRecord,
@@ -356,30 +377,32 @@ class FailureWriter:
         A request that only reads is not reported as parked, because it expires as soon as its caller has a reply.
         """
         only_reads = (
-            row.headers.get(CALLER_HEADER) == ONLY_READS and row.made == "source" and self._context.is_awaited(row)
+            delivery.headers.get(CALLER_HEADER) == ONLY_READS
+            and delivery.made == "source"
+            and self._context.is_awaited(delivery)
         )
         reported_state = "expired" if state == "parked" and only_reads else state
         if reported_state == state:
-            self._counters(row).ended(row.route, row.target, state)
+            self._counters(delivery).ended(delivery.route, delivery.target, state)
         event = f"delivery.{state}" if reported_state == state else "attempt.failed"
         failed_request = "a failed request (if its message or its undo is held: esb held list)"
         log.warning(
             "%s of route %s is %s: %s",
-            row.id,
-            row.route,
-            failed_request if row.is_request and state == "dead" else reported_state,
+            delivery.id,
+            delivery.route,
+            failed_request if delivery.is_request and state == "dead" else reported_state,
             reason[:600],
-            extra=about_delivery(row, event, attempt.code),
+            extra=about_delivery(delivery, event, attempt.code),
         )
         return Settlement(
-            delivery=row,
+            delivery=delivery,
             state=state,
             reason=reason,
             attempt=attempt,
             maybe_sent=maybe_sent,
             when_stuck=self._settings.spec.when_stuck,
             reply=None if reply is None else encode_reply(reply),
-            shadow_answer=self._context.keep_answer(row, state, None, reason),
+            shadow_answer=self._context.keep_answer(delivery, state, None, reason),
         )
 
     async def record_masked(
@@ -413,9 +436,9 @@ class FailureWriter:
         """Returns the mask for errors and notes about deliveries, which may repeat hidden values of their bodies."""
         return with_deliveries(self._message_mask or self._context.hidden_values.mask() or self._context.mask, rows)
 
-    def _counters(self, row: StoredDelivery) -> DeliveryCounters:
+    def _counters(self, delivery: StoredDelivery) -> DeliveryCounters:
         """Returns the counters of the metrics for a delivery. Test messages are not counted."""
-        return _UNCOUNTED if is_marked(row.headers) else self._context.counters
+        return _UNCOUNTED if is_marked(delivery.headers) else self._context.counters
 
     def _log_failure(self, row: StoredDelivery, failure: Failure, error: BaseException, mask: Mask) -> None:
         """Logs a failed attempt. The fault of a plugin gets its traceback, and marks the target as degraded."""

@@ -28,7 +28,7 @@ from esb.message.refusal_words import format_words, plain_text
 from esb.redaction import hide_quoted
 
 
-def may_repeat_values(row: StoredDelivery, error: BaseException) -> bool:
+def may_repeat_values(delivery: StoredDelivery, error: BaseException) -> bool:
     """Whether an error may contain values of the delivery.
 
     False for an unreachable target, whose error is frequent and has nothing of the message.
@@ -36,7 +36,7 @@ def may_repeat_values(row: StoredDelivery, error: BaseException) -> bool:
     if not isinstance(error, Unavailable) or error.evidence:
         return True
     text = str(error)
-    return hide_quoted(text) != text or any(value in text for value in row.values.values())
+    return hide_quoted(text) != text or any(value in text for value in delivery.values.values())
 
 
 def has_answer(error: object) -> bool:

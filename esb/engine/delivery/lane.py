@@ -54,7 +54,7 @@ FAULTS = (Exception, SystemExit, KeyboardInterrupt, GeneratorExit)
 class ArrivalCheck(Protocol):
     """Finds out whether deliveries with an unknown outcome have arrived, before the lane repeats them."""
 
-    def applies_to(self, row: StoredDelivery, /) -> bool:
+    def applies_to(self, delivery: StoredDelivery, /) -> bool:
         """Whether the target must be asked before this delivery is sent."""
 
     async def ask(self, rows: Sequence[StoredDelivery], task: asyncio.Task[Any], /) -> Callable[[], None]:
@@ -290,19 +290,19 @@ class Lane:
         parked = {row.id for row, _ in held}
         return self._grouping.regroup([row for row in batch.rows if row.id not in parked])
 
-    def _park_doubted(self, row: StoredDelivery, error: Exception) -> None:
+    def _park_doubted(self, delivery: StoredDelivery, error: Exception) -> None:
         """Parks a delivery that might wrongly overwrite a value at the target.
 
         A part with many rows is taken apart instead, so that only its doubtful rows are parked.
         """
-        part_rows = DeliveryRows.of(row.values)
+        part_rows = DeliveryRows.of(delivery.values)
         now = self._context.clock.now()
         if part_rows is None or part_rows.layout is None:
-            self.outcomes.failures.failed(row, error, now)
+            self.outcomes.failures.failed(delivery, error, now)
             return
-        row.left_rows = dict.fromkeys(part_rows.sent_positions(), row.maybe_sent)
+        delivery.left_rows = dict.fromkeys(part_rows.sent_positions(), delivery.maybe_sent)
         self.outcomes.answered(
-            [row], [Receipt(note="nothing was sent. Each of its rows is now a delivery of its own")], now
+            [delivery], [Receipt(note="nothing was sent. Each of its rows is now a delivery of its own")], now
         )
 
     async def _wait_until_open(self) -> None:
@@ -384,10 +384,10 @@ class Lane:
                 self.load.holding_slot -= 1
                 self._slots.release(slot)
 
-    async def _acquire_login_permit(self, row: StoredDelivery, task: asyncio.Task[Any]) -> bool:
+    async def _acquire_login_permit(self, delivery: StoredDelivery, task: asyncio.Task[Any]) -> bool:
         """Waits for a permit to try the shared login. Returns False without one, or when a pause began meanwhile."""
         was_open = self.flow.pause is None
-        is_awaited = row.is_request or row.route in self._context.replies
+        is_awaited = delivery.is_request or delivery.route in self._context.replies
         has_permit = await self.flow.login.acquire_permit(use=self.flow, attempt=task, is_urgent=is_awaited)
         return has_permit and (self.flow.pause is None or not was_open)
 
@@ -458,7 +458,7 @@ class Lane:
             return False
         return self.flow.admit_for_group()
 
-    async def send_for_group(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
+    async def send_for_group(self, delivery: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
         """Sends a delivery on behalf of a group of targets, or another target's `ask_first` request, within the rate
         limit of this target.
         """
@@ -470,7 +470,7 @@ class Lane:
             if self.connection.target is None:
                 raise Unavailable("the connection was closed in the meantime")
             with threads_of(f"target.{self.name}"):
-                return await self._grouping.sender.send(row, task)
+                return await self._grouping.sender.send(delivery, task)
         finally:
             WORK.set(outer_work)
             self.load.in_flight -= 1

@@ -73,22 +73,22 @@ class DeliveryQueue(Protocol):
     def take_ready(self, count: int, /) -> list[StoredDelivery]:
         """Takes up to `count` deliveries without waiting."""
 
-    async def rest_of_batch(self, row: StoredDelivery, /) -> tuple[list[StoredDelivery], bool]:
+    async def rest_of_batch(self, delivery: StoredDelivery, /) -> tuple[list[StoredDelivery], bool]:
         """Takes the other members of the row's batch. Also returns whether the batch is complete with them."""
 
     def arrival(self) -> asyncio.Event:
         """Returns an event that is set when the next delivery is added."""
 
-    def requeue(self, row: StoredDelivery, /) -> None:
+    def requeue(self, delivery: StoredDelivery, /) -> None:
         """Puts a delivery that was not tried back at the front."""
 
-    def add_local(self, row: StoredDelivery, /) -> None:
+    def add_local(self, delivery: StoredDelivery, /) -> None:
         """Adds a delivery that comes neither from the store nor from a broker."""
 
     def remove_local(self, number: int, /) -> object:
         """Removes a delivery of `add_local`, unless a worker has it."""
 
-    def release(self, row: StoredDelivery, /) -> None:
+    def release(self, delivery: StoredDelivery, /) -> None:
         """Frees the slot of a delivery that the lane no longer works on."""
 
     def release_all(self, rows: Sequence[StoredDelivery], /) -> None:
@@ -180,10 +180,12 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     zone: tzinfo = UTC
     """The time zone of opening hours."""
 
-    def is_awaited(self, row: StoredDelivery) -> bool:
+    def is_awaited(self, delivery: StoredDelivery) -> bool:
         """Whether a step, a route or a sender waits for the outcome of this delivery."""
-        is_response_used = row.is_request or row.on_outcome is not None or RESPONSE_ROUTE_KEY in row.values
-        return is_response_used or reply_spec_for(self.replies, row) is not None
+        is_response_used = (
+            delivery.is_request or delivery.on_outcome is not None or RESPONSE_ROUTE_KEY in delivery.values
+        )
+        return is_response_used or reply_spec_for(self.replies, delivery) is not None
 
 
 def replies_of(config: Config) -> dict[str, ReplySpec]:

@@ -142,13 +142,13 @@ class OutageMonitor:
         self._failures = 0
         self._failed_ids.clear()
 
-    def record_failure(self, row: StoredDelivery, id: str, failure: Failure, now: float) -> None:
+    def record_failure(self, delivery: StoredDelivery, id: str, failure: Failure, now: float) -> None:
         """Counts a failure of the delivery or batch `id`, and opens the circuit after enough of them.
 
         A retry of a message that is older than the last answer does not count, because the message may be the cause.
         """
         if failure.kind == "permanent":
-            self.record_answer(now, is_retry=row.attempts > 0)
+            self.record_answer(now, is_retry=delivery.attempts > 0)
             return
         self.failed_at = now
         is_unavailable = failure.code in UNAVAILABLE and failure.after is None
@@ -158,12 +158,12 @@ class OutageMonitor:
             self._tried_at = now
         else:
             self._end_unreachable()
-        if row.attempts and row.accepted_at <= self.answered_at and failure.code not in NOT_CONNECTED:
+        if delivery.attempts and delivery.accepted_at <= self.answered_at and failure.code not in NOT_CONNECTED:
             return
         if not self._failures:
             self._began_at = now
         self._failures += 1
-        if not self.is_open and self._applies_to(row, failure):
+        if not self.is_open and self._applies_to(delivery, failure):
             self._failed_ids.add(id)
             if len(self._failed_ids) >= OPEN_AFTER_DELIVERIES:
                 log.warning(
@@ -200,30 +200,32 @@ class OutageMonitor:
         until = min(now + MAX_UNTRIED_S, *deadlines)
         return until if until > now else None
 
-    def _latest_attempt(self, row: StoredDelivery, age: float, now: float) -> float:
+    def _latest_attempt(self, delivery: StoredDelivery, age: float, now: float) -> float:
         """The latest time at which the lane must see a delivery again.
 
         Then the delivery expires, becomes a dead letter, or gets its first attempt.
         """
-        policy = self._settings.policy_of(row)
+        policy = self._settings.policy_of(delivery)
         if policy.transient.attempts != "forever":
             return now
-        max_age = min(policy.transient.max_age, policy.throttled.max_age, math.inf if row.attempts else MAX_UNTRIED_S)
-        return min(now + max_age - age, row.expires or math.inf)
+        max_age = min(
+            policy.transient.max_age, policy.throttled.max_age, math.inf if delivery.attempts else MAX_UNTRIED_S
+        )
+        return min(now + max_age - age, delivery.expires or math.inf)
 
-    def defer_retry(self, row: StoredDelivery, failure: Failure, age: float, now: float) -> float | None:
+    def defer_retry(self, delivery: StoredDelivery, failure: Failure, age: float, now: float) -> float | None:
         """Puts off a retry while the circuit is open or retries are paced, and returns its new time.
 
         Returns None when the retry keeps its time, as it does near the end of a delivery's life.
         """
         is_paced = self._unavailable_failures >= UNREACHABLE_AFTER_FAILURES and not self.is_unreachable
-        is_backlog = row.attempts > 0 and row.accepted_at <= self.answered_at
-        if not (self.is_open or (is_paced and is_backlog)) or not self._applies_to(row, failure):
+        is_backlog = delivery.attempts > 0 and delivery.accepted_at <= self.answered_at
+        if not (self.is_open or (is_paced and is_backlog)) or not self._applies_to(delivery, failure):
             return None
-        policy = self._settings.policy_of(row)
+        policy = self._settings.policy_of(delivery)
         until = now + min(float(policy.transient.cap), MAX_DEFERRAL_S) if self.is_open else now
         max_age = (policy.throttled if failure.kind == "throttled" else policy.transient).max_age
-        end_of_life = min(now + max_age - age, row.expires or math.inf)
+        end_of_life = min(now + max_age - age, delivery.expires or math.inf)
         if until > end_of_life:
             return None
         if not is_paced:
@@ -231,10 +233,10 @@ class OutageMonitor:
         self._paced_until = max(self._paced_until + PACED_RETRY_INTERVAL_S, until)
         return min(self._paced_until, now + max(MAX_UNTRIED_S, age), end_of_life)
 
-    def _applies_to(self, row: StoredDelivery, failure: Failure) -> bool:
+    def _applies_to(self, delivery: StoredDelivery, failure: Failure) -> bool:
         """Whether a retry may be deferred. Not with a limited number of attempts: probes would use them up."""
         is_temporary = failure.kind in ("transient", "unknown", "throttled") and failure.after is None
-        return self._may_defer and is_temporary and self._settings.policy_of(row).transient.attempts == "forever"
+        return self._may_defer and is_temporary and self._settings.policy_of(delivery).transient.attempts == "forever"
 
     async def run(self) -> None:
         """Probes while the circuit is open, and releases the retries after an outage. Runs until cancelled."""

@@ -48,9 +48,9 @@ class ReadyRows:
         self._waiters: list[asyncio.Future[None]] = []
         self._arrival = asyncio.Event()
 
-    def add(self, row: StoredDelivery) -> None:
+    def add(self, delivery: StoredDelivery) -> None:
         """Adds a row at the end."""
-        self.rows.append(row)
+        self.rows.append(delivery)
         self._wake()
 
     def extend(self, rows: Sequence[StoredDelivery]) -> None:
@@ -58,9 +58,9 @@ class ReadyRows:
         self.rows.extend(rows)
         self._wake(len(rows))
 
-    def requeue(self, row: StoredDelivery) -> None:
+    def requeue(self, delivery: StoredDelivery) -> None:
         """Puts back a row that was not tried. It is the next one again."""
-        self.rows.appendleft(row)
+        self.rows.appendleft(delivery)
         self._wake()
 
     def remove(self, number: int) -> bool:
@@ -212,27 +212,27 @@ class PrefetchWindow:
     def _has_room(self, size: int) -> bool:
         return not self._sizes or (len(self._sizes) < self._max_rows and self._total_bytes + size <= MAX_BYTES)
 
-    def reserve_follower(self, row: StoredDelivery) -> bool:
+    def reserve_follower(self, delivery: StoredDelivery) -> bool:
         """Reserves room in this in-memory buffer for a delivery that is published together with an earlier one of the
         same order key.
 
         Its row is then not read from the store again. Returns False when it is in memory already, or when there is no
         room.
         """
-        size = _bytes_in_memory(row)
-        if row.row in self._sizes or row.row in self._to_read_again or not self._has_room(size):
+        size = _bytes_in_memory(delivery)
+        if delivery.row in self._sizes or delivery.row in self._to_read_again or not self._has_room(size):
             return False
-        self._sizes[row.row] = size
+        self._sizes[delivery.row] = size
         self._total_bytes += size
         return True
 
-    def contains(self, row: StoredDelivery) -> bool:
+    def contains(self, delivery: StoredDelivery) -> bool:
         """Whether the row is in memory. Its outcome may have arrived while it waited to be sent again."""
-        return row.row in self._sizes
+        return delivery.row in self._sizes
 
-    def release(self, row: StoredDelivery) -> None:
+    def release(self, delivery: StoredDelivery) -> None:
         """Frees the slot of a row whose outcome is on disk, or which returns to the store."""
-        self.release_all((row,))
+        self.release_all((delivery,))
 
     def release_all(self, rows: Sequence[StoredDelivery]) -> None:
         """Frees the slots of several rows, and wakes the tasks that wait for room."""
@@ -419,9 +419,9 @@ class PrefetchWindow:
             await sleep_or_event(self._clock, seconds, self._changed)
 
 
-def _bytes_in_memory(row: StoredDelivery) -> int:
+def _bytes_in_memory(delivery: StoredDelivery) -> int:
     """The size of a row's body in memory. A large body stays in its file and counts as 0."""
-    return 0 if row.content is None else row.size
+    return 0 if delivery.content is None else delivery.size
 
 
 class OutboxRelay:

@@ -179,11 +179,11 @@ class OutcomeCommits:
         elif context.replies:
             context.pending_replies.on_outcome(context.replies, row, reply, settled.state)
 
-    def _release(self, row: StoredDelivery) -> None:
+    def _release(self, delivery: StoredDelivery) -> None:
         """Stops counting a delivery as in flight: frees its slot in the journal of running attempts, and its slot in
         the target's queue.
         """
-        slot = self._inflight_slots.pop(row.row, 0)
+        slot = self._inflight_slots.pop(delivery.row, 0)
         self._context.outcomes.end((slot,))
-        self._policy.on_committed(row)
-        self._queue.release_all((row,))
+        self._policy.on_committed(delivery)
+        self._queue.release_all((delivery,))

@@ -92,58 +92,58 @@ class OutcomeWriter:
                 self._answered_one(row, result, started, ended)
 
     def _answered_one(
-        self, row: StoredDelivery, result: Receipt | Exception | None, started: float, ended: float
+        self, delivery: StoredDelivery, result: Receipt | Exception | None, started: float, ended: float
     ) -> None:
         """Records the result of one delivery. A receipt can still count as a failure."""
         context = self._context
-        response_route = row.values.get(RESPONSE_ROUTE_KEY)
+        response_route = delivery.values.get(RESPONSE_ROUTE_KEY)
         if response_route and isinstance(result, Receipt):
             is_absent = _answer_of(result).is_absent
             if is_absent and not context.reads_status(response_route):
-                result = _reject_not_found(row, response_route)
-        if CALLER_HEADER in row.headers and isinstance(result, Receipt):
+                result = _reject_not_found(delivery, response_route)
+        if CALLER_HEADER in delivery.headers and isinstance(result, Receipt):
             if result.reply is not None and 400 <= result.reply.status < 500:
-                self.failures.wrong_values.append(row.row)
-            result = self._retry_for_late_caller(row, result)
-        if row.exchange is not None and row.exchange.unexpected and isinstance(result, Receipt):
-            if context.is_strict(row.route):
-                result = to_error(row, row.exchange)
+                self.failures.wrong_values.append(delivery.row)
+            result = self._retry_for_late_caller(delivery, result)
+        if delivery.exchange is not None and delivery.exchange.unexpected and isinstance(result, Receipt):
+            if context.is_strict(delivery.route):
+                result = to_error(delivery, delivery.exchange)
             else:
-                note_unexpected(row, row.exchange)
+                note_unexpected(delivery, delivery.exchange)
         if isinstance(result, Exception):
-            self.failures.failed(row, result, started, REJECTED_APART)
+            self.failures.failed(delivery, result, started, REJECTED_APART)
             return
-        self._count_response(row, result)
+        self._count_response(delivery, result)
         if self.failures.occupancy.waits:
-            self.failures.occupancy.end(row.id)
-        self.outage.record_answer(ended, is_retry=row.attempts > 0)
-        if STALE_KEY in row.values:
-            context.doubts.note_sent(row, started)
-        if not is_marked(row.headers):
-            context.counters.delivered(row.route, row.target, ended - started, ended - row.accepted_at)
-        is_request = row.is_request
-        row.deletion = None if result is None else result.deletion
-        reply_spec = reply_spec_for(context.replies, row) if context.replies and not is_request else None
-        reply = None if reply_spec is None else delivered_reply(reply_spec, row.uid, result)
+            self.failures.occupancy.end(delivery.id)
+        self.outage.record_answer(ended, is_retry=delivery.attempts > 0)
+        if STALE_KEY in delivery.values:
+            context.doubts.note_sent(delivery, started)
+        if not is_marked(delivery.headers):
+            context.counters.delivered(delivery.route, delivery.target, ended - started, ended - delivery.accepted_at)
+        is_request = delivery.is_request
+        delivery.deletion = None if result is None else result.deletion
+        reply_spec = reply_spec_for(context.replies, delivery) if context.replies and not is_request else None
+        reply = None if reply_spec is None else delivered_reply(reply_spec, delivery.uid, result)
         recorder = self._recorder
-        exchange = recorder.take_exchange(row, context.mask.secret_values())
-        if row.on_outcome is not None and not is_request:  # nothing is recorded
-            self.commits.settle(Settlement(delivery=row, state="delivered"), reply)
+        exchange = recorder.take_exchange(delivery, context.mask.secret_values())
+        if delivery.on_outcome is not None and not is_request:  # nothing is recorded
+            self.commits.settle(Settlement(delivery=delivery, state="delivered"), reply)
             return
-        keeps_sent = row.on_outcome is None and context.keeps_sent(row.route)
+        keeps_sent = delivery.on_outcome is None and context.keeps_sent(delivery.route)
         note = "" if result is None else recorder.note(result.note)
         response = None if result is None else result.reply
         settlement = Settlement(
-            delivery=row,
+            delivery=delivery,
             state="delivered",
             note=note,
             reply=None if reply is None else encode_reply(reply),
             decides=reply_spec is None or reply_spec.target is not None,
-            answer=self._answer_for_step(row, result, note, exchange) if is_request else None,
-            shadow_answer=context.keep_answer(row, "delivered", result, "") if row.values else None,
-            sent=recorder.record(row, exchange, started, response) if keeps_sent else None,
+            answer=self._answer_for_step(delivery, result, note, exchange) if is_request else None,
+            shadow_answer=context.keep_answer(delivery, "delivered", result, "") if delivery.values else None,
+            sent=recorder.record(delivery, exchange, started, response) if keeps_sent else None,
         )
-        if RESPONSE_ROUTE_KEY in row.values and response is not None:
+        if RESPONSE_ROUTE_KEY in delivery.values and response is not None:
             settlement = replace(settlement, response=encode_reply(response))
         if reply_spec is None and not is_request:
             self.commits.collect((settlement,))
@@ -151,7 +151,7 @@ class OutcomeWriter:
             self.commits.settle(settlement, reply)
 
     def _answer_for_step(
-        self, row: StoredDelivery, receipt: Receipt | None, note: str, exchange: Exchange | None
+        self, delivery: StoredDelivery, receipt: Receipt | None, note: str, exchange: Exchange | None
     ) -> Answer:
         """Converts a target's response into the answer for the step that has sent the request.
 
@@ -159,23 +159,23 @@ class OutcomeWriter:
         A caller that only reads has no message to lose.
         """
         is_unproven = isinstance(receipt, ExpectedMiss) and not self._data_evidence.exists
-        if is_unproven and row.headers.get(CALLER_HEADER) != ONLY_READS:
+        if is_unproven and delivery.headers.get(CALLER_HEADER) != ONLY_READS:
             return Answer(reason=NEVER_FOUND.text)
         answer = _answer_of(receipt, note, exchange)
-        if exchange is not None and exchange.doubtful_miss and MAY_MISS_KEY in row.values:
+        if exchange is not None and exchange.doubtful_miss and MAY_MISS_KEY in delivery.values:
             return replace(answer, rejected=True)
         return answer
 
-    def _count_response(self, row: StoredDelivery, receipt: Receipt | None) -> None:
+    def _count_response(self, delivery: StoredDelivery, receipt: Receipt | None) -> None:
         """Counts a success of the target. Until it has returned data, each "not found" counts as a rejection.
 
         A "not found" for the key of a waiting caller never counts so, because any caller could pause the target.
         """
         if isinstance(receipt, ExpectedMiss):
-            if CALLER_HEADER not in row.headers and not self._data_evidence.exists:
-                self._flow.record_failure(NEVER_FOUND, self._settings.policy_of(row))
+            if CALLER_HEADER not in delivery.headers and not self._data_evidence.exists:
+                self._flow.record_failure(NEVER_FOUND, self._settings.policy_of(delivery))
                 return
-        elif MAY_MISS_KEY in row.values:
+        elif MAY_MISS_KEY in delivery.values:
             self._data_evidence.learn(receipt)
         self._flow.record_success()
 
@@ -217,14 +217,14 @@ class OutcomeWriter:
             )
         self.commits.collect(settlements)
 
-    def _retry_for_late_caller(self, row: StoredDelivery, receipt: Receipt) -> Receipt | Throttled:
+    def _retry_for_late_caller(self, delivery: StoredDelivery, receipt: Receipt) -> Receipt | Throttled:
         """Turns a response that asks for a retry into an error, if its caller no longer waits.
 
         With `late = "deliver"` the bus then repeats the request for the caller. Any other receipt is returned as it is.
         """
-        spec = reply_spec_for(self._context.replies, row)
+        spec = reply_spec_for(self._context.replies, delivery)
         reply = receipt.reply
-        is_late = spec is not None and spec.late == "deliver" and not self._context.has_waiting_caller(row.uid)
+        is_late = spec is not None and spec.late == "deliver" and not self._context.has_waiting_caller(delivery.uid)
         if not is_late or reply is None or not asks_for_retry(reply.status, reply.headers):
             return receipt
         retry_after = reply.headers.get("retry-after", "")

@@ -119,13 +119,13 @@ class PipelinedDeliveries(SingleDeliveries):
             return [results.get(position, error) for position in positions]
         return [results[position] for position in positions]
 
-    def _can_pipeline(self, row: StoredDelivery) -> bool:
+    def _can_pipeline(self, delivery: StoredDelivery) -> bool:
         """Whether a delivery may be sent together with others.
 
         Its body must be in memory and complete. No earlier attempt may have an unknown outcome, or have held up other
         deliveries.
         """
-        is_unknown = row.crashes or row.maybe_sent or row.maybe_received
-        is_whole = row.content is not None and ROWS_KEY not in row.values
-        is_suspect = row.attempts and row.row in self._suspects
-        return is_whole and not (is_unknown or is_suspect) and not self._needs_wrapper(row.media)
+        is_unknown = delivery.crashes or delivery.maybe_sent or delivery.maybe_received
+        is_whole = delivery.content is not None and ROWS_KEY not in delivery.values
+        is_suspect = delivery.attempts and delivery.row in self._suspects
+        return is_whole and not (is_unknown or is_suspect) and not self._needs_wrapper(delivery.media)

@@ -119,9 +119,9 @@ class DirectSender:
             sending = self._connection.deliver(delivery, task)
         return accept_miss(row, sending) if row.values.get(MAY_MISS_KEY) == MISS_IS_RESPONSE else sending
 
-    async def _check_and_send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
-        await self._builder.check_body(row)
-        return await self.send(row, task, is_checked=True)
+    async def _check_and_send(self, delivery: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
+        await self._builder.check_body(delivery)
+        return await self.send(delivery, task, is_checked=True)
 
 
 async def contains_mark(delivery: Delivery, mark: bytes) -> bool:

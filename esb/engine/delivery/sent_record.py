@@ -72,12 +72,12 @@ class SentRecorder:
             long_enough = frozenset(secret for secret in (*secrets, *logins) if len(secret) >= MIN_SECRET_CHARS)
             self._secrets = long_enough.union(sent)
 
-    def take_exchange(self, row: StoredDelivery, secrets: frozenset[str]) -> Exchange | None:
+    def take_exchange(self, delivery: StoredDelivery, secrets: frozenset[str]) -> Exchange | None:
         """Detaches the adapter's report of an ended attempt (its `exchange`) from the delivery, and returns it. Also
         calls `prepare` with it, so that the record of the attempt can be made.
         """
-        exchange = row.exchange
-        row.exchange = None
+        exchange = delivery.exchange
+        delivery.exchange = None
         self.prepare(exchange, secrets)
         return exchange
 
@@ -103,12 +103,12 @@ class SentRecorder:
         return mask_login(_storable(text)[:MAX_NOTE_CHARS])
 
     def record(
-        self, row: StoredDelivery, exchange: Exchange | None, at: float, reply: Reply | None, evidence: bytes = b""
+        self, delivery: StoredDelivery, exchange: Exchange | None, at: float, reply: Reply | None, evidence: bytes = b""
     ) -> bytes | None:
         """The SentRecord in MessagePack; None when no adapter got the delivery."""
         if exchange is None:
             return None
-        _, packed = self._record(row, exchange, at, reply, evidence)
+        _, packed = self._record(delivery, exchange, at, reply, evidence)
         return packed
 
     def record_all(
@@ -122,7 +122,7 @@ class SentRecorder:
         return {size: _pack(replace(record, size=size)) for size in sizes}
 
     def _record(
-        self, row: StoredDelivery, exchange: Exchange, at: float, reply: Reply | None, evidence: bytes
+        self, delivery: StoredDelivery, exchange: Exchange, at: float, reply: Reply | None, evidence: bytes
     ) -> tuple[SentRecord, bytes]:
         """Builds the record of an attempt, and returns it with its packed form.
 
@@ -140,13 +140,13 @@ class SentRecorder:
             at=at,
             address=address,
             headers=self._headers,
-            media=row.media,
-            size=row.size if exchange.has_body else None,
+            media=delivery.media,
+            size=delivery.size if exchange.has_body else None,
             status=status,
             answer=answer[:MAX_ANSWER_BYTES],
             answer_size=len(answer),
             batch=exchange.batch,
-            values=planned_values(row.values),
+            values=planned_values(delivery.values),
             request=None if exchange.built is None else self._clean_request(exchange.built),
         )
         try:

@@ -95,46 +95,46 @@ class TargetGroup:
         note = "" if receipt is None else receipt.note
         return replace(receipt or Receipt(), note=f"at {self._as_written(name)} {note}".rstrip())
 
-    def _not_attempted(self, row: StoredDelivery, reason: str, code: str) -> NotAttempted:
+    def _not_attempted(self, delivery: StoredDelivery, reason: str, code: str) -> NotAttempted:
         """Forgets the tried members of a delivery, and returns the error that postpones it."""
-        self._forget(row)
+        self._forget(delivery)
         return NotAttempted(reason, code=code)
 
-    def _forget(self, row: StoredDelivery) -> None:
-        self._tried.pop(row.id, None)
-        self._attempts.pop(row.row, None)
+    def _forget(self, delivery: StoredDelivery) -> None:
+        self._tried.pop(delivery.id, None)
+        self._attempts.pop(delivery.row, None)
 
-    async def _choose_member(self, row: StoredDelivery) -> str:
+    async def _choose_member(self, delivery: StoredDelivery) -> str:
         """Chooses the first member that admits the delivery and was not tried since the last wait.
 
         A member that may have the delivery already is the only choice. Raises NotAttempted when there is no choice.
         """
         target: Any = self._connection.target
-        names = self._as_stored(target.order(self._builder.build(row)))
+        names = self._as_stored(target.order(self._builder.build(delivery)))
         for name in names:
             if name in self._lanes:
                 await self._lanes[name].connection.was_opened.wait()
-        may_have_arrived = row.maybe_received or (self._has_journal and row.maybe_sent)
+        may_have_arrived = delivery.maybe_received or (self._has_journal and delivery.maybe_sent)
         holder = None
         if may_have_arrived and not target.share_ids:
-            holder = await self._possible_holder(row, names)
+            holder = await self._possible_holder(delivery, names)
         if holder is not None:
             is_admitted = self._admit(holder)
             if not is_admitted:
                 reason = f"{self._as_written(holder)} may have it already, and is not available now"
-                raise self._not_attempted(row, reason, MEMBER_HOLDS)
-            self._attempts[row.row] = MemberAttempt(holder, repeated=True)
+                raise self._not_attempted(delivery, reason, MEMBER_HOLDS)
+            self._attempts[delivery.row] = MemberAttempt(holder, repeated=True)
             return holder
-        tried = self._tried.get(row.id, ())
+        tried = self._tried.get(delivery.id, ())
         for name in names:
             if name in tried:
                 continue
             is_admitted = self._admit(name)
             if is_admitted:
-                self._attempts[row.row] = MemberAttempt(name)
+                self._attempts[delivery.row] = MemberAttempt(name)
                 return name
         listed = ", ".join(map(self._as_written, names))
-        raise self._not_attempted(row, f"none of {listed} is available now", NO_MEMBER)
+        raise self._not_attempted(delivery, f"none of {listed} is available now", NO_MEMBER)
 
     def _admit(self, name: str) -> bool:
         """Asks a member to admit a delivery, which may use up its probe. Returns whether it does."""
@@ -142,33 +142,33 @@ class TargetGroup:
             return False
         return self._lanes[name].admit_for_group()
 
-    async def _possible_holder(self, row: StoredDelivery, names: Sequence[str]) -> str | None:
+    async def _possible_holder(self, delivery: StoredDelivery, names: Sequence[str]) -> str | None:
         """Finds the member target that may already have received the delivery, in an attempt with an unknown outcome.
 
         Returns None when no member was asked, or when an operator has released the delivery although that member is
         unknown. Raises NeedsAttention when an operator has to decide.
         """
-        if row.maybe_received:
+        if delivery.maybe_received:
             raise NeedsAttention("outcome unknown: another node may have sent it to a member")
-        attempts = await self._store.query(read_attempts, row.row)
-        holders = {name for name in names if self._store.crashes.count("member", _inflight_name(row, name))}
+        attempts = await self._store.query(read_attempts, delivery.row)
+        holders = {name for name in names if self._store.crashes.count("member", _inflight_name(delivery, name))}
         if attempts and (attempts[-1].kind == "unknown" or "held" in attempts[-1].params):
             holders.add(attempts[-1].place.removeprefix("target."))
         if len(holders) > 1 or holders - set(names):
-            if row.is_released:
+            if delivery.is_released:
                 return None
             raise NeedsAttention(f"outcome unknown: {' or '.join(sorted(map(self._as_written, holders)))} may have it")
         return next(iter(holders), None)
 
-    def parks_unknown(self, row: StoredDelivery) -> bool:
-        return self._own_policy.parks_unknown(row)
+    def parks_unknown(self, delivery: StoredDelivery) -> bool:
+        return self._own_policy.parks_unknown(delivery)
 
-    def needs_begin_record(self, row: StoredDelivery) -> bool:
+    def needs_begin_record(self, delivery: StoredDelivery) -> bool:
         """Whether other nodes must learn that this node has begun the delivery.
 
         They must unless the members share ids: they would not know which member may have it.
         """
-        return not self._shares_ids or self._own_policy.needs_begin_record(row)
+        return not self._shares_ids or self._own_policy.needs_begin_record(delivery)
 
     def recorded_begins(self) -> int:
         return self._own_policy.recorded_begins() if self._shares_ids else self._settings.spec.concurrency
@@ -183,37 +183,37 @@ class TargetGroup:
         return self._flow.age(since, now) - total_seconds(all_paused) + total_seconds(counted_already)
 
     def decide(
-        self, row: StoredDelivery, failure: Failure, history: DeliveryHistory, now: float, *, counts: bool = True
+        self, delivery: StoredDelivery, failure: Failure, history: DeliveryHistory, now: float, *, counts: bool = True
     ) -> Disposition:
         """Decides for another member at once, where that is safe.
 
         When all were tried, the retry policy decides; one attempt at each member counts as one.
         """
-        attempt = self._attempts.get(row.row)
+        attempt = self._attempts.get(delivery.row)
         if attempt is not None:
-            self._count_against_member(self._lanes.get(attempt.member), row, failure)
-            tried = self._tried.setdefault(row.id, set())
+            self._count_against_member(self._lanes.get(attempt.member), delivery, failure)
+            tried = self._tried.setdefault(delivery.id, set())
             tried.add(attempt.member)
-            if not attempt.repeated and self._may_change_member(row, failure) and self._has_untried(tried):
+            if not attempt.repeated and self._may_change_member(delivery, failure) and self._has_untried(tried):
                 return RetryAt(now)
-        self._tried.pop(row.id, None)
+        self._tried.pop(delivery.id, None)
         rounds = math.ceil(history.attempts / len(self._receiving_members))
-        return self._own_policy.decide(row, failure, replace(history, attempts=rounds), now, counts=counts)
+        return self._own_policy.decide(delivery, failure, replace(history, attempts=rounds), now, counts=counts)
 
-    def _count_against_member(self, member: Lane | None, row: StoredDelivery, failure: Failure) -> None:
+    def _count_against_member(self, member: Lane | None, delivery: StoredDelivery, failure: Failure) -> None:
         """Counts the failure in the circuit breaker and the login check of its member."""
         if member is not None:
-            policy = self._settings.policy_of(row)
+            policy = self._settings.policy_of(delivery)
             member.flow.record_failure(failure, policy)
             if failure.kind == "auth" and policy.auth.pause == "target":
                 member.flow.record_refused_login(
-                    row.uid, float(policy.auth.probe), failure.text, is_shared=failure.is_about_login
+                    delivery.uid, float(policy.auth.probe), failure.text, is_shared=failure.is_about_login
                 )
 
-    def _may_change_member(self, row: StoredDelivery, failure: Failure) -> bool:
+    def _may_change_member(self, delivery: StoredDelivery, failure: Failure) -> bool:
         """Whether another member can get the delivery after this failure without causing a duplicate."""
         target: Any = self._connection.target
-        repeats = failure.kind == "unknown" and self._settings.policy_of(row).unknown.as_ == "transient"
+        repeats = failure.kind == "unknown" and self._settings.policy_of(delivery).unknown.as_ == "transient"
         return failure.kind in MEMBER_FAILURES or (repeats and target.share_ids)
 
     @property
@@ -236,23 +236,23 @@ class TargetGroup:
         untried = [self._lanes[name] for name in self._receiving_members if name in self._lanes and name not in tried]
         return any(lane.is_connected and lane.flow.pause is None for lane in untried)
 
-    def complete(self, row: StoredDelivery, attempt: AttemptRecord) -> AttemptRecord:
+    def complete(self, delivery: StoredDelivery, attempt: AttemptRecord) -> AttemptRecord:
         """Adds the member to the record of an attempt, and whether it may have the delivery already."""
-        choice = self._attempts.pop(row.row, None)
+        choice = self._attempts.pop(delivery.row, None)
         if choice is None:
             return attempt
         params = {**attempt.params, "held": "it may have it already"} if choice.repeated else attempt.params
         return replace(attempt, place=f"target.{choice.member}", params=params)
 
-    def interrupted(self, row: StoredDelivery, now: float) -> AttemptRecord | None:
+    def interrupted(self, delivery: StoredDelivery, now: float) -> AttemptRecord | None:
         """Returns the record of an attempt that was cut off, and may have reached its member."""
-        if row.row not in self._attempts:
+        if delivery.row not in self._attempts:
             return None
-        return self.complete(row, AttemptRecord(n=row.attempts + 1, at=now, kind="unknown", code=CUT_OFF))
+        return self.complete(delivery, AttemptRecord(n=delivery.attempts + 1, at=now, kind="unknown", code=CUT_OFF))
 
-    def on_committed(self, row: StoredDelivery) -> None:
+    def on_committed(self, delivery: StoredDelivery) -> None:
         """Clears the record that a member may have the delivery."""
-        self._store.inflight.leave(self._inflight_slots.pop(row.row, 0))
+        self._store.inflight.leave(self._inflight_slots.pop(delivery.row, 0))
 
 
 def _inflight_name(row: StoredDelivery, member: str) -> str:

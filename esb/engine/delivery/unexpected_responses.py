@@ -18,22 +18,22 @@ class UnexpectedResponse(MaybeSent):
     code = "D543"
 
 
-def to_error(row: StoredDelivery, exchange: Exchange) -> DeliveryError:
+def to_error(delivery: StoredDelivery, exchange: Exchange) -> DeliveryError:
     """Makes the error for an unexpected response in a route with `strict`.
 
     The request of a step fails permanently, so that its message is held.
     """
     reason = f"answered {exchange.status}, but not with the expected document: {exchange.unexpected}. {_IF_RIGHT}"
     evidence = b"" if exchange.batch else (exchange.answer or b"")[:4096]
-    if row.is_request:
+    if delivery.is_request:
         return Rejected(reason, evidence=evidence, code=UnexpectedResponse.code)
     return UnexpectedResponse(reason, evidence=evidence, is_answered=True)
 
 
-def note_unexpected(row: StoredDelivery, exchange: Exchange) -> None:
+def note_unexpected(delivery: StoredDelivery, exchange: Exchange) -> None:
     """Reports an unexpected response as a notice. The delivery counts as delivered."""
-    work = replace(WORK.get(), place=("target", row.target), route=row.route, uid=row.uid)
-    call_with(WORK, work, _note, row.target, exchange.unexpected)
+    work = replace(WORK.get(), place=("target", delivery.target), route=delivery.route, uid=delivery.uid)
+    call_with(WORK, work, _note, delivery.target, exchange.unexpected)
 
 
 def _note(target: str, reason: str) -> None:

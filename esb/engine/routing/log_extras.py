@@ -15,6 +15,6 @@ def about_message(
     return {"route": message.route, "message_id": message.uid, "traceparent": trace, "event": event, "code": code}
 
 
-def about_delivery(row: StoredDelivery, event: str, code: str = "") -> dict[str, str]:
+def about_delivery(delivery: StoredDelivery, event: str, code: str = "") -> dict[str, str]:
     """The log fields for a delivery."""
-    return {**about_message(row, event, code), "target": row.target, "delivery_id": row.id}
+    return {**about_message(delivery, event, code), "target": delivery.target, "delivery_id": delivery.id}

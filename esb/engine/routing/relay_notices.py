@@ -32,16 +32,16 @@ def watch_properties(properties: SenderProperties, message: Message, delivery: N
     return delivery
 
 
-def note_if_stale(row: StoredDelivery, sent_at: float) -> None:
+def note_if_stale(delivery: StoredDelivery, sent_at: float) -> None:
     """Gives a notice if a delivery was sent after the expiration time that the sender had set on its message.
 
     The delivery must have that time under STALE_KEY. The notice only informs if the delivery has its own expiry, or is
     a replay.
     """
-    expires_at, _, field = row.values[STALE_KEY].partition(" ")
+    expires_at, _, field = delivery.values[STALE_KEY].partition(" ")
     if sent_at > float(expires_at):
-        work = replace(WORK.get(), place=("route", row.route), route=row.route, uid=row.uid)
-        is_intended = row.expires is not None or row.round > 0 or row.made == "replay"
+        work = replace(WORK.get(), place=("route", delivery.route), route=delivery.route, uid=delivery.uid)
+        is_intended = delivery.expires is not None or delivery.round > 0 or delivery.made == "replay"
         call_with(WORK, work, _note_stale, field, is_intended)
 
 

@@ -145,9 +145,9 @@ class RequestReply:
         self.cache = self._parallel.cache
         self.kept_plans = KeptPlans(context, reply_specs, self._notify)
 
-    def on_outcome(self, row: StoredDelivery) -> None:
+    def on_outcome(self, delivery: StoredDelivery) -> None:
         """Wakes the message of a request whose outcome has been committed."""
-        self.wake(row.message)
+        self.wake(delivery.message)
 
     def wake(self, message: int) -> None:
         """Schedules a message for planning, because it has a new reply on disk or will get none."""

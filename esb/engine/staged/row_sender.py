@@ -111,12 +111,12 @@ class RowSender:
                 refusal = error
         raise refusal.with_message(f"{name_row(sum(rows.index_steps), rows.line)}: {refusal}")
 
-    async def _send_part(self, row: StoredDelivery, deliveries: RowDeliveries, task: asyncio.Task[Any]) -> Receipt:
+    async def _send_part(self, delivery: StoredDelivery, deliveries: RowDeliveries, task: asyncio.Task[Any]) -> Receipt:
         """Sends all rows of a part in one call, and notes in `row.left_rows` those that failed.
 
         A part of which the target has taken nothing fails as a whole, unless each row was refused.
         """
-        errors = await self._try_all(row, deliveries, task)
+        errors = await self._try_all(delivery, deliveries, task)
         others = [error for error in errors.values() if not isinstance(error, Rejected)]
         if others and len(errors) == len(deliveries):
             deliveries.clear()  # the error keeps this frame until the garbage collector runs
@@ -126,13 +126,13 @@ class RowSender:
         for at, error in errors.items():
             if isinstance(error, Rejected):
                 self._refusals[deliveries[at].id] = error.with_message(str(error))
-        row.left_rows = {at: _may_have_arrived(error) for at, error in errors.items()}
+        delivery.left_rows = {at: _may_have_arrived(error) for at, error in errors.items()}
         taken = counted(len(deliveries) - len(errors), "row")
         failed = f". {len(errors)} more failed, and each is now a delivery of its own" if errors else ""
         return Receipt(note=f"{taken}{failed}")
 
     async def _try_all(
-        self, row: StoredDelivery, deliveries: Mapping[int, Delivery], task: asyncio.Task[Any]
+        self, delivery: StoredDelivery, deliveries: Mapping[int, Delivery], task: asyncio.Task[Any]
     ) -> dict[int, Exception]:
         """Passes all rows to the target, and returns the errors by the position of their row.
 
@@ -147,7 +147,9 @@ class RowSender:
             await self._connection.call(target.deliver_pipelined(deliveries, results), task, deliveries.values())
         except asyncio.CancelledError:
             if taken := {at for at, result in results.items() if not isinstance(result, Exception)}:
-                row.left_rows = {at: not item.exchange.is_unsent for at, item in deliveries.items() if at not in taken}
+                delivery.left_rows = {
+                    at: not item.exchange.is_unsent for at, item in deliveries.items() if at not in taken
+                }
             raise
         except Exception as error:
             results = {at: results.get(at, error) for at in deliveries}

@@ -64,17 +64,17 @@ class TargetQuestion:
         self._body = None if body is None else services.environment.compile_template(body)
         self._map_key = spec.body if lane.spec.request_maps else None
 
-    def applies_to(self, row: StoredDelivery) -> bool:
+    def applies_to(self, delivery: StoredDelivery) -> bool:
         """Whether a delivery needs the question, because the target may already have it. An erased delivery does not:
         the lane drops it.
         """
-        if REPEATABLE_KEY in row.values:
+        if REPEATABLE_KEY in delivery.values:
             return False
         store = self._context.store
-        if row.row > 0:
-            row.doubt_if_before(store.start.unsure_until, self._wait, self._context.clock.now())
-        is_doubtful = (row.maybe_sent or row.maybe_received) and row.question != MAY_REPEAT
-        return is_doubtful and row.row not in store.erased_deliveries
+        if delivery.row > 0:
+            delivery.doubt_if_before(store.start.unsure_until, self._wait, self._context.clock.now())
+        is_doubtful = (delivery.maybe_sent or delivery.maybe_received) and delivery.question != MAY_REPEAT
+        return is_doubtful and delivery.row not in store.erased_deliveries
 
     async def ask(self, rows: Sequence[StoredDelivery], task: asyncio.Task[Any]) -> Callable[[], None]:
         """Asks about the deliveries that have waited or that an operator has released, and lets the others wait.
@@ -92,46 +92,46 @@ class TargetQuestion:
             steps.append(partial(self._record, row, verdict, started))
         return partial(_run_all, steps)
 
-    async def _ask_about(self, row: StoredDelivery, task: asyncio.Task[Any]) -> ArrivalVerdict:
+    async def _ask_about(self, delivery: StoredDelivery, task: asyncio.Task[Any]) -> ArrivalVerdict:
         """Asks about one delivery. Returns the verdict, without secrets and hidden values in its text."""
-        request = self._request(row)
+        request = self._request(delivery)
         if request is None:
             return ArrivalVerdict("unknown", f"was not asked: {_NO_VALUE}")
         verdict = await self._send(request, task)
-        if verdict.kind == "arrived" and (row.round or row.made == "replay"):
+        if verdict.kind == "arrived" and (delivery.round or delivery.made == "replay"):
             verdict = ArrivalVerdict("unknown", "has found it, but cannot tell this replay from the first delivery")
         recorder = SentRecorder()
         recorder.prepare(request.exchange, self._context.mask.secret_values())
-        text = (await self._mask_for(row)).text(recorder.without_secrets(verdict.text))
+        text = (await self._mask_for(delivery)).text(recorder.without_secrets(verdict.text))
         return replace(verdict, text=text[:MAX_TEXT_CHARS])
 
-    async def _mask_for(self, row: StoredDelivery) -> Mask:
+    async def _mask_for(self, delivery: StoredDelivery) -> Mask:
         hidden = self._context.hidden_values
         mask = hidden.mask()
-        return with_deliveries(self._context.mask if mask is None else await hidden.read(mask, [row]), [row])
+        return with_deliveries(self._context.mask if mask is None else await hidden.read(mask, [delivery]), [delivery])
 
-    def _request(self, row: StoredDelivery) -> StoredDelivery | None:
+    def _request(self, delivery: StoredDelivery) -> StoredDelivery | None:
         """Builds the request that asks whether a delivery has arrived. Returns None if the delivery lacks a value for
         it.
 
         Each request has an id of its own, because a target that recognises ids would repeat its earlier answer.
         """
         request = replace(
-            row,
+            delivery,
             target=self._asked,
             nr=request_numbers(0).start + int(self._context.clock.now() * 1000),
             round=0,
             attempts=0,
             maybe_sent=False,
             maybe_received=False,
-            values=planned_values(row.values),
+            values=planned_values(delivery.values),
             exchange=None,
         )
         try:
             if self._map_key is not None:
-                body = row.values[self._map_key].encode()
+                body = delivery.values[self._map_key].encode()
             elif self._body is not None:
-                body = fill_template(self._body, None, row.values).encode()
+                body = fill_template(self._body, None, delivery.values).encode()
             else:
                 return request
         except KeyError:
@@ -184,59 +184,62 @@ class TargetQuestion:
             )
         return ArrivalVerdict("later", text)
 
-    def _begin_wait(self, row: StoredDelivery) -> None:
+    def _begin_wait(self, delivery: StoredDelivery) -> None:
         text = f"it may have arrived, so {self._asked} is asked after {self._wait}"
-        entry = self._entry(row, QUESTION_WAIT_CODE, text, self._context.clock.now())
-        self._put_back(row, WAITS_TO_ASK, self._wait, entry)
+        entry = self._entry(delivery, QUESTION_WAIT_CODE, text, self._context.clock.now())
+        self._put_back(delivery, WAITS_TO_ASK, self._wait, entry)
 
-    def _record(self, row: StoredDelivery, verdict: ArrivalVerdict, started: float) -> None:
+    def _record(self, delivery: StoredDelivery, verdict: ArrivalVerdict, started: float) -> None:
         """Gives the delivery the outcome that follows from the verdict."""
         outcomes = self._lane.outcomes
         now = self._context.clock.now()
         finding = f"{self._asked} {verdict.text}"
-        policy = self._lane.settings.policy_of(row)
+        policy = self._lane.settings.policy_of(delivery)
         age = (
             0.0
             if self._lane.settings.expiry_suspended
-            else outcomes.failures.policy.age(row.since or row.accepted_at, now)
+            else outcomes.failures.policy.age(delivery.since or delivery.accepted_at, now)
         )
         if verdict.kind == "arrived":
-            outcomes.answered([row], [Receipt(note=f"it has arrived: {finding}", reply=verdict.reply)], started)
+            outcomes.answered([delivery], [Receipt(note=f"it has arrived: {finding}", reply=verdict.reply)], started)
         elif verdict.kind == "not arrived":
             text = f"it has not arrived: {finding}"
-            entry = self._entry(row, NOT_ARRIVED, text, started)
+            entry = self._entry(delivery, NOT_ARRIVED, text, started)
             decision = decide(
-                policy, Failure("transient", NOT_ARRIVED, text), DeliveryHistory(row.id, row.attempts, age), now
+                policy,
+                Failure("transient", NOT_ARRIVED, text),
+                DeliveryHistory(delivery.id, delivery.attempts, age),
+                now,
             )
-            if row.attempts and isinstance(decision, Dead):
-                outcomes.failures.end(row, decision, entry)
+            if delivery.attempts and isinstance(decision, Dead):
+                outcomes.failures.end(delivery, decision, entry)
             else:
-                self._put_back(row, MAY_REPEAT, 0.0, entry, maybe_sent=False)
+                self._put_back(delivery, MAY_REPEAT, 0.0, entry, maybe_sent=False)
         elif verdict.kind == "later" and age <= policy.transient.max_age + self._wait:
             wait = min(max(float(policy.transient.first), age - self._wait), float(policy.transient.cap))
-            entry = self._entry(row, NOT_ANSWERED, f"{finding}. It is asked again", started)
-            if row.is_released:  # a receipt that says "possibly sent" would end the release
-                self._put_back(row, RELEASED_NOTE, wait, entry, maybe_sent=False)
+            entry = self._entry(delivery, NOT_ANSWERED, f"{finding}. It is asked again", started)
+            if delivery.is_released:  # a receipt that says "possibly sent" would end the release
+                self._put_back(delivery, RELEASED_NOTE, wait, entry, maybe_sent=False)
             else:
-                self._put_back(row, WAITS_TO_ASK, wait, entry)
-        elif row.is_released:
+                self._put_back(delivery, WAITS_TO_ASK, wait, entry)
+        elif delivery.is_released:
             entry = self._entry(
-                row, STILL_UNKNOWN, f"{finding}. The delivery is sent, because it was released", started
+                delivery, STILL_UNKNOWN, f"{finding}. The delivery is sent, because it was released", started
             )
-            self._put_back(row, MAY_REPEAT, 0.0, entry)
+            self._put_back(delivery, MAY_REPEAT, 0.0, entry)
         else:
             outcomes.failures.end(
-                row, Park(f"outcome unknown: {finding}"), self._entry(row, STILL_UNKNOWN, finding, started)
+                delivery, Park(f"outcome unknown: {finding}"), self._entry(delivery, STILL_UNKNOWN, finding, started)
             )
 
     def _put_back(
-        self, row: StoredDelivery, note: str, wait_s: float, entry: AttemptRecord, *, maybe_sent: bool = True
+        self, delivery: StoredDelivery, note: str, wait_s: float, entry: AttemptRecord, *, maybe_sent: bool = True
     ) -> None:
         """Makes a delivery due again after `wait_s`, with this note. It leaves its batch, which would make it due
         together with the others.
         """
         outcome = Settlement(
-            delivery=row,
+            delivery=delivery,
             state="due",
             due=self._context.clock.now() + wait_s,
             note=note,

@@ -60,30 +60,30 @@ def copy_dead_letter(running: RunningConfig, files: BodyFiles, transaction: Tran
         add_successor(transaction, row, copy)
 
 
-def _with_sent(new: NewMessage, files: BodyFiles, db: sqlite3.Connection, row: StoredDelivery) -> NewMessage:
+def _with_sent(new: NewMessage, files: BodyFiles, db: sqlite3.Connection, delivery: StoredDelivery) -> NewMessage:
     """Gives the copy of a dead letter the body that the target has refused."""
-    data, file = (row.content, None) if row.content is not None else _locate(db, row.body_id)
-    return replace(new, body=_copy_body(files, data, file, row.media))
+    data, file = (delivery.content, None) if delivery.content is not None else _locate(db, delivery.body_id)
+    return replace(new, body=_copy_body(files, data, file, delivery.media))
 
 
 def _copy_original(
-    new: NewMessage, files: BodyFiles, db: sqlite3.Connection, row: StoredDelivery, route: RouteSpec | None
+    new: NewMessage, files: BodyFiles, db: sqlite3.Connection, delivery: StoredDelivery, route: RouteSpec | None
 ) -> list[NewMessage]:
     """The copy with the body, the headers and the file name that the message had before its steps.
 
     A part of many rows gives a copy for each, because their joined bytes need not be a document."""
-    original = _ORIGINAL.read(db.execute(_READ_ORIGINAL, (row.message,)).fetchone())
+    original = _ORIGINAL.read(db.execute(_READ_ORIGINAL, (delivery.message,)).fetchone())
     name = unpack_values(original.source).get("name")
     new = replace(
         new,
         headers={**unpack_texts(original.headers), HOPS_HEADER: new.headers[HOPS_HEADER]},
         source=new.source if name is None else {**new.source, "name": name},
     )
-    is_json_part = row.made == "part" and _is_stored_as_json(original.trace, route)
+    is_json_part = delivery.made == "part" and _is_stored_as_json(original.trace, route)
     media = "application/json" if is_json_part else original.media
     data, file = _locate(db, original.body)
     joined = read_part_rows(original.trace)
-    sent = DeliveryRows.of(row.values)
+    sent = DeliveryRows.of(delivery.values)
     if joined is None or sent is None:
         return [replace(new, body=_copy_body(files, data, file, media))]
     rows = joined.layout.divide(files.read(str(file)) if data is None else data)

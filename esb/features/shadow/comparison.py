@@ -29,9 +29,11 @@ MAX_PLACES: Final = 6
 """Places that the description of a difference names at most."""
 
 
-def answer_to_compare(row: StoredDelivery, state: str, receipt: Receipt | None, reason: str) -> ShadowAnswer | None:
+def answer_to_compare(
+    delivery: StoredDelivery, state: str, receipt: Receipt | None, reason: str
+) -> ShadowAnswer | None:
     """The answer of a delivery to store for comparison; None for a delivery that is not compared."""
-    pair_value = row.values.get(PAIR_KEY)
+    pair_value = delivery.values.get(PAIR_KEY)
     if pair_value is None:
         return None
     pair, _, target = pair_value.partition(" ")
@@ -45,7 +47,7 @@ def answer_to_compare(row: StoredDelivery, state: str, receipt: Receipt | None, 
         digest=hashlib.sha256(body).digest() if len(body) > MAX_ANSWER_BYTES else b"",
         reason=reason[:500],
     )
-    return ShadowAnswer(pair=pair, target=target, old=row.made != "tap", answer=answer)
+    return ShadowAnswer(pair=pair, target=target, old=delivery.made != "tap", answer=answer)
 
 
 def compared_targets(config: Config) -> list[str]:

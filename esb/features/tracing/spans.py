@@ -82,24 +82,24 @@ class TracedGrouping:
             _end(span, row, result if isinstance(result, Exception) else None)
         return results
 
-    def _start(self, row: StoredDelivery, link: Span | None) -> Span:
+    def _start(self, delivery: StoredDelivery, link: Span | None) -> Span:
         names = self._tracer.names
-        target = names.shown("target", row.target)
+        target = names.shown("target", delivery.target)
         attributes: dict[str, str | int] = {
-            "esb.route": names.shown("route", row.route),
+            "esb.route": names.shown("route", delivery.route),
             "esb.target": target,
-            "messaging.message.id": row.uid,
-            "esb.delivery_id": row.id,
-            "esb.attempt": row.attempts + 1,
+            "messaging.message.id": delivery.uid,
+            "esb.delivery_id": delivery.id,
+            "esb.attempt": delivery.attempts + 1,
         }
-        span = self._tracer.start(f"deliver {target}", "producer", row.headers, attributes, link)
-        row.trace_headers = span.headers
+        span = self._tracer.start(f"deliver {target}", "producer", delivery.headers, attributes, link)
+        delivery.trace_headers = span.headers
         return span
 
 
-def _end(span: Span, row: StoredDelivery, error: BaseException | None) -> None:
-    if row.exchange is not None and row.exchange.status is not None:
-        span.add({"esb.status": row.exchange.status})
+def _end(span: Span, delivery: StoredDelivery, error: BaseException | None) -> None:
+    if delivery.exchange is not None and delivery.exchange.status is not None:
+        span.add({"esb.status": delivery.exchange.status})
     span.add({"esb.outcome": _outcome(error)})
     span.end("" if error is None else error_type(error))
 

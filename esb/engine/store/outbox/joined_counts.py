@@ -37,10 +37,10 @@ def count_copied(transaction: Transaction, route: str, created: float, rows: int
         transaction.entries.add((JOINED_MESSAGES, route, hour_of(created), state), -rows)
 
 
-def count_delivered(transaction: Transaction, row: StoredDelivery) -> None:
+def count_delivered(transaction: Transaction, delivery: StoredDelivery) -> None:
     """Counts the rows that a target has taken with a delivery."""
-    rows = count_joined(row.values) - len(row.left_rows or ())
-    transaction.entries.add((JOINED_DELIVERIES, row.target, hour_of(row.accepted_at), row.route), rows)
+    rows = count_joined(delivery.values) - len(delivery.left_rows or ())
+    transaction.entries.add((JOINED_DELIVERIES, delivery.target, hour_of(delivery.accepted_at), delivery.route), rows)
 
 
 def count_ended(transaction: Transaction, message: int, route: str, created: float, state: str, sign: int = 1) -> None:

@@ -34,11 +34,11 @@ def pass_on(transaction: Transaction, item: Settlement, state: str) -> None:
         add_successor(transaction, row, _message_of(row, reply, transaction.now))
 
 
-def add_successor(transaction: Transaction, row: StoredDelivery, new: NewMessage) -> None:
+def add_successor(transaction: Transaction, delivery: StoredDelivery, new: NewMessage) -> None:
     """Inserts a message that the outcome of a delivery has made, as a child of that delivery's message."""
-    root, caller, config_hash = transaction.db.execute(_REQUESTER, (row.message,)).fetchone()
+    root, caller, config_hash = transaction.db.execute(_REQUESTER, (delivery.message,)).fetchone()
     pending_write, new = PendingWrite(None, None), msgspec.structs.replace(new, caller=caller, config_hash=config_hash)
-    add_messages(pending_write, (new,), transaction.numbers, transaction.now, parent=row.message, root=root)
+    add_messages(pending_write, (new,), transaction.numbers, transaction.now, parent=delivery.message, root=root)
     transaction.insert([pending_write])
     transaction.has_new_responses = True
 

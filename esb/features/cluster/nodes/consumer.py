@@ -99,30 +99,30 @@ class DeliveryConsumer:
 
     # DeliveryQueue (see delivery/lane_context.py)
 
-    def add_local(self, row: StoredDelivery) -> None:
+    def add_local(self, delivery: StoredDelivery) -> None:
         """Adds a delivery of this node that is not sent to the broker."""
         self._local_count += 1
-        self._ready.add(row)
+        self._ready.add(delivery)
 
     def remove_local(self, number: int) -> None:
         if self._ready.remove(number):
             self._local_count -= 1
 
-    def release(self, row: StoredDelivery) -> None:
+    def release(self, delivery: StoredDelivery) -> None:
         """Forgets a delivery of this node whose outcome is on disk."""
-        if row.row > 0:
+        if delivery.row > 0:
             self._local_count -= 1
-            self._window.release(row)
+            self._window.release(delivery)
 
     def release_all(self, rows: Sequence[StoredDelivery]) -> None:
         for row in rows:
             self.release(row)
 
-    async def rest_of_batch(self, row: StoredDelivery) -> tuple[list[StoredDelivery], bool]:
+    async def rest_of_batch(self, delivery: StoredDelivery) -> tuple[list[StoredDelivery], bool]:
         """The other deliveries of the same batch, which arrived in the same frame. The id of the batch is derived from
         the deliveries that are here: the outcome of others is known to their origin node only."""
-        batch = [item for item in self._ready.rows if item.batch == row.batch]
-        self._ready.rows = deque(item for item in self._ready.rows if item.batch != row.batch)
+        batch = [item for item in self._ready.rows if item.batch == delivery.batch]
+        self._ready.rows = deque(item for item in self._ready.rows if item.batch != delivery.batch)
         return batch, False
 
     def reschedule(self) -> None:
@@ -228,18 +228,18 @@ class DeliveryConsumer:
         for key, node in {(key, self._origin_node(row)) for key, row in waiting}:
             self._return_waiting(key, node)
 
-    def _resend_delay(self, row: StoredDelivery) -> float:
+    def _resend_delay(self, delivery: StoredDelivery) -> float:
         """Seconds until the delivery may be sent again. When the lane ends, this node's own deliveries are due at once:
         they go to other queues or nodes. Deliveries of other nodes wait, or they could return here in a loop."""
         is_ending = self._is_stopping or self._is_draining
-        return 0.0 if is_ending and self._origin_node(row) == self._store.node else RESEND_DELAY_S
+        return 0.0 if is_ending and self._origin_node(delivery) == self._store.node else RESEND_DELAY_S
 
-    def _received_at(self, row: StoredDelivery) -> float:
-        entry = self._frames.get(row.row)
+    def _received_at(self, delivery: StoredDelivery) -> float:
+        entry = self._frames.get(delivery.row)
         return 0.0 if entry is None else entry[0].received_at
 
-    def _origin_node(self, row: StoredDelivery) -> str:
-        entry = self._frames.get(row.row)
+    def _origin_node(self, delivery: StoredDelivery) -> str:
+        entry = self._frames.get(delivery.row)
         return "" if entry is None else entry[0].node
 
     # Frames
@@ -387,12 +387,12 @@ class DeliveryConsumer:
             due=delivery.due,
         )
 
-    def _repeat_outcome(self, row: StoredDelivery, receipt: DeliveryReceipt) -> Settlement:
+    def _repeat_outcome(self, delivery: StoredDelivery, receipt: DeliveryReceipt) -> Settlement:
         """Rebuilds the outcome of a delivery that was handled before from its receipt, to report it once more."""
-        row.left_rows = receipt.left_rows
-        row.deletion = receipt.deletion
+        delivery.left_rows = receipt.left_rows
+        delivery.deletion = receipt.deletion
         return Settlement(
-            delivery=row,
+            delivery=delivery,
             state=receipt.state,
             due=self._clock.now() + receipt.after if receipt.state == "due" else None,
             reason=receipt.reason,
@@ -427,13 +427,15 @@ class DeliveryConsumer:
         would retry."""
         write_until_done(partial(self.settle, item), f"the outcome of {item.delivery.id}")
 
-    def _return_row(self, row: StoredDelivery, after: float = 0.0) -> None:
+    def _return_row(self, delivery: StoredDelivery, after: float = 0.0) -> None:
         """Returns a delivery that was not started to its origin node, which sends it again. If its frame was
         redelivered, another node may have started it."""
-        entry = self._frames.get(row.row)
+        entry = self._frames.get(delivery.row)
         maybe_sent = entry is not None and entry[0].frame.redelivered
         due = self._clock.now() + after
-        self._settle_until_written(Settlement(delivery=row, state="due", due=due, counts=False, maybe_sent=maybe_sent))
+        self._settle_until_written(
+            Settlement(delivery=delivery, state="due", due=due, counts=False, maybe_sent=maybe_sent)
+        )
 
     def _return_waiting(self, key: str, node: str) -> None:
         """Returns the deliveries that wait behind a returned one of the same order key, so that their order starts anew

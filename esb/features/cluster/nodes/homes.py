@@ -329,12 +329,12 @@ class Homes:
             )
 
 
-def _is_resent_since(row: StoredDelivery, at: float) -> bool:
+def _is_resent_since(delivery: StoredDelivery, at: float) -> bool:
     """Whether an operator has released or replayed a delivery after the time `at`.
 
     A delay sets `since` too, before the first attempt.
     """
-    return row.since > at and (row.is_released or row.attempts > 0 or row.round > 0)
+    return delivery.since > at and (delivery.is_released or delivery.attempts > 0 or delivery.round > 0)
 
 
 def _hold_back(transaction: Transaction, rows: set[int]) -> None:

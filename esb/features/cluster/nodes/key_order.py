@@ -20,11 +20,11 @@ class KeyOrder:
         self._lines: dict[str, deque[StoredDelivery]] = {}
         """The deliveries of each key. The first one has its turn."""
 
-    def add(self, key: str, row: StoredDelivery) -> None:
+    def add(self, key: str, delivery: StoredDelivery) -> None:
         """Starts the delivery, or queues it behind the earlier deliveries of its key."""
-        self._lines.setdefault(key, deque()).append(row)
+        self._lines.setdefault(key, deque()).append(delivery)
         if len(self._lines[key]) == 1:
-            self._on_turn(row)
+            self._on_turn(delivery)
 
     def finish(self, key: str, row: int) -> None:
         """Removes a delivery that has ended. If it was the first of its key, the next one starts."""

@@ -64,18 +64,20 @@ class LocalDeliveries:
         """
         self._unchecked_before = 0.0
 
-    def includes(self, row: StoredDelivery, *, may_repeat: bool) -> bool:
+    def includes(self, delivery: StoredDelivery, *, may_repeat: bool) -> bool:
         """Whether this node may send a delivery itself while the broker is away.
 
         Requests never leave their node. A delivery from before the outage may have been sent from another copy of
         this store, such as a standby. Only the mark at the broker shows that. A retry that overwrites waits too: a
         home that reaches neither the broker nor its target may have been moved.
         """
-        if row.accepted_at < self._unchecked_before:
+        if delivery.accepted_at < self._unchecked_before:
             return False
-        is_free = row.target in self._free_targets and row.route not in self._ordered_routes
-        is_at_home = self.stays_home(row) and not (row.attempts and row.target in self._overwriting)
-        return row.is_request or ((is_free or is_at_home) and (may_repeat or row.accepted_at >= self._outage_at))
+        is_free = delivery.target in self._free_targets and delivery.route not in self._ordered_routes
+        is_at_home = self.stays_home(delivery) and not (delivery.attempts and delivery.target in self._overwriting)
+        return delivery.is_request or (
+            (is_free or is_at_home) and (may_repeat or delivery.accepted_at >= self._outage_at)
+        )
 
 
 async def take_local(

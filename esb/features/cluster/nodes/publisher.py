@@ -77,11 +77,11 @@ class OutgoingFrame(Struct, eq=False):
             or self._metadata_size >= MAX_METADATA_BYTES
         )
 
-    def add(self, row: StoredDelivery, body: bytes) -> None:
-        self.rows.append(row)
-        self.deliveries.append(to_wire(row, body))
+    def add(self, delivery: StoredDelivery, body: bytes) -> None:
+        self.rows.append(delivery)
+        self.deliveries.append(to_wire(delivery, body))
         self._size += len(body)
-        self._metadata_size += metadata_bytes(row)
+        self._metadata_size += metadata_bytes(delivery)
 
 
 class LaneLink(Struct, frozen=True):
@@ -182,8 +182,8 @@ class Publisher:
         self._is_idle.set()
         await wait_for_event(arrival, RETRY_DELAY_S)
 
-    def _is_local(self, row: StoredDelivery) -> bool:
-        return self._local.includes(row, may_repeat=not self._lane.needs_begin_record(row))
+    def _is_local(self, delivery: StoredDelivery) -> bool:
+        return self._local.includes(delivery, may_repeat=not self._lane.needs_begin_record(delivery))
 
     async def _take_batch(self) -> Sequence[StoredDelivery]:
         """The next batch, which fills one frame. Its id is stored before it is sent, so that a repeat has the same
@@ -274,9 +274,9 @@ class Publisher:
             self._window.refresh()
         return [row for row in rows if row.row not in held]
 
-    def _parks_unsure(self, row: StoredDelivery) -> bool:
+    def _parks_unsure(self, delivery: StoredDelivery) -> bool:
         """Whether a delivery is parked, and not sent again, when a node may already have sent it."""
-        return self._lane.needs_begin_record(row) and not self._sent_deliveries.asks_first(row.target)
+        return self._lane.needs_begin_record(delivery) and not self._sent_deliveries.asks_first(delivery.target)
 
     async def _read_followers(self, rows: Sequence[StoredDelivery]) -> dict[int, Sequence[StoredDelivery]]:
         """The deliveries that may be published directly behind the first of their order key, so that a key does not
@@ -302,15 +302,19 @@ class Publisher:
             self._sent_deliveries.doubt_if_restored(row)
             frame.add(row, body)
 
-    async def _read_body(self, row: StoredDelivery) -> bytes | None:
+    async def _read_body(self, delivery: StoredDelivery) -> bytes | None:
         """The body of a row. None when the row stays at this node: it is too large or damaged, or a message here waits
         for the reply."""
-        if row.is_request or metadata_bytes(row) > MAX_METADATA_BYTES or why_unreadable(row.values, row.headers):
+        if (
+            delivery.is_request
+            or metadata_bytes(delivery) > MAX_METADATA_BYTES
+            or why_unreadable(delivery.values, delivery.headers)
+        ):
             return None
-        if row.content is not None:
-            return row.content if len(row.content) <= self._max_bytes else None
+        if delivery.content is not None:
+            return delivery.content if len(delivery.content) <= self._max_bytes else None
         try:
-            return await self._store.body_rows.read(row.body_id) if row.size <= self._max_bytes else None
+            return await self._store.body_rows.read(delivery.body_id) if delivery.size <= self._max_bytes else None
         except (StoreError, OSError):
             return None  # the lane fails with the same error and reports it
 

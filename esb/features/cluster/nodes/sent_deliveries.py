@@ -56,17 +56,17 @@ class SentDeliveries:
         self._numbers = itertools.count(1)
         self._settling: dict[tuple[int, DeliveryState], tuple[DeliveryReceipt, asyncio.Future[SettlementResult]]] = {}
 
-    def mark_sent(self, row: StoredDelivery, queue: str) -> None:
+    def mark_sent(self, delivery: StoredDelivery, queue: str) -> None:
         """Records that a row is on its way to the broker: a later receipt belongs to this sending."""
-        row.holder = queue
-        self._sent[row.row] = row
-        self._sending_numbers[row.row] = next(self._numbers)
+        delivery.holder = queue
+        self._sent[delivery.row] = delivery
+        self._sending_numbers[delivery.row] = next(self._numbers)
 
-    def unmark_sent(self, row: StoredDelivery) -> bool:
+    def unmark_sent(self, delivery: StoredDelivery) -> bool:
         """Records that the broker did not accept the row, or may not have. Returns whether its outcome is still to
         come."""
-        self._sending_numbers.pop(row.row, None)
-        return self._sent.pop(row.row, None) is not None
+        self._sending_numbers.pop(delivery.row, None)
+        return self._sent.pop(delivery.row, None) is not None
 
     async def list_in_queue(self, target: str, queue: str) -> Mapping[tuple[int, int], StoredDelivery]:
         """The deliveries that were sent to a queue and have no receipt, by their row and the number of their sending,
@@ -81,13 +81,13 @@ class SentDeliveries:
         """
         return target in self.targets and self.targets[target].ask_first is not None
 
-    def doubt_if_restored(self, row: StoredDelivery) -> None:
+    def doubt_if_restored(self, delivery: StoredDelivery) -> None:
         """Marks a delivery from before a restore, so that a target with `ask_first` is asked before it is sent. Other
         nodes do not know that this store has lost attempts.
         """
-        if self.asks_first(row.target):
-            wait_s = self.targets[row.target].question_wait
-            row.doubt_if_before(self._store.start.unsure_until, wait_s, self._clock.now())
+        if self.asks_first(delivery.target):
+            wait_s = self.targets[delivery.target].question_wait
+            delivery.doubt_if_before(self._store.start.unsure_until, wait_s, self._clock.now())
 
     async def take_back(self, rows: Sequence[StoredDelivery]) -> None:
         """Requeues deliveries that a node may have started. Raises StoreError."""
@@ -156,15 +156,15 @@ class SentDeliveries:
         return SettlementResult(state="done")
 
     def _commit(
-        self, row: StoredDelivery, receipt: DeliveryReceipt, by: str, *, late: bool = False
+        self, delivery: StoredDelivery, receipt: DeliveryReceipt, by: str, *, late: bool = False
     ) -> asyncio.Future[SettlementResult]:
-        row.delivered_by = by
-        row.left_rows = receipt.left_rows
-        row.deletion = receipt.deletion
-        spec = self.targets.get(row.target)
+        delivery.delivered_by = by
+        delivery.left_rows = receipt.left_rows
+        delivery.deletion = receipt.deletion
+        spec = self.targets.get(delivery.target)
         is_unsure = receipt.state == "due" and receipt.maybe_sent and receipt.note not in QUESTION_NOTES
         settlement = Settlement(
-            delivery=row,
+            delivery=delivery,
             state=receipt.state,
             due=self._clock.now() + receipt.after if receipt.state == "due" else None,
             reason=receipt.reason,
@@ -183,24 +183,24 @@ class SentDeliveries:
             response=receipt.response,
         )
         future = self._store.settle(settlement)
-        future.add_done_callback(lambda done: self._on_settled(row, receipt, done))
+        future.add_done_callback(lambda done: self._on_settled(delivery, receipt, done))
         return future
 
     def _on_settled(
-        self, row: StoredDelivery, receipt: DeliveryReceipt, done: asyncio.Future[SettlementResult]
+        self, delivery: StoredDelivery, receipt: DeliveryReceipt, done: asyncio.Future[SettlementResult]
     ) -> None:
         if done.cancelled() or done.exception() is not None:
             return
         settled = done.result()
-        self.unmark_sent(row)
-        window = self._windows.get(row.target)
+        self.unmark_sent(delivery)
+        window = self._windows.get(delivery.target)
         if window is not None:
-            window.release(row)
+            window.release(delivery)
             if receipt.state == "due" or settled.is_outdated:
                 window.reschedule()
         if settled.promoted:
             self._enqueue(settled.promoted)
-        self._answer_sender(row, receipt.reply, done)
+        self._answer_sender(delivery, receipt.reply, done)
 
     def settle_local(self, item: Settlement) -> asyncio.Future[SettlementResult]:
         """Commits the outcome of a delivery that has not left this node, and answers a sender that waits for it."""
@@ -210,11 +210,11 @@ class SentDeliveries:
         return future
 
     def _answer_sender(
-        self, row: StoredDelivery, encoded: bytes | None, done: asyncio.Future[SettlementResult]
+        self, delivery: StoredDelivery, encoded: bytes | None, done: asyncio.Future[SettlementResult]
     ) -> None:
         if self._replies and not done.cancelled() and done.exception() is None:
             reply = None if encoded is None else decode_reply(encoded)
-            self._pending_replies.on_outcome(self._replies, row, reply, done.result().state)
+            self._pending_replies.on_outcome(self._replies, delivery, reply, done.result().state)
 
     async def reclaim(self, targets: Collection[str] | None = None, *, confirmed: bool = False) -> int:
         """Makes the deliveries of these targets (None: of all) due again, and returns how many there were. `confirmed`:
@@ -237,20 +237,20 @@ class SentDeliveries:
         return count
 
 
-def _last_sending(row: StoredDelivery) -> tuple[SentRow, str]:
+def _last_sending(delivery: StoredDelivery) -> tuple[SentRow, str]:
     """Returns the identity of a delivery's last hand-over to the broker, and its queue.
 
     If the row was sent to another queue since, the earlier frame is outdated.
     """
-    return _sending(row), row.holder
+    return _sending(delivery), delivery.holder
 
 
-def _is_receipt_of(row: StoredDelivery, receipt: DeliveryReceipt) -> bool:
+def _is_receipt_of(delivery: StoredDelivery, receipt: DeliveryReceipt) -> bool:
     """Whether a receipt belongs to this sending. A delivery that was returned without an attempt is sent again as the
     same sending."""
-    if row.uid != receipt.uid or _sending(row) != _sending(receipt):
+    if delivery.uid != receipt.uid or _sending(delivery) != _sending(receipt):
         return False
-    return receipt.counts or not (receipt.due and row.due) or receipt.due == row.due
+    return receipt.counts or not (receipt.due and delivery.due) or receipt.due == delivery.due
 
 
 def _sending(item: StoredDelivery | DeliveryReceipt) -> SentRow:

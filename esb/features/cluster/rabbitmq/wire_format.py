@@ -132,35 +132,35 @@ _decode_deliveries = msgspec.msgpack.Decoder(DeliveryFrame).decode
 _decode_receipts = msgspec.msgpack.Decoder(ReceiptFrame).decode
 
 
-def metadata_bytes(row: StoredDelivery) -> int:
+def metadata_bytes(delivery: StoredDelivery) -> int:
     """The size of a delivery's fields whose length depends on the sender, without the body."""
-    return len(_encode((row.headers, row.values, row.order_key, row.media)))
+    return len(_encode((delivery.headers, delivery.values, delivery.order_key, delivery.media)))
 
 
-def to_wire(row: StoredDelivery, body: bytes) -> WireDelivery:
+def to_wire(delivery: StoredDelivery, body: bytes) -> WireDelivery:
     """The delivery as it is sent to the broker."""
     return WireDelivery(
-        row=row.row,
-        uid=row.uid,
-        nr=row.nr,
-        round=row.round,
-        route=row.route,
-        made=row.made,
-        accepted_at=row.accepted_at,
-        since=row.since,
-        attempts=row.attempts,
-        maybe_sent=row.maybe_sent,
-        expires=row.expires,
-        headers=row.headers,
-        values=row.values,
-        media=row.media,
-        head=row.head,
+        row=delivery.row,
+        uid=delivery.uid,
+        nr=delivery.nr,
+        round=delivery.round,
+        route=delivery.route,
+        made=delivery.made,
+        accepted_at=delivery.accepted_at,
+        since=delivery.since,
+        attempts=delivery.attempts,
+        maybe_sent=delivery.maybe_sent,
+        expires=delivery.expires,
+        headers=delivery.headers,
+        values=delivery.values,
+        media=delivery.media,
+        head=delivery.head,
         body=body,
-        order_key=row.order_key,
-        batch=row.batch,
-        is_released=row.is_released,
-        due=row.due,
-        question=row.question,
+        order_key=delivery.order_key,
+        batch=delivery.batch,
+        is_released=delivery.is_released,
+        due=delivery.due,
+        question=delivery.question,
     )
 
 
