@@ -16,6 +16,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 from esb_plugins.formats.limits import check_range, check_size
+from esb_plugins.formats.many_documents import list_documents
 from esb_plugins.formats.msgpack.reader import Reader, ValueStream, read_key, with_location
 from msgspec import Struct
 
@@ -81,9 +82,7 @@ class MsgpackCodec:
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         """Writes a tree as MessagePack, with whole numbers in the fewest bytes and keys in the order of the tree."""
         if self._options.many:
-            rows = tree["rows"] if isinstance(tree, dict) and list(tree) == ["rows"] else [tree]
-            if not isinstance(rows, list):
-                raise EncodeError("with many = true, rows must be a list of documents", place="body.rows")
+            rows = list_documents(tree)
             return b"".join(self._encode_one(row, f"body.rows[{index}]") for index, row in enumerate(rows))
         return self._encode_one(tree, "body")
 

@@ -13,13 +13,13 @@ from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from esb_plugins.formats.limits import check_range, check_size
+from esb_plugins.formats.many_documents import list_documents
 from msgspec import Struct
 
 from esb import (
     Component,
     Context,
     Decoded,
-    EncodeError,
     Part,
     Reach,
     Sample,
@@ -93,11 +93,7 @@ class YamlCodec:
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         """Writes UTF-8 with keys in the order of the tree. Texts that a reader could misread are in quotes."""
-        trees = [tree]
-        if self._options.many and isinstance(tree, dict) and list(tree) == ["rows"]:
-            trees = tree["rows"]
-            if not isinstance(trees, list):
-                raise EncodeError("with many = true, rows must be a list of documents", place="body.rows")
+        trees = list_documents(tree) if self._options.many else [tree]
         return (
             self._write_documents([spell_tree(item, self._format_leaf, self._options.depth) for item in trees])
             if trees
