@@ -27,6 +27,10 @@ def _is_reason(field: str, entry: Mapping[str, Any]) -> bool:
             return "actor" not in entry  # with an actor it is an operator's own text
         case "text":
             return "code" in entry  # a failed attempt
+        case "summary":
+            return "reason" in entry  # the short form of that reason
+        case "title":
+            return "reason" in entry and ("id" in entry or "group" in entry)  # a held item, or a group of them
         case "said":
             return "ok" in entry  # a probe
         case _:

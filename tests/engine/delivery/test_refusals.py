@@ -15,6 +15,8 @@ from esb.admin.access.quoted_values import hide_in_reasons
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import list_held, release_held, show_held
 from esb.admin.messages.message_words import describe_failed_call
+from esb.admin.monitoring.status import read_status
+from esb.admin.serializers import to_plain
 from esb.engine.routing.reply_correlation import failed_reply
 from esb.errors import Rejected
 from esb.message.refusal_words import plain_text
@@ -127,7 +129,9 @@ async def test_a_refusal_is_one_item_with_the_words_and_its_release_ends_it(
         assert CREDIT in caplog.text
         assert CREDIT not in str(hide_in_reasons(group))
         (item,) = (await show_held(control, {"kind": kind, "ids": [uid]}))["letters"]
+        assert CREDIT not in str(hide_in_reasons(to_plain(await read_status(control, {}))))
         assert item["step"] != ""
+        assert CREDIT not in hide_in_reasons(item)["title"]
         assert [describe_failed_call(call).partition(" (")[0] for call in item["failed_calls"]] == calls
         await release_held(control, {"kind": kind, "ids": [uid]})
         await bus.settled()
