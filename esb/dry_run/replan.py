@@ -6,7 +6,6 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Itera
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any
 
-import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -17,7 +16,7 @@ from esb.config.specs.routes import RouteSpec
 from esb.dry_run.replayed_requests import RecordedReplies, SideOutput, output_of, replay_requests
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.guesses.guess_places import MadeGuess, add_origin
-from esb.engine.routing.plan_context import DecisionLog, PlanListener
+from esb.engine.routing.plan_context import DecisionLog, PlanListener, decode_decisions
 from esb.engine.routing.plan_registry import compile_planners
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.purpose import MissedRow
@@ -37,9 +36,6 @@ from esb.plugin.codecs import Codec
 from esb.plugin.registry import Registry
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer
 from esb.plugin.watchdog import Watchdog
-
-_trace = msgspec.msgpack.Decoder(DecisionLog).decode
-
 
 Codecs = Callable[[str, Mapping[str, Any]], Codec]
 """Returns a codec by its name and options."""
@@ -96,7 +92,7 @@ class ReplanResult(Struct, frozen=True):
     @property
     def decision(self) -> DecisionLog:
         """The decision log: true cases, findings, and the step where the message ended."""
-        return _trace(self.trace) if self.trace else DecisionLog()
+        return decode_decisions(self.trace)
 
     @property
     def lacks_reply(self) -> bool:
@@ -181,7 +177,7 @@ class Replanner:
         planner = self.planners[row.route]
         if row.made == "part" and planner.route.split_index is None:
             raise KeyError("split")
-        if row.made == "gathered" and not planner.route.has_staged_step(_trace(row.trace).after):
+        if row.made == "gathered" and not planner.route.has_staged_step(decode_decisions(row.trace).after):
             raise KeyError("gather")
         is_unread = row.body_file is not None and row.made not in ("part", "gathered") and planner.route.ignores_body
         data = b"" if is_unread else read_body(row)

@@ -29,7 +29,7 @@ from esb.dry_run.replan import Replanner, open_watched_replanner
 from esb.engine.bus import Bus
 from esb.engine.register.naming import bind_offline
 from esb.engine.routing.content_router import CaseDecision, Router, build_router
-from esb.engine.routing.plan_context import DecisionLog
+from esb.engine.routing.plan_context import decode_decisions
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox import engine_queries
@@ -52,8 +52,6 @@ KEEP_LOADED_S = 300.0
 loading 500 routes takes half a second."""
 
 RouterCache = SizedCache[tuple[str, str], tuple[Router | None, bool]]
-
-_decode_decisions = msgspec.msgpack.Decoder(DecisionLog).decode
 
 
 class ConfigUnavailable(EsbError):
@@ -191,7 +189,7 @@ class PastConfigs(Struct, frozen=True):
         """The evaluated cases of a message with the results of their conditions, from the stored decisions. Empty when
         the configuration of that time is not available."""
         try:
-            decisions = _decode_decisions(journey.trace) if journey.trace else DecisionLog()
+            decisions = decode_decisions(journey.trace)
         except DECODE_ERRORS:
             return ()
         if not (decisions.cases or decisions.missing or decisions.step == "cases"):

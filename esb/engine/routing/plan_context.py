@@ -69,11 +69,12 @@ class DecisionLog(Struct, omit_defaults=True):
 
 
 _encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(DecisionLog).decode
 
 
 def decode_decisions(trace: bytes) -> DecisionLog:
     """Decodes the stored decisions of a message, which may have none."""
-    return msgspec.msgpack.decode(trace, type=DecisionLog) if trace else DecisionLog()
+    return _decode(trace) if trace else DecisionLog()
 
 
 def decisions_to_show(trace: bytes) -> DecisionLog:
