@@ -191,7 +191,7 @@ class ReplannedMessage(SeenMessages):
         if max(len(stored), len(planned)) > 1 and at < len(stored) and all(map(has_body, stored)):
             before = _hash_documents([(read_body(one), one.media) for one in stored], replanner)
             match = RowMatch(before, _hash_documents([(one.body, one.media) for one in planned], replanner))
-            pairs = match.pair_by_place() if match.are_in_place() else match.pair_by_fields()
+            pairs = match.pair()
             if at in pairs.doubtful and len(pairs.doubtful) > 1:
                 doubt = Cause.UNSURE_ROW
             else:

@@ -78,7 +78,7 @@ class Matching:
         old = [_with_address(self._read_stored(one), one.last.delivery) for one in stored]
         new = [_with_address(self._read_wanted(one), one.delivery) for one in wanted]
         match = RowMatch(hash_columns(enumerate(old), len(old)), hash_columns(enumerate(new), len(new)))
-        pairs = match.pair_by_place() if match.are_in_place() else match.pair_by_fields()
+        pairs = match.pair()
         doubtful = [stored[at] for at in pairs.doubtful]
         for at, to in pairs.partners.items():
             if at not in pairs.doubtful:

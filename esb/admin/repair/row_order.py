@@ -128,6 +128,10 @@ class RowMatch:
             return accepts_tie
         return votes.count(True) > votes.count(False)
 
+    def pair(self) -> Pairs:
+        """Pairs the old and new rows by their place if they have kept their order, and otherwise by their fields."""
+        return self.pair_by_place() if self.are_in_place() else self.pair_by_fields()
+
     def pair_by_place(self) -> Pairs:
         """Matches each old row with the new row at the same position. A changed row is doubtful unless its fields
         confirm the match.
