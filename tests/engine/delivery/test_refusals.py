@@ -125,7 +125,8 @@ async def test_a_refusal_is_one_item_with_the_words_and_its_release_ends_it(
         uid, control = await send(bus, id=1), create_control_bus(bus.bus)
         (group,) = await held(bus)
         assert group["count"] == 1
-        assert group["reason"].removesuffix(")").endswith(f'is false; it said "error: UserError, {CREDIT}"')
+        bracket = ")" if way == "ask" else ""
+        assert group["reason"].endswith(f'is false; it said "error: UserError, {CREDIT}"{bracket}')
         assert CREDIT in caplog.text
         assert CREDIT not in str(hide_in_reasons(group))
         (item,) = (await show_held(control, {"kind": kind, "ids": [uid]}))["letters"]
