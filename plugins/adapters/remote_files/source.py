@@ -148,7 +148,8 @@ class RemoteSource:
             self._context.health("degraded", str(error))
             return interval
         except (Refused, OSError) as error:
-            self._context.health("down", f"folder missing: {self._address}: {describe(error)}", code="D472")
+            problem = "folder missing" if isinstance(error, Refused) else "the folder cannot be read"
+            self._context.health("down", f"{problem}: {self._address}: {describe(error)}", code="D472")
             return interval
         problems = self._problems.found + [
             f"{display_name(path)}: {reason}. Move the file away after you have corrected it"

@@ -44,6 +44,7 @@ async def test_a_source_reports_its_partner_and_then_fetches_what_it_missed(
         with site.partner.failing(fault):
             sending = None if name == "sql" else asyncio.ensure_future(site.is_taken(site.second))
             await site.until_red()
+            assert name == "file" or "folder missing" not in str(await site.problems()), "it is the server that fails"
         sending = sending or asyncio.ensure_future(site.is_taken(site.second))
         await soon(lambda: len(site.arrived) > 1, "the second message arrives")
         await soon(site.is_green, "the status is green again")
