@@ -252,6 +252,13 @@ class Administrator:
             status, _ = await send(self.bus, "ada", request)
             if status == 200:
                 self.answered |= find_endpoints(method, address)
+        await self.discard_table_drafts()
+
+    async def discard_table_drafts(self) -> None:
+        """A table can have only a few drafts."""
+        for table in (await self.get("/tables"))["tables"]:
+            for draft in table["drafts"]:
+                await self.post("/tables/discard", draft=draft["id"], revision=draft["revision"])
 
     async def drain(self) -> None:
         await self.post("/drain")

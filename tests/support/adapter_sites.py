@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
@@ -11,7 +12,7 @@ import pytest
 from esb_plugins.adapters.memory import delivered
 from support import failing_partners as partners
 from support.fast_loop import fast_loop
-from support.waiting import hang, until
+from support.waiting import until
 
 from esb import Incoming, Sample, Script, serve_streams
 from esb.admin.control_bus import create_control_bus
@@ -52,6 +53,11 @@ def with_each_fault(adapters: dict[str, Any], shift: int = 0) -> Any:
     return pytest.mark.parametrize(("name", "fault"), cases)
 
 
+async def read_without_responding(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Ends when the client closes its connection."""
+    await reader.read()
+
+
 class Site:
     """A bus with one adapter, and its partner."""
 
@@ -84,7 +90,7 @@ class Site:
             self.peer = await stack.enter_async_context(self.sample.source_peer(self.script.folder))
             return [self.peer.options, self.peer.sections]
         if self.component.name == "ldap":
-            address = await stack.enter_async_context(serve_streams(lambda reader, writer: hang()))
+            address = await stack.enter_async_context(serve_streams(read_without_responding))
             return [{"ldap": f"ldap://{address}", "timeout": "1s"}]
         if self.component.name == "read_file":
             (self.script.folder / "terms").mkdir()

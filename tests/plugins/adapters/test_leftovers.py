@@ -94,8 +94,11 @@ class Rounds:
     def _is_down(self) -> bool:
         return any(health.state != "up" for health in self._site.bus.services.healths.values())
 
-    def _has_sent_all(self) -> bool:
-        return not self._site.bus.store.backlog.has_waiting("out")
+    async def _has_sent_all(self) -> bool:
+        """A message that may have arrived is parked, and is not sent again."""
+        targets = (await self._site.status())["targets"]
+        parked = sum(target["parked"] for target in targets)
+        return self._site.bus.store.backlog.count_waiting().get("out", 0) == parked
 
     def _broken(self) -> AbstractAsyncContextManager[None]:
         """The block begins when the adapter has met the fault."""
@@ -107,16 +110,19 @@ class Rounds:
     async def _failing_receiver(self) -> AsyncIterator[None]:
         site = self._site
         with site.partner.failing(self._fault), record_calls(site.bus.counters, "failed") as failures:
+
+            async def has_met_fault() -> bool:
+                return bool(failures.ended) or self._is_down() or await self._has_sent_all()
+
             await site.inject(site.second)
             with fast_loop().fast():
-                await until(lambda: failures.ended or self._is_down() or self._has_sent_all(), pause=1)
+                await until(has_met_fault, pause=1)
             yield
 
     @asynccontextmanager
     async def _failing_server(self) -> AsyncIterator[None]:
         with self._site.partner.failing(self._fault):
-            with fast_loop().fast():
-                await until(self._is_down, pause=1)
+            await self._site.until_red()
             yield
 
     @asynccontextmanager
