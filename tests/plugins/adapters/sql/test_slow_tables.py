@@ -7,8 +7,10 @@ from contextlib import asynccontextmanager
 
 import asyncpg
 import pytest
+from esb_plugins.adapters.sql.database import OutOfTime
 from esb_plugins.adapters.sql.drivers.connecting import connect as connect_database
 from esb_plugins.adapters.sql.drivers.sqlite import SqliteDriver
+from esb_plugins.adapters.sql.target import RowTarget
 from esb_plugins.adapters.sql.transaction_size import TransactionSize
 from support.amqp_bus import running
 from support.servers.databases import PASSWORD, by_psqlodbc, mariadb_server, postgresql_server, sqlite_file
@@ -267,30 +269,43 @@ async def test_a_locked_row_does_not_hold_up_the_others(db):
     assert counts(db) == (10, 10)
 
 
+def let_first_transaction_run_out(monkeypatch):
+    """The rows then go in several transactions. With a short timeout, a busy machine could cut off those too."""
+    write = RowTarget._bind_and_write
+
+    async def run_out(*arguments):
+        monkeypatch.setattr(RowTarget, "_bind_and_write", write)
+        raise OutOfTime("the database was not done in time", code="D414")
+
+    monkeypatch.setattr(RowTarget, "_bind_and_write", run_out)
+
+
 @pytest.mark.soak(ci_step=2)
 @on("sqlite")
 @pytest.mark.parametrize("way", ["batch", "size"])
-async def test_a_reload_between_two_transactions_repeats_no_row(db, way):
+async def test_a_reload_between_two_transactions_repeats_no_row(db, way, monkeypatch):
     make_slow_table(db)
-    async with loading(db, *WAYS[way]) as bus:
+    let_first_transaction_run_out(monkeypatch)
+    async with loading(db, *WAYS[way], timeout="30s") as bus:
         await until(lambda: counts(db)[0])
         await bus.send("single", '{"n": -1}')
-        await bus.apply_config(config(db.url, timeout="30s", keys=WAYS[way][0]))
+        await bus.apply_config(config(db.url, timeout="40s", keys=WAYS[way][0]))
         await bus.advance(60)
     assert counts(db) == (ROWS + 1, ROWS + 1)
 
 
 @on("sqlite")
 @pytest.mark.parametrize("way", ["batch", "size"])
-async def test_a_stop_that_cuts_off_a_later_transaction_repeats_no_row(db, way, tmp_path):
+async def test_a_stop_that_cuts_off_a_later_transaction_repeats_no_row(db, way, tmp_path, monkeypatch):
     make_slow_table(db)
-    text = "[target.db]" + config(db.url, *WAYS[way]).partition("[target.db]")[2]
+    let_first_transaction_run_out(monkeypatch)
+    text = "[target.db]" + config(db.url, *WAYS[way], timeout="30s").partition("[target.db]")[2]
     async with running(tmp_path, text) as (bus, _):
         await bus.inbound.inject("rows", Incoming(body=json.dumps([{"n": n} for n in range(ROWS)]).encode()))
         await until(lambda: counts(db)[0])
         bus.accepting = False
         await bus.outbound.manager.drain(0.0)
-    async with running(tmp_path, text.replace("600ms", "30s")):
+    async with running(tmp_path, text):
         await until(lambda: counts(db)[1] == ROWS)
     assert counts(db) == (ROWS, ROWS)
 
