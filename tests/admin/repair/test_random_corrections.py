@@ -39,6 +39,10 @@ class Case(NamedTuple):
     wrong: Version
     right: Version
 
+    @property
+    def changes_number_of_documents(self) -> bool:
+        return self.shape == "documents" and self.wrong.filters != self.right.filters
+
     def list_rows(self, version: Version) -> dict[str, str]:
         """The line of each body that the target gets, in their order."""
         lines = [
@@ -85,7 +89,7 @@ def draw_case(random: Random, name: str) -> Case:
     fields = random.choice(FIELDS)
     right = wrong
     for change in random.sample(["replace", "replace two", "swap", "factor", "filter", "sort"], random.randint(1, 3)):
-        if change.startswith("replace"):
+        if change.startswith("replace") and articles[4] not in articles[:4]:  # no two lines have the same article
             articles[first] = articles[4]
         if change == "replace two":
             articles[second] = articles[5]
@@ -131,10 +135,11 @@ async def repair(plant: Plant, cases: list[Case], way: str) -> None:
         await plant.replay(kind="held", all=True, through=KEEPING_EDITS, rate="1000/s")
         return
     for case in cases:
-        if way == "update":
-            await plant.update(case.name)
-        else:
+        if way == "process again":
             await plant.replay("/process-again", route=case.name)
+        # Process again adds no document at a paused target, and only names a waiting one that is no longer wanted.
+        if way == "update" or case.changes_number_of_documents:
+            await plant.update(case.name)
         await plant.resume(case.name)
 
 
