@@ -95,6 +95,16 @@ def test_a_source_in_a_private_folder_is_a_problem_only_with_strict(tmp_path, st
     assert "S588" not in str(status.get(other))
 
 
+@pytest.mark.parametrize(("strict", "problems"), [("false", []), ("true", ["route.second", "target.export"])])
+def test_a_private_folder_between_two_routes_is_a_problem_only_with_strict(tmp_path, strict, problems):
+    second = 'route.second = { from = { file = "private/export" }, to = ["shared"] }'
+    bus = CommandBus(tmp_path, f"{CONFIG}{second}\ndefaults.strict = {strict}\n")
+    with running_with_private_folder(bus):
+        status = bus.json("status")
+    assert sorted(item["component"] for item in status["problems"] if item["code"] == "S588") == problems
+    assert "The files of target export are lost" in str(status)
+
+
 def test_a_backup_on_another_machine_succeeds_with_a_warning(tmp_path, monkeypatch):
     response = {"backup": "/elsewhere/monday", "bytes": 1, "deleted": [], "next": "esb status"}
     monkeypatch.setattr(backup_restore, "call_api", lambda *request: response)

@@ -22,8 +22,8 @@ from esb.redaction import printable
 class PrivatePath(Struct, frozen=True):
     """A path that a component writes to, and the private mount point that contains it.
 
-    A helper service may share the folder of a source, and a store may be meant to end with its bus. So only the path
-    of a target `is_problem`, unless `strict` is set.
+    A helper service may share the folder of a source, and a store may be meant to end with its bus. So without `strict`
+    only the path of a target `is_problem`, and only if no source of the bus reads it.
     """
 
     component: str
@@ -46,15 +46,18 @@ def find_private_paths(config: Config, view: MountView) -> list[PrivatePath]:
     for component, path in _list_written_paths(config):
         point = view.find_private(path)
         if point is not None and point != seen:
-            found.setdefault(component, PrivatePath(component, path, point, _is_problem(config, component)))
+            found.setdefault(component, PrivatePath(component, path, point, _is_problem(config, component, path)))
     return list(found.values())
 
 
-def _is_problem(config: Config, component: str) -> bool:
-    if component == "store":
+def _is_problem(config: Config, component: str, path: Path) -> bool:
+    sources = {name: route for name, route, _ in sources_of(config)}
+    if component in sources:
+        return sources[component].strict
+    is_read = any(name in sources and folder == path for name, folder in _list_written_paths(config))
+    if component == "store" or is_read:
         return any(map(config.is_strict, config.routes))
-    routes = {name: route for name, route, _ in sources_of(config)}
-    return component not in routes or routes[component].strict
+    return True
 
 
 def _list_written_paths(config: Config) -> list[tuple[str, Path]]:
