@@ -66,6 +66,8 @@ def format_outcome(response: ExplanationJson) -> str:
     to = [words[line["kind"]] + line["name"] for line in response["lines"] if line["kind"] in words and line["taken"]]
     if response["state"] == "open" and to:
         return f"goes to {', '.join(to)}"
+    if response["state"] == "unknown" and response["reason"]:
+        return f"unknown, because it depends on {printable(response['reason'])}"
     return " ".join(filter(None, (response["state"], response["code"], printable(response["reason"]))))
 
 

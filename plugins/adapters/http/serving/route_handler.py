@@ -380,7 +380,8 @@ async def start_listener(listener: Listener, context: Context) -> None:
             return
         except OSError as error:
             cause = (
-                "address already in use. Stop the program that has this port, or change bind in [listener.NAME]"
+                "address already in use. Stop the program that has this port, "
+                "or change http in [bus] or bind in [listener.NAME]"
                 if error.errno == errno.EADDRINUSE
                 else error.strerror or error
             )
