@@ -180,6 +180,7 @@ def _run_loop(config: Config, main: Coroutine[object, object, int]) -> int:
 
     # The store's thread needs the interpreter lock a few times for each commit: the usual 5 ms would delay it.
     sys.setswitchinterval(SWITCH_INTERVAL_S)
+    process_memory.share_heaps_among_threads()
     with (
         enforce_egress(config.bus.egress, overrides=True),
         asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,

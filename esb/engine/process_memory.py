@@ -12,7 +12,7 @@ import gc
 import mmap
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
@@ -21,8 +21,10 @@ MIN_RESIDENT_BYTES: Final = 64_000_000
 """A smaller process has little to return."""
 MAPPED_BYTES: Final = 1024 * 1024
 """A larger block has pages of its own, which return to the system when it is freed."""
+MAX_HEAPS: Final = 2
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
+_M_ARENA_MAX: Final = -8
 
 GC_THRESHOLDS = (20_000, 20, 20)
 """Allocations between two collections, and their ratio for older generations. With Python's default of 700, collecting
@@ -39,13 +41,26 @@ def release_large_blocks_at_once() -> None:
     By default glibc raises them with each large block, up to 32 MB. It then keeps the freed copies of large bodies,
     separately for each thread. Settings in the environment are left as they are.
     """
-    is_set = "MALLOC_MMAP_THRESHOLD_" in os.environ or "glibc.malloc" in os.environ.get("GLIBC_TUNABLES", "")
-    if is_set:
-        return
+    options = {_M_MMAP_THRESHOLD: MAPPED_BYTES, _M_TRIM_THRESHOLD: 4 * MAPPED_BYTES}
+    _set_heap_options(options, unless_set="MALLOC_MMAP_THRESHOLD_")
+
+
+def share_heaps_among_threads() -> None:
+    """Limits the number of glibc's heaps (arenas). Call it before the process starts its threads.
+
+    By default each thread gets a heap, up to eight for each core. `malloc_trim` leaves the free end of such a heap in
+    memory, so a bus would grow for months, until each of its threads has had a large task.
+    """
+    _set_heap_options({_M_ARENA_MAX: MAX_HEAPS}, unless_set="MALLOC_ARENA_MAX")
+
+
+def _set_heap_options(options: Mapping[int, int], *, unless_set: str) -> None:
+    """Does nothing if the environment has that variable or tunes glibc's heap, and with another C library."""
+    is_set = unless_set in os.environ or "glibc.malloc" in os.environ.get("GLIBC_TUNABLES", "")
     set_option = getattr(ctypes.CDLL(None), "mallopt", None)
-    if set_option:
-        set_option(_M_MMAP_THRESHOLD, MAPPED_BYTES)
-        set_option(_M_TRIM_THRESHOLD, 4 * MAPPED_BYTES)
+    if set_option and not is_set:
+        for option, value in options.items():
+            set_option(option, value)
 
 
 async def release_free_memory() -> None:
