@@ -59,6 +59,10 @@ class Proxy:
         except OSError:
             writer.transport.abort()
             return
+        if not self._open.is_set():  # an outage has begun meanwhile, and `cut` has missed this connection
+            writer.transport.abort()
+            out.transport.abort()
+            return
         self.accepted += 1
         self._writers |= {writer, out}
         try:
