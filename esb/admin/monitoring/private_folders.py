@@ -43,21 +43,23 @@ def find_private_paths(config: Config, view: MountView) -> list[PrivatePath]:
     """Returns the first private path of each source and target, and of the store. Blocks."""
     seen = view.find_private(config.file)  # whoever has put the configuration there sees that folder too
     found: dict[str, PrivatePath] = {}
-    for component, path in _list_written_paths(config):
+    written = _list_written_paths(config)
+    strict_by_source = {name: route.strict for name, route, _ in sources_of(config)}
+    source_paths = {path for component, path in written if component in strict_by_source}
+    has_strict_route = any(map(config.is_strict, config.routes))
+
+    def is_problem(component: str, path: Path) -> bool:
+        if component in strict_by_source:
+            return strict_by_source[component]
+        if component == "store" or path in source_paths:
+            return has_strict_route
+        return True
+
+    for component, path in written:
         point = view.find_private(path)
         if point is not None and point != seen:
-            found.setdefault(component, PrivatePath(component, path, point, _is_problem(config, component, path)))
+            found.setdefault(component, PrivatePath(component, path, point, is_problem(component, path)))
     return list(found.values())
-
-
-def _is_problem(config: Config, component: str, path: Path) -> bool:
-    sources = {name: route for name, route, _ in sources_of(config)}
-    if component in sources:
-        return sources[component].strict
-    is_read = any(name in sources and folder == path for name, folder in _list_written_paths(config))
-    if component == "store" or is_read:
-        return any(map(config.is_strict, config.routes))
-    return True
 
 
 def _list_written_paths(config: Config) -> list[tuple[str, Path]]:
