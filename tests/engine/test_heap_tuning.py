@@ -2,15 +2,29 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
+from support.bus_process import BusProcess
+from support.command_bus import CommandBus
+from support.waiting import block_until
+
+from esb.engine.process_memory import MAX_HEAPS
 
 pytestmark = pytest.mark.slow
 
 THREADS = 12
 FREED_MB = 3
+HEAP_BYTES = 64 * 2**20
+CONFIG = """
+esb = 2
+defaults.owner = "it@example.org"
+target.out = { file = "out" }
+route.orders = { from = { file = "in" }, to = ["out"] }
+"""
 PROGRAM = f"""
 import asyncio, threading
 from esb.engine import process_memory
@@ -38,3 +52,24 @@ print(process_memory.resident_bytes() - before)
 def test_idle_threads_keep_little_of_the_memory_that_they_have_freed() -> None:
     done = subprocess.run([sys.executable, "-c", PROGRAM], env={}, check=True, capture_output=True, text=True)
     assert int(done.stdout) < 2 * FREED_MB * 1_000_000
+
+
+def count_heaps(pid: int) -> int:
+    """glibc reserves an aligned range for each heap but the first, and makes only its used part writable."""
+    maps = Path(f"/proc/{pid}/maps").read_text()
+    ranges = re.findall(r"^(\w+)-(\w+) rw-p [ 0:]+\n\2-(\w+) ---p [ 0:]+$", maps, re.MULTILINE)
+    return 1 + sum(int(end, 16) % HEAP_BYTES == 0 for _, _, end in ranges)
+
+
+def test_a_running_bus_has_more_threads_than_heaps(tmp_path):
+    bus = CommandBus(tmp_path, CONFIG)
+    (tmp_path / "in").mkdir()
+    process = BusProcess(tmp_path, [str(Path(sys.executable).with_name("esb")), "run"], fork=False)
+    process.start()
+    try:
+        block_until(lambda: (tmp_path / "var" / "admin.sock").exists() and bus.runs())
+        pid = process.process.pid
+        assert len(list(Path(f"/proc/{pid}/task").iterdir())) > MAX_HEAPS
+        assert count_heaps(pid) == MAX_HEAPS
+    finally:
+        process.stop()

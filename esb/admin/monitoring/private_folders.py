@@ -11,6 +11,7 @@ from msgspec import Struct
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.connections import list_adapters
 from esb.admin.serializers import InformationJson, ProblemJson
+from esb.config.lint.feedback import Readers
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
 from esb.engine.ingress.source_runner import sources_of
@@ -46,6 +47,7 @@ def find_private_paths(config: Config, view: MountView) -> list[PrivatePath]:
     written = _list_written_paths(config)
     strict_by_source = {name: route.strict for name, route, _ in sources_of(config)}
     source_paths = {path for component, path in written if component in strict_by_source}
+    readers = Readers(config, [(name, spec) for name, route, spec in sources_of(config) if not route.off])
     has_strict_route = any(map(config.is_strict, config.routes))
 
     def is_problem(component: str, path: Path) -> bool:
@@ -53,7 +55,8 @@ def find_private_paths(config: Config, view: MountView) -> list[PrivatePath]:
             return strict_by_source[component]
         if component == "store" or path in source_paths:
             return has_strict_route
-        return True
+        target = config.targets[component.removeprefix("target.")]
+        return has_strict_route or not any(readers.of(target))  # such as a recursive source in the folder above
 
     for component, path in written:
         point = view.find_private(path)
