@@ -187,7 +187,8 @@ TABLE_ROUTING = replace(
 )
 DOCUMENT_JOBS = (
     ORDER_TO_JSON,
-    over_http("order_to_xml", "that order from JSON to XML", JSON_TO_XML, "application/json"),
+    # Its plans are cheap. With the pauses between small rounds, its planners would start only while the clock runs.
+    replace(over_http("order_to_xml", "that order from JSON to XML", JSON_TO_XML, "application/json"), warm=6000),
     over_http("wide_csv", "100 rows of 30 columns from CSV to JSON", CSV_TO_JSON, "text/csv"),
     TABLE_ROUTING,
     replace(
