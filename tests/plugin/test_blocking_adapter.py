@@ -211,9 +211,11 @@ async def test_a_cancelled_delivery_sets_the_flag_of_its_own_opening_only(tmp_pa
 
 
 async def test_a_cancelled_delivery_closes_the_idle_openings_too(tmp_path, long_limit):
-    driver = Driver(lambda context, delivery: delivery.content and context.stopping.wait(PATIENCE_S))
+    begun = threading.Event()
+    driver = Driver(lambda context, delivery: delivery.content and (begun.set(), context.stopping.wait(PATIENCE_S)))
     async with driver.opened("target", tmp_path) as target:
         hanging = asyncio.create_task(target.deliver(delivery(b"dropped")))
+        await until(begun.is_set)
         await asyncio.create_task(target.deliver(delivery()))
         await cancel(hanging)
         assert driver.events() == [["open", "returned", "close"]] * 2
