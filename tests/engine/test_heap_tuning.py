@@ -8,9 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.bus_process import BusProcess
 from support.command_bus import CommandBus
-from support.waiting import block_until
 
 from esb.engine.process_memory import MAX_HEAPS
 
@@ -64,12 +62,7 @@ def count_heaps(pid: int) -> int:
 def test_a_running_bus_has_more_threads_than_heaps(tmp_path):
     bus = CommandBus(tmp_path, CONFIG)
     (tmp_path / "in").mkdir()
-    process = BusProcess(tmp_path, [str(Path(sys.executable).with_name("esb")), "run"], fork=False)
-    process.start()
-    try:
-        block_until(lambda: (tmp_path / "var" / "admin.sock").exists() and bus.runs())
+    with bus.running(fork=False) as process:
         pid = process.process.pid
         assert len(list(Path(f"/proc/{pid}/task").iterdir())) > MAX_HEAPS
         assert count_heaps(pid) == MAX_HEAPS
-    finally:
-        process.stop()

@@ -25,9 +25,9 @@ class CommandBus:
         (folder / "routes.toml").write_text(table)
 
     @contextmanager
-    def running(self, *words: str) -> Iterator[BusProcess]:
-        """Runs for as long as the block, and ends well; `words` go to `esb run`."""
-        running_bus = BusProcess(self.folder, [*ESB, "run", "-f", str(self.folder / "routes.toml"), *words])
+    def running(self, *words: str, fork: bool = True) -> Iterator[BusProcess]:
+        """Runs for as long as the block, and ends well; `words` go to `esb run`, and `fork` to `BusProcess`."""
+        running_bus = BusProcess(self.folder, [*ESB, "run", "-f", str(self.folder / "routes.toml"), *words], fork=fork)
         running_bus.start()
         try:
             block_until(self._runs_after_waiting)
