@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import random
 from itertools import count, cycle
 
 import aio_pika
@@ -26,14 +27,16 @@ class Traffic:
         self._awaited: set[str] = set()
         self._nodes = cycle(site.nodes)
         self._list_numbers = count()
+        self._random = random.Random(0)
 
     def new_order(self) -> dict[str, str]:
+        """The values are random. In turns, a route may get the same few for months, and then report a drift."""
         self.sent += 1
         order = {
             "id": f"M{self.sent:08}",
-            "sku": f"A-{self.sent % LOOKUP_ROWS + 1}",
-            "customer": f"C{self.sent % CUSTOMERS}",
-            "depot": f"D{self.sent % DEPOTS}",
+            "sku": f"A-{self._random.randrange(LOOKUP_ROWS) + 1}",
+            "customer": f"C{self._random.randrange(CUSTOMERS)}",
+            "depot": f"D{self._random.randrange(DEPOTS)}",
             "note": "Please deliver to the gate at the back. " * 10,
         }
         self._awaited.add(order["id"])

@@ -8,11 +8,13 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 from xml.etree import ElementTree
 
 import pytest
 from support.paths import ROOT
+
+from esb.features.quality.field_profile import LEARNING_MESSAGES, MAX_VALUES
 
 pytestmark = pytest.mark.slow
 
@@ -43,3 +45,13 @@ def test_the_clock_of_esb_has_the_skipped_time(year: ModuleType, tmp_path: Path)
     code = "from esb.clock import SystemClock; print(SystemClock().now())"
     now = float(subprocess.check_output([sys.executable, "-c", code], env=environment))
     assert round((now - time.time()) / 86400) == 365
+
+
+@pytest.mark.parametrize("field", ["sku", "customer", "depot"])
+def test_a_route_with_every_nth_order_sees_too_many_values_for_a_drift(year: ModuleType, field: str) -> None:
+    """A route that has learned only the even depots would rightly report the first odd one, and fail the run."""
+    traffic = year.Traffic(SimpleNamespace(nodes=[]))
+    values = [traffic.new_order()[field] for _ in range(50 * LEARNING_MESSAGES)]
+    for step in range(1, 51):
+        learned = set(values[::step][:LEARNING_MESSAGES])
+        assert len(learned) > MAX_VALUES, step
