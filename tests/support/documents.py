@@ -42,6 +42,8 @@ _NAMED = re.compile(r"`([\w./@-]+\.\w+)`[^`\n]*:\s*$")
 _ADDS = re.compile(r"\bAdd (?:to|this at the end of) `routes\.toml`:\s*$")
 _LOOKING = re.compile(
     r"(ls|cat|curl -s --unix|esb (status|account|messages|waiting(?! now)|canary status|\w+ (list|show)))\b"
+    r"|esb (history|trace|subject find)\b"
+    r"|esb (held|acks|counters)( --|$)"
 )
 _END = "\x1e"
 
