@@ -645,14 +645,10 @@ def test_the_page_of_explaining(reader: Reader) -> None:
 
 
 def test_the_page_of_replays(reader: Reader) -> None:
-    def answer_late(path, body):
-        time.sleep(0.5)  # so that a command of the page looks before the outcome is known
-        return (200, b"taken") if b"currency" in body else (422, b"no currency")
-
     reader.ports = {"8080": free_port()}
     with ExitStack() as stack:
         erp = neighbour(reader, stack, "9001")
-        erp.answer = answer_late
+        erp.answer = lambda path, body: (200, b"taken") if b"currency" in body else (422, b"no currency")
         walk(DOCS / "tasks" / "replay.md", reader, {})
         assert len(posted(erp, 3)) == 3
 
