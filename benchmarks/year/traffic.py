@@ -30,7 +30,7 @@ class Traffic:
         self._random = random.Random(0)
 
     def new_order(self) -> dict[str, str]:
-        """The values are random. In turns, a route may get the same few for months, and then report a drift."""
+        """The values are random. In a fixed cycle a route could get only some of them, and later report a drift."""
         self.sent += 1
         order = {
             "id": f"M{self.sent:08}",
