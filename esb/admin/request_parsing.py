@@ -217,4 +217,5 @@ def selection_command(request: Mapping[str, Any], verb: str) -> str:
     ids = [shlex.quote(name) for name in request.get("ids") or ()]
     selected = ids or options or ([] if request.get("changed") else ["--all"])
     narrowed = [f"--kind {kind}"] if kind in get_args(HeldQueue) and not ids else []
-    return " ".join([f"esb {group} {verb}", *narrowed, *selected])
+    seen = [f"--seen {shlex.quote(request['seen'])}"] if request.get("seen") else []
+    return " ".join([f"esb {group} {verb}", *narrowed, *selected, *seen])

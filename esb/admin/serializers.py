@@ -7,7 +7,7 @@ import base64
 from collections.abc import Mapping
 from typing import Annotated, Any, NotRequired, Protocol, TypedDict
 
-from esb.admin.api.merge_rules import Earliest, Identity, Latest, Listed
+from esb.admin.api.merge_rules import Cursors, Earliest, Identity, Latest, Listed
 from esb.admin.api.name_fields import GroupName, PartName, TargetName
 from esb.admin.held.titles import make_title
 from esb.admin.plain_values import BodyJson as BodyJson
@@ -440,3 +440,15 @@ def with_media(view: BodyJson, media: str) -> BodyJson:
 def with_whole_size(view: BodyJson | None, size: int) -> BodyJson | None:
     """Marks a body in a response as cut, if it was made of only the beginning of a body of `size` bytes."""
     return view if view is None or view["size"] >= size else {**view, "size": size, "cut": True}
+
+
+class WithSeen(TypedDict):
+    """A response that shows held items. An action with its `seen` takes no item that was held or changed later."""
+
+    seen: Cursors[str]
+
+
+class WithLater(TypedDict, total=False):
+    """The response to an action with `seen`. `later` counts the selected items that it has left alone."""
+
+    later: int

@@ -14,6 +14,7 @@ from esb.admin.changes import approvals
 from esb.admin.changes.approvals import BREAK_GLASS, ChangeState
 from esb.admin.changes.config_view import mask_of
 from esb.admin.changes.findings import list_warnings
+from esb.admin.changes.seen_config import require_seen_config
 from esb.admin.changes.stopped_approval import sign_stopped
 from esb.admin.changes.unplanned_messages import list_unplanned
 from esb.admin.control_bus import ControlBus
@@ -187,6 +188,7 @@ async def roll_back_config(control: ControlBus, request: RollbackRequest) -> Rol
     bus = control.require_bus()
     action = parse_action(request, "rollback")
     before = bus.config
+    require_seen_config(before.hash, request.get("running"))
     dry = bool(request.get("dry"))
     restore = request.get("restore") or ()
     done = await config_versions.roll_back(bus, request.get("table", ""), action, dry=dry, restore=restore)

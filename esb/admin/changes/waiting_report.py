@@ -61,6 +61,7 @@ class UpdateReport(TypedDict):
     """
 
     target: str
+    configuration: str
     is_update: bool
     counts: dict[str, int]
     examples: list[Example]

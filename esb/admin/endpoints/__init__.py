@@ -6,10 +6,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cache
 
-from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
 from esb.hooks import call_hook, hook_spec
 
-__all__ = ["Endpoint", "find_endpoint", "list_endpoints"]
+__all__ = ["NO_PREVIEW", "Endpoint", "find_endpoint", "list_endpoints"]
 
 
 @hook_spec

@@ -16,7 +16,7 @@ from esb.admin.changes.config_versions import (
 from esb.admin.changes.config_view import compare_earlier, show_config, show_config_text, show_route, show_target
 from esb.admin.changes.plan_process import show_plan
 from esb.admin.endpoints import scopes
-from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
 
 CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
@@ -85,6 +85,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/replan",
+        seen="deliveries",
         role="admin",
         about="Replaces the outputs of waiting deliveries",
         handler=replan_deliveries,
@@ -103,6 +104,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/apply",
+        seen="plan",
         has_written_names=True,
         role="admin",
         about="Applies the configuration on disk to the running bus, if it is the one that was planned",
@@ -115,6 +117,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/approve",
+        seen="plan",
         has_written_names=True,
         role="admin",
         about="Signs a plan with a key of [bus] approvers",
@@ -126,6 +129,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/reload",
+        seen=NO_PREVIEW,
         has_written_names=True,
         role="admin",
         about='Applies the configuration on disk without a plan, where [bus] reload = "watch"',
@@ -136,6 +140,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/rollback",
+        seen="running",
         has_written_names=True,
         role="admin",
         about="Goes back to a previous configuration",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from typing import Annotated, Any, Literal, NotRequired, Required, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Literal, NotRequired, Required, get_args, get_origin, get_type_hints
 
 from msgspec import Struct
 from msgspec.structs import force_setattr
@@ -21,6 +21,8 @@ Handler = Callable[[ControlBus, Any], Awaitable[Mapping[str, object]]]
 """Takes the request type of its endpoint and returns a TypedDict."""
 Post = Callable[[str, Mapping[str, Any]], Awaitable[tuple[int, Any]]]
 """Sends parameters to a path, and returns the status and the response."""
+NO_PREVIEW: Final = "no preview"
+"""The `seen` of a POST endpoint that only looks, or whose request says all that it does."""
 
 
 class Parameter(Struct, frozen=True):
@@ -43,6 +45,9 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     about: str
     handler: Handler
     request: type = NoParameters
+    seen: str = ""
+    """The parameter that binds a POST request to the preview that its caller has seen, or `NO_PREVIEW`. The handler
+    then acts only on what that preview showed. Each form of the page must have this field."""
     ask: Literal["all", "workers", "one", "first", "all_or_none"] = "all"
     """The members that answer: all workers and nodes; or of this machine all workers, any one, or the first, whose
     store has the things that exist only once. With "all_or_none" all workers must pass a dry run before any changes."""

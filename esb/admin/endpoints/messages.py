@@ -6,7 +6,7 @@ from typing import Final
 
 from esb.admin import request_types as requests
 from esb.admin.endpoints import scopes
-from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
 from esb.admin.messages.inject import inject_message, run_test
 from esb.admin.messages.message_names import list_names
 from esb.admin.messages.message_trace import explain_message, trace_message
@@ -45,6 +45,7 @@ MESSAGES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/playground",
+        seen=NO_PREVIEW,
         about="Explains how a route would treat a message (base64), with the output of each step; nothing is stored "
         "or sent",
         handler=explain_pasted,
@@ -95,6 +96,7 @@ MESSAGES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/inject",
+        seen=NO_PREVIEW,
         payloads="partly",
         payload_field="reply",
         about="Sends a message (base64) to a route",
@@ -107,6 +109,7 @@ MESSAGES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/try",
+        seen=NO_PREVIEW,
         payloads="always",
         about="Runs a test in the running bus: its message (base64) is sent to other targets, or to none",
         handler=run_test,

@@ -239,3 +239,9 @@ def describe_release(preview: ReleasePreview) -> list[str]:
         return [*lines, *(f"a release sends: {text}" for text in preview["sends"])]
     effects = [f"    --{name}: {effect}" for name, effect in CHOICE_EFFECTS.items()]
     return [*lines, *describe_changed_writes(preview), "a release needs a choice:", *effects]
+
+
+def describe_later(count: int) -> str:
+    """Says that an action has left alone the items that its preview did not show."""
+    items = counted(count, "item was", "items were")
+    return f"{items} left alone: held or changed after you looked"

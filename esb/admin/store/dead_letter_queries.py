@@ -116,6 +116,10 @@ class DeadLetter(Struct, frozen=True, kw_only=True):
     """The place of a part in the split message, such as `line 5`."""
     is_outdated: bool = False
 
+    @property
+    def is_message(self) -> bool:
+        return self.kind == "message"
+
 
 class DeadLetterBody(Struct, frozen=True):
     """A body: in `data`, or in the store's `file`; None and None when it was pruned."""

@@ -199,6 +199,7 @@ def _needs_signatures_to_start(file: Path | None) -> bool:
 @click.argument("config_hash", metavar="[HASH]", default="")
 @click.option("--why", "--reason", "why", help="The reason, which `esb history` shows.")
 @click.option("--restore", multiple=True, metavar="NAME", help="Restore this access setting as well, such as user.ann.")
+@click.option("--running", metavar="HASH", help="Roll back only if this configuration is still running.")
 @update_option
 @nodes_options
 @config_option
@@ -207,6 +208,7 @@ def rollback(
     config_hash: str,
     why: str | None,
     restore: tuple[str, ...],
+    running: str | None,
     update: bool | None,
     all_nodes: bool,
     without: tuple[str, ...],
@@ -219,6 +221,8 @@ def rollback(
     Your files stay as they are. esb ignores them until you change them again, even after a restart, and the status
     reports that."""
     request = {"reason": why, **({"restore": list(restore)} if restore else {})}
+    if all_nodes and running:
+        raise click.UsageError("--running does not go with --all-nodes, which shows what each node runs")
     if all_nodes:
         group = _open_group("rollback", file, without, as_json)
         group.plan_rollback(config_hash, restore)
@@ -226,7 +230,8 @@ def rollback(
             _warn_of_rollback(applied, " --all-nodes")
             _finish_change(file, applied, update, why)
         return
-    response: RolledBack = call_api(file, "POST", "/rollback", {**request, "table": config_hash}, local=False)
+    request |= {"table": config_hash, "running": running}
+    response: RolledBack = call_api(file, "POST", "/rollback", request, local=False)
     _warn_of_rollback(response)
     print_response(response, as_json, _print_config)
     _finish_change(file, response, update, why)

@@ -17,7 +17,14 @@ from esb.cli.client import call_api
 from esb.cli.monitoring.status_problems import STATE_OF_KIND
 from esb.cli.options import config_option, json_option, unmask_option
 from esb.cli.output import CommandError, print_with_next
-from esb.cli.repair.selection import is_single_id, kind_option, read_dead_letters, require_selection, selection_options
+from esb.cli.repair.selection import (
+    is_single_id,
+    kind_option,
+    read_dead_letters,
+    require_selection,
+    seen_option,
+    selection_options,
+)
 from esb.cli.terminal import escape_document, print_line, print_text
 from esb.redaction import printable
 
@@ -130,44 +137,48 @@ class EditedFolder(TypedDict):
 
 @click.command("edit", epilog="Example: esb held edit ID mended.xml")
 @selection_options
+@seen_option
 @kind_option
 @click.argument("body", type=click.Path(exists=True, allow_dash=True))
 @click.option("--reason", "--why", "reason", help="The reason; it is stored with your name.")
 @config_option
 @json_option
-def edit_held(body: str, reason: str | None, file: Path | None, as_json: bool, kind: str, **selection: Any) -> None:
+def edit_held(
+    body: str, reason: str | None, seen: str | None, file: Path | None, as_json: bool, kind: str, **selection: Any
+) -> None:
     """Correct an item: replace its body with a file. esb keeps the original. To correct several items, pass
     the folder that `export --as release -o FOLDER` has written."""
     require_selection(selection)
+    fields = {"reason": reason, "seen": seen}
     response: Edited | EditedFolder
     if Path(body).is_dir():
-        response = _edit_all(file, kind, selection, Path(body), reason)
+        response = _edit_all(file, kind, selection, Path(body), fields)
     elif is_single_id(selection):
         with click.open_file(body, "rb") as stream:
-            response = _edit_one(file, kind, selection["names"][0], stream.read(), reason)
+            response = _edit_one(file, kind, selection["names"][0], stream.read(), fields)
     else:
         raise click.UsageError("several items need a folder with one file per ID")
     print_with_next(response, as_json, _print_edited)
 
 
 def _edit_one(
-    file: Path | None, kind: str, name: str, data: bytes, reason: str | None, *, other: bool = False
+    file: Path | None, kind: str, name: str, data: bytes, fields: Mapping[str, str | None], *, other: bool = False
 ) -> Edited:
     """Replaces the body of one item. With `other` an item that already has this body is left alone."""
-    request = {"kind": kind, "id": name, "body": base64.b64encode(data).decode(), "reason": reason, "other": other}
+    request = {"kind": kind, "id": name, "body": base64.b64encode(data).decode(), **fields, "other": other}
     response: Edited = call_api(file, "POST", "/held/{kind}/edit", request)
     return response
 
 
 def _edit_all(
-    file: Path | None, kind: str, selection: Mapping[str, Any], folder: Path, reason: str | None
+    file: Path | None, kind: str, selection: Mapping[str, Any], folder: Path, fields: Mapping[str, str | None]
 ) -> EditedFolder:
     """Replaces the bodies that differ from their files in the folder."""
     counts: EditedFolder = {"edited": 0, "unchanged": 0, "absent": 0, "next": "esb held list"}
     for item in read_dead_letters(file, kind, selection, whole=False):
         path = folder / item["id"]
         if path.is_file():
-            edited = _edit_one(file, kind, item["id"], path.read_bytes(), reason, other=True)["edited"]
+            edited = _edit_one(file, kind, item["id"], path.read_bytes(), fields, other=True)["edited"]
             counts["edited" if edited else "unchanged"] += 1
         else:
             counts["absent"] += 1

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from esb.admin.messages.message_words import describe_later
 from esb.admin.monitoring.incidents import STATE_OF_QUEUE
 from esb.cli.client import call_api
 from esb.cli.monitoring.status_problems import STATE_OF_KIND
@@ -20,6 +21,7 @@ from esb.groups import batched
 if TYPE_CHECKING:
     from esb.admin.held.dead_letter_commands import Discarded, HeldPage
     from esb.admin.held.dead_letter_details import HeldDetails
+    from esb.admin.serializers import WithLater
 
 
 selection_options = combine_options(
@@ -30,6 +32,11 @@ selection_options = combine_options(
     click.option("--until", help="Only messages accepted up to this time."),
     click.option("--route", help="Only messages of this route."),
     click.option("--target", help="Only deliveries to this target."),
+)
+seen_option = click.option(
+    "--seen",
+    metavar="MARK",
+    help="Leave alone the items that were held or changed after the list or preview with this mark.",
 )
 kind_option = click.option(
     "--kind",
@@ -61,14 +68,14 @@ def selection_fields(
     return {"ids": ids or None, "group": group, "since": since, "until": until, "route": route, "target": target}
 
 
-def change_fields(**which: Any) -> dict[str, Any]:
+def change_fields(seen: str | None, **which: Any) -> dict[str, Any]:
     """Returns the selection as fields of a request that changes held items. A route or a target alone selects all its
     items.
     """
     request = selection_fields(**which)
     is_narrow = request["ids"] or request["group"] or request["since"] or request["until"]
     alone = not is_narrow and bool(request["route"] or request["target"])
-    return {**request, "all": True if which["everything"] or alone else None}
+    return {**request, "seen": seen, "all": True if which["everything"] or alone else None}
 
 
 def require_selection(which: Mapping[str, Any]) -> None:
@@ -110,9 +117,16 @@ def run_discard(file: Path | None, as_json: bool, request: dict[str, Any]) -> No
     """Discards the selected items and prints their number. Ends with 1 when the named ones are not there."""
     response: Discarded = call_api(file, "POST", "/held/{kind}/discard", request)
     print_response(response, as_json, lambda result: print_line(f"{result['discarded']} discarded"))
+    check_later(response)
     if not response["discarded"] and (request.get("ids") or request.get("group")):
         raise CommandError(_describe_none(request["kind"], request.get("ids")), 1)
     print_next(response)
+
+
+def check_later(response: WithLater) -> None:
+    """Ends with 1 if an action has left alone items that its preview did not show."""
+    if later := response.get("later"):
+        raise CommandError(f"{describe_later(later)}. See esb held list", 1)
 
 
 def _describe_none(kind: str, names: Sequence[str] | None) -> str:

@@ -117,7 +117,7 @@ MEMORY_KINDS: Final[Mapping[str, MemoryKind]] = {
     "held items": MemoryKind(
         "held item",
         "held items",
-        ("held", "held_group"),
+        ("held", "held_group", "held_mark"),
         {"route": _by_query(_HELD_MESSAGES), "target": _by_query(_HELD_DELIVERIES)},
     ),
     "newest values": MemoryKind(

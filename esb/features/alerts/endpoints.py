@@ -5,7 +5,7 @@ from typing import Final, TypedDict
 from esb.admin.access.own_entries import shows_incident
 from esb.admin.access.route_scope import Fields, Limit, RouteScope
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import Endpoint
+from esb.admin.endpoints import NO_PREVIEW, Endpoint
 from esb.admin.monitoring.bus_status import IncidentJson
 from esb.admin.request_parsing import check_name, parse_action
 from esb.admin.request_types import Action, Flag
@@ -89,6 +89,7 @@ ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/alerts/test",
+        seen=NO_PREVIEW,
         about="Sends a test notification to a channel",
         handler=send_test,
         request=TestAlertRequest,

@@ -10,7 +10,7 @@ from esb.admin.api.merge_rules import Identity, MemberResponse
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
 from esb.admin.monitoring.bus_status import CanaryFigures
 from esb.admin.request_parsing import parse_action
 from esb.admin.request_types import Action, ChangeRequest, SwitchRequest, Withholding
@@ -212,6 +212,7 @@ CANARY_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/canary/start",
+        seen="table",
         role="admin",
         about="Starts the test of the configuration that [bus] canary names",
         handler=start_canary,
@@ -222,6 +223,7 @@ CANARY_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/canary/undo",
+        seen=NO_PREVIEW,
         role="admin",
         about="Ends the test: the running configuration processes all new messages, on every node",
         handler=undo_canary,
@@ -231,6 +233,7 @@ CANARY_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/canary/promote",
+        seen=NO_PREVIEW,
         role="admin",
         about="Applies the tested configuration; with proven only if esb may do that by itself and the "
         "test is complete",

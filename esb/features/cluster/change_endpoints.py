@@ -148,6 +148,7 @@ CHANGE_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/nodes/change",
+        seen="hashes",
         has_written_names=True,
         role="admin",
         about="Applies or rolls back on the named nodes, each for itself; ask with dry first",

@@ -9,7 +9,7 @@ import msgspec
 from esb.admin.api.name_fields import RouteName, SourceName
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import scopes
-from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
 from esb.admin.request_parsing import BadRequest, NodeStateUnknown, UnknownName, check_name, parse_action
 from esb.admin.request_types import Action, Named, NoParameters, TargetAction
 from esb.admin.serializers import Forgotten, LossJson, NodeJson, NodeList, WithNext, format_time
@@ -172,6 +172,7 @@ NODE_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/reclaim",
+        seen=NO_PREVIEW,
         about="Sends the deliveries again that the broker had for a target",
         handler=reclaim_deliveries,
         request=TargetAction,
@@ -187,6 +188,7 @@ NODE_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/nodes/forget",
+        seen=NO_PREVIEW,
         role="admin",
         about="Removes a node that will never come back",
         handler=forget_node,

@@ -5,7 +5,7 @@ answers it."""
 from typing import Annotated, Final, NotRequired
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.request_types import ActionWithReason, NoParameters
 from esb.admin.serializers import CounterJson, CounterList, ProblemJson, WithNext, format_time
@@ -143,6 +143,7 @@ COUNTER_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/counters/set",
+        seen=NO_PREVIEW,
         about="Sets the next number of a counter; `lower` allows one that was given before",
         handler=set_counter,
         request=SetCounterRequest,
@@ -150,6 +151,7 @@ COUNTER_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/counters/confirm",
+        seen=NO_PREVIEW,
         about="Lets all counters continue as they are, after a restore or the loss of their node",
         handler=confirm_counters,
         request=ActionWithReason,

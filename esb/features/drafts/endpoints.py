@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
 from esb.admin.request_types import ActingUser
 from esb.features.drafts import applying, editing, own_routes, requests, viewing
 
@@ -52,6 +52,7 @@ DRAFT_ENDPOINTS: Final = (
     _endpoint(
         method="POST",
         path="/drafts/playground",
+        seen=NO_PREVIEW,
         role="admin",
         about="Tries a message on a draft; nothing is stored or sent",
         payloads="partly",
@@ -63,6 +64,7 @@ DRAFT_ENDPOINTS: Final = (
     _endpoint(
         method="POST",
         path="/drafts/open",
+        seen=NO_PREVIEW,
         role="admin",
         about="Begins a draft with the text of a file of the configuration",
         handler=editing.open_file,
@@ -72,6 +74,7 @@ DRAFT_ENDPOINTS: Final = (
     _endpoint(
         method="POST",
         path="/drafts/save",
+        seen="revision",
         role="admin",
         about="Saves the text of a draft",
         handler=editing.save_text,
@@ -81,6 +84,7 @@ DRAFT_ENDPOINTS: Final = (
     _endpoint(
         method="POST",
         path="/drafts/merge",
+        seen="revision",
         role="admin",
         about="Takes the changes of the file on disk into a draft",
         handler=editing.merge_disk,
@@ -90,6 +94,7 @@ DRAFT_ENDPOINTS: Final = (
     _endpoint(
         method="POST",
         path="/drafts/submit",
+        seen="revision",
         role="editor",
         about="Submits the form of a template for approval",
         handler=editing.submit_form,
@@ -99,6 +104,7 @@ DRAFT_ENDPOINTS: Final = (
     _endpoint(
         method="POST",
         path="/drafts/reject",
+        seen="revision",
         role="editor",
         about="Returns a submission to its author",
         handler=editing.reject_draft,
@@ -108,6 +114,7 @@ DRAFT_ENDPOINTS: Final = (
     _endpoint(
         method="POST",
         path="/drafts/discard",
+        seen="revision",
         role="editor",
         about="Deletes a draft",
         handler=editing.discard_draft,
@@ -117,6 +124,7 @@ DRAFT_ENDPOINTS: Final = (
     _endpoint(
         method="POST",
         path=applying.APPLY_PATH,
+        seen="plan",
         role="editor",
         about="Writes and applies a draft, if it has this revision and this plan",
         handler=applying.apply_draft,
@@ -127,6 +135,7 @@ DRAFT_ENDPOINTS: Final = (
     _endpoint(
         method="POST",
         path=applying.WRITE_PATH,
+        seen="plan",
         role="admin",
         about="The first step of /drafts/apply: checks the draft and writes its file",
         handler=applying.write_draft,
@@ -136,6 +145,7 @@ DRAFT_ENDPOINTS: Final = (
     _endpoint(
         method="POST",
         path=applying.CLOSE_PATH,
+        seen=NO_PREVIEW,
         role="admin",
         about="The last step of /drafts/apply: deletes a draft that runs, or puts its file back",
         handler=applying.close_draft,

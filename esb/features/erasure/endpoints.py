@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
 from esb.features.erasure import requests
 from esb.features.erasure.erasing import erase_subject, export_subject, find_subject, save_keys, search_subject
 from esb.features.erasure.holding import list_holds, place_hold, release_hold
@@ -13,6 +13,7 @@ ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/subject/find",
+        seen=NO_PREVIEW,
         role="admin",
         about="The messages of a subject, and what an erasure would do; repeat it while it gives new links",
         handler=find_subject,
@@ -22,6 +23,7 @@ ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/subject/export",
+        seen=NO_PREVIEW,
         role="admin",
         payloads="always",
         about="The subject's own messages with their bodies and deliveries",
@@ -32,6 +34,7 @@ ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/subject/erase",
+        seen="links",
         role="admin",
         about="Erases the messages of a subject, and gives the receipt",
         handler=erase_subject,
@@ -41,6 +44,7 @@ ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/subject/search",
+        seen=NO_PREVIEW,
         role="admin",
         about="Continues the search at the end of an erasure; repeat it until is_searched is true",
         handler=search_subject,
@@ -50,6 +54,7 @@ ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/subject/keys",
+        seen=NO_PREVIEW,
         role="admin",
         about="Computes a business key for the messages that were stored before their route had it",
         handler=save_keys,
@@ -67,6 +72,7 @@ ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/subject/hold",
+        seen=NO_PREVIEW,
         role="admin",
         about="Places a legal hold on the messages of a subject or a route",
         handler=place_hold,
@@ -76,6 +82,7 @@ ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/subject/release",
+        seen=NO_PREVIEW,
         role="admin",
         about="Ends a legal hold",
         handler=release_hold,

@@ -8,6 +8,7 @@ from typing import Any, Final, cast
 
 from aiohttp import web
 
+from esb.admin.changes.applying import PlanOutdated
 from esb.admin.changes.config_plan import IMPACT_WORDS, PlanHashes, describe_warnings
 from esb.admin.changes.config_versions import Applied, AppliedFiles, Approved, History, RolledBack
 from esb.admin.changes.config_view import ConfigJson, ConfigText, RollbackChanges
@@ -108,7 +109,10 @@ def describe_refusal(what: str, error: Refused) -> ActionNotice:
     """
     if error.status == 403:
         raise error
-    return ActionNotice("failing", f"{what}: {error.code} {error}", detail=error.detail)
+    if error.code == PlanOutdated.code:
+        text = "the configuration has changed since you opened this page. Look at the new plan"
+        return ActionNotice("failing", f"{what}: {text} ({error.code}).")
+    return ActionNotice("failing", f"{what}: {error} ({error.code}).", detail=error.detail)
 
 
 async def apply(page_request: PageRequest) -> web.Response:
@@ -151,12 +155,16 @@ async def show_rollback(page_request: PageRequest) -> web.Response:
 async def roll_back(page_request: PageRequest) -> web.Response:
     """Rolls back to the configuration in the address, and shows the result."""
     config_hash = page_request.request.match_info["table"]
-    reason = (await page_request.form()).get("reason", "").strip()
+    form = await page_request.form()
+    reason = form.get("reason", "").strip()
     restore = (await page_request.form_lists()).get("restore", [])
     try:
-        response = await page_request.post(RolledBack, "/rollback", table=config_hash, reason=reason, restore=restore)
+        response = await page_request.post(
+            RolledBack, "/rollback", table=config_hash, running=form.get("running"), reason=reason, restore=restore
+        )
     except Refused as error:
-        return page_request.redirect("/ui/config", describe_refusal("Not rolled back", error))
+        address = url("/ui/config/rollback", config_hash) if error.code == PlanOutdated.code else "/ui/config"
+        return page_request.redirect(address, describe_refusal("Not rolled back", error))
     line = command("rollback", config_hash[:12], *(f"--restore={name}" for name in restore), reason and "--why", reason)
     return await _finish_change(page_request, response, line)
 

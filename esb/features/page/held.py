@@ -30,13 +30,13 @@ async def show_held(page_request: PageRequest) -> web.Response:
     groups = sorted(found["groups"], key=lambda group: -group["count"])
     items = sorted([*found["deliveries"], *found["messages"]], key=lambda item: item["accepted"])[:MAX_SHOWN]
     page_request.routes = selection.list_routes(item["route"] for item in (*groups, *items))
-    seen = selection.up_to(max((group["last"] for group in groups), default=None))
+    seen = selection.as_seen(found)
     total = sum(group["count"] for group in groups) or len(items)
     offer = None
     if len(groups) > 1:
         offer = make_offer(seen, groups, count=total, example="")
     elif items and not groups:
-        offer = await offer_items(page_request, selection.kind, items)
+        offer = await offer_items(page_request, selection.kind, items, found)
     return page_request.render(
         "held.html",
         selection=selection,
@@ -102,10 +102,13 @@ async def discard(page_request: PageRequest) -> web.Response:
 
 
 async def send_anyway(page_request: PageRequest) -> web.Response:
+    return await send_selection_anyway(page_request, await read_selection(page_request))
+
+
+async def send_selection_anyway(page_request: PageRequest, selection: HeldSelection) -> web.Response:
     """Sends the selected items despite the one rule or doubt that the form names. The form needs a reason, which goes
     into the journal.
     """
-    selection = await read_selection(page_request)
     form = await page_request.form()
     if not form.get("reason", "").strip():
         raise BadRequest("sending anyway needs a reason")
@@ -147,11 +150,11 @@ def _show_held_again(page_request: PageRequest, again: list[HeldAgain], text: st
 
 def _change(selection: HeldSelection) -> dict[str, Any]:
     """Returns the parameters of an action on the selected items. Raises BadRequest for an empty selection: each form of
-    the page names its items, at least by the time of the newest.
+    the page names its items, at least by the mark of its list.
     """
     if not selection.fields:
         raise BadRequest("the form selects nothing. Open the list of held items again")
-    return {**selection.parameters, "all": True}
+    return {**selection.parameters, "seen": selection.seen, "all": True}
 
 
 def _report(
@@ -163,6 +166,8 @@ def _report(
         notice = ActionNotice("attention", f"{count} {done}.{dropped}")
     elif count:
         notice = ActionNotice("ok", f"{format_count(count, 'item')} {done}.", command)
+    elif found.get("later"):
+        notice = ActionNotice("attention", f"Nothing was {done}.")
     else:
         notice = ActionNotice(
             "info", f"Nothing was {done}: these items are not held any more, or are held for another cause."

@@ -16,8 +16,8 @@ from esb.admin.held.dead_letter_details import HeldDetails
 from esb.admin.held.row_editing import BadRow, find_bad_row
 from esb.admin.held.wrong_values import WrongValue, find_wrong_value
 from esb.admin.request_parsing import BadRequest
-from esb.admin.serializers import BodyJson, body_bytes
-from esb.features.page.held import release_selection, send_anyway
+from esb.admin.serializers import BodyJson, WithSeen, body_bytes
+from esb.features.page.held import release_selection, send_selection_anyway
 from esb.features.page.held_offers import offer_items
 from esb.features.page.held_selection import parse_held
 from esb.features.page.page_part import read_held_notices
@@ -64,9 +64,9 @@ async def fix(page_request: PageRequest) -> web.Response:
         )
     except Refused as error:
         return await _render(page_request, refusal=error, typed=typed)
-    selection = parse_held(kind, {"ids": [name]})
+    selection = parse_held(kind, {"ids": [name]}).as_seen(found)
     if form.get("anyway"):
-        return await send_anyway(page_request)
+        return await send_selection_anyway(page_request, selection)
     if form.get("release"):
         return await release_selection(page_request, selection)
     if form.get("preview"):
@@ -100,7 +100,7 @@ async def upload(page_request: PageRequest) -> web.Response:
     with file.file:
         body = base64.b64encode(await asyncio.to_thread(file.file.read)).decode()
     found = await page_request.post(
-        Edited, "/held/{kind}/edit", kind=kind, id=name, body=body, reason=form.get("reason")
+        Edited, "/held/{kind}/edit", kind=kind, id=name, body=body, seen=form.get("seen"), reason=form.get("reason")
     )
     return _report_edit(page_request, found)
 
@@ -118,7 +118,8 @@ async def _read_typed_text(page_request: PageRequest, text: str) -> str:
     cells = (await page_request.form_lists()).get("cell")
     if cells is None:
         return text
-    row = _find_row(await _read_letter(page_request, {}), text)
+    letter, _ = await _read_letter(page_request, {})
+    row = _find_row(letter, text)
     if row is None:
         raise BadRequest("this row is not held any more. Load its page again")
     return row.with_values(cells)
@@ -156,7 +157,7 @@ async def _render(
     page_request: PageRequest, *, refusal: Refused | None = None, typed: Editor | None = None, **unmasking: str | None
 ) -> web.Response:
     kind, name = _item_of(page_request)
-    letter = await _read_letter(page_request, unmasking)
+    letter, shown = await _read_letter(page_request, unmasking)
     page_request.routes = [letter["route"]] if letter else []
     editor = (
         _open_editor(None, "") if letter is None else _open_editor(release_body(letter), letter.get("encoding", ""))
@@ -164,13 +165,13 @@ async def _render(
     editor = replace(typed, encoding=editor.encoding) if typed and typed.base else editor
     row = _find_row(letter, editor.text)
     errors = _open_errors(letter) if letter else []
-    offer = await offer_items(page_request, kind, [letter]) if letter else None
+    offer = await offer_items(page_request, kind, [letter], shown) if letter else None
     if offer and not errors and not offer.correction and not offer.overwrites and "try-again" in offer.actions:
         offer = replace(offer, advised="try-again")  # it is corrected already
     return page_request.render(
         "held_item.html",
         http_status=refusal.status if refusal else 200 if letter else 404,
-        selection=parse_held(kind, {"ids": [letter["id"] if letter else name]}),
+        selection=parse_held(kind, {"ids": [letter["id"] if letter else name]}).as_seen(shown),
         letter=letter,
         editor=editor,
         row=row,
@@ -184,12 +185,15 @@ async def _render(
     )
 
 
-async def _read_letter(page_request: PageRequest, unmasking: Mapping[str, str | None]) -> HeldDetails | None:
-    """Reads the held item in the address, with its whole body if that is small enough for the form. Returns None if it
-    is not held.
+async def _read_letter(
+    page_request: PageRequest, unmasking: Mapping[str, str | None]
+) -> tuple[HeldDetails | None, WithSeen]:
+    """Reads the held item in the address, with its whole body if that is small enough for the form. Returns it, or None
+    if it is not held, and the mark of that moment.
     """
     kind, name = _item_of(page_request)
-    letters = (await page_request.get(HeldPage, "/held/{kind}/show", kind=kind, ids=[name]))["letters"]
+    shown = await page_request.get(HeldPage, "/held/{kind}/show", kind=kind, ids=[name])
+    letters = shown["letters"]
     body = release_body(letters[0]) if letters else None
     if body is not None and (unmasking or body.get("cut")):
         whole = "1" if body["size"] <= MAX_EDITED_BYTES else None
@@ -197,7 +201,7 @@ async def _read_letter(page_request: PageRequest, unmasking: Mapping[str, str | 
         letters = (await page_request.get(HeldPage, "/held/{kind}/show", kind=kind, ids=ids, body=whole, **unmasking))[
             "letters"
         ]
-    return letters[0] if letters else None
+    return letters[0] if letters else None, shown
 
 
 def _open_editor(body: BodyJson | None, encoding: str) -> Editor:

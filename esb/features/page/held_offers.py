@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from esb.admin.held.actions import OVERWRITING_HOLDS, HeldAction, list_actions
 from esb.admin.held.dead_letter_commands import HeldList, HeldRow
-from esb.admin.serializers import GroupJson, HeldItemJson
+from esb.admin.serializers import GroupJson, HeldItemJson, WithSeen
 from esb.features.page.held_selection import HeldSelection
 from esb.features.page.page_part import Correction, list_parts
 from esb.features.page.page_request import PageRequest
@@ -102,10 +102,12 @@ async def offer_causes(
     return searched + offers[MAX_SEARCHED:]
 
 
-async def offer_items(page_request: PageRequest, kind: str, items: Sequence[HeldItemJson]) -> OfferedActions:
-    """Builds the action buttons for exactly these held items."""
+async def offer_items(
+    page_request: PageRequest, kind: str, items: Sequence[HeldItemJson], shown: WithSeen
+) -> OfferedActions:
+    """Builds the action buttons for exactly these held items, as the response `shown` has them."""
     ids = [item["id"] for item in items]
-    offer = make_offer(HeldSelection(kind, {"ids": ids}), items, count=len(ids), example=ids[0])
+    offer = make_offer(HeldSelection(kind, {"ids": ids}).as_seen(shown), items, count=len(ids), example=ids[0])
     return await with_advice(page_request, offer)
 
 
@@ -129,4 +131,4 @@ async def offer_messages(page_request: PageRequest, ids: Sequence[str]) -> list[
         return []
     found = await page_request.get(HeldList, "/held/{kind}", kind="held", ids=list(ids[:MAX_SHOWN]), answers="1")
     causes = group_by([*found["messages"], *found["deliveries"]], lambda item: (item["group"], item.get("hold")))
-    return [(items, await offer_items(page_request, "held", items)) for items in causes.values()]
+    return [(items, await offer_items(page_request, "held", items, found)) for items in causes.values()]

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from datetime import UTC, datetime, timedelta, tzinfo
+from datetime import UTC, tzinfo
 from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.request_parsing import parse_kind, selection_command
-from esb.admin.serializers import GroupJson
+from esb.admin.serializers import GroupJson, WithSeen
 from esb.features.page.page_request import PageRequest
 from esb.features.page.rendering import url
 from esb.features.page.time_fields import as_local, with_offset
@@ -27,7 +27,12 @@ class HeldSelection(Struct, frozen=True):
     @property
     def parameters(self) -> dict[str, Any]:
         """The selection for an endpoint that reads."""
-        return {"kind": self.kind, **self.fields}
+        return {"kind": self.kind, **self.with_fields(seen=None).fields}
+
+    @property
+    def seen(self) -> str | None:
+        """The mark of the list or preview that showed the items."""
+        return self.fields.get("seen")
 
     def list_routes(self, shown: Iterable[str]) -> set[str]:
         """The routes for which an action needs its right. A wider selection takes only the routes that have it."""
@@ -36,11 +41,11 @@ class HeldSelection(Struct, frozen=True):
 
     def address(self, *segments: str, **more: Any) -> str:
         """The address of a page about the same items."""
-        return url("/ui/held", self.kind, *segments, **{**self.fields, **more})
+        return url("/ui/held", self.kind, *segments, **{**self.fields, "seen": None, **more})
 
     def command(self, verb: str) -> str:
         """Returns the `esb` command that applies this verb to the same items."""
-        return selection_command(self.parameters, verb)
+        return selection_command({**self.parameters, "seen": self.seen}, verb)
 
     def with_fields(self, **more: Any) -> HeldSelection:
         return replace(self, fields={name: value for name, value in {**self.fields, **more}.items() if value})
@@ -52,12 +57,9 @@ class HeldSelection(Struct, frozen=True):
         kind = group.get("kind", self.kind)  # a node of 1.0 names it only in the list of all kinds
         return replace(self, kind=kind).with_fields(group=group["group"])
 
-    def up_to(self, newest: str | None) -> HeldSelection:
-        """The selection without the messages that were accepted after the newest one that the user has seen."""
-        if newest is None or "ids" in self.fields or "until" in self.fields:
-            return self
-        moment = datetime.fromisoformat(newest) + timedelta(milliseconds=2)  # the API cuts a time to milliseconds
-        return self.with_fields(until=moment.isoformat(timespec="milliseconds"))
+    def as_seen(self, response: WithSeen) -> HeldSelection:
+        """The selection for a form: without the items that are held or changed after this response."""
+        return self.with_fields(seen=response["seen"])
 
     def local_time(self, name: str, zone: tzinfo) -> str:
         """A time of the selection as the value of a form field."""
@@ -69,7 +71,7 @@ def parse_held(kind: str, given: Mapping[str, Sequence[str]], zone: tzinfo = UTC
 
     A time without an offset is one of the zone, as the page shows it. Raises NotFound.
     """
-    fields: dict[str, Any] = {name: given[name][0] for name in ("route", "target", "group") if given.get(name)}
+    fields: dict[str, Any] = {name: given[name][0] for name in ("route", "target", "group", "seen") if given.get(name)}
     fields |= {name: with_offset(given[name][0], zone) for name in ("since", "until") if given.get(name)}
     fields["ids"] = [name for name in given.get("ids", ()) if name]
     return HeldSelection(parse_kind({"kind": kind}), {}).with_fields(**fields)
@@ -81,4 +83,5 @@ async def read_selection(page_request: PageRequest) -> HeldSelection:
     is_form = page_request.request.method == "POST"
     given = await page_request.form_lists() if is_form else {name: query.getall(name) for name in query}
     kind = page_request.request.match_info.get("kind") or query.get("kind") or "held"
-    return parse_held(kind, given, page_request.site.zone())
+    selection = parse_held(kind, given, page_request.site.zone())
+    return selection if is_form else selection.with_fields(seen=None)

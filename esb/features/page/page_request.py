@@ -9,12 +9,14 @@ from typing import Any, Final, Literal, TypeVar, cast
 
 from aiohttp import web
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.admin.access.refusal_audit import PAGE_REFUSAL
 from esb.admin.access.rights import authorize, principal_of, require_access
 from esb.admin.api.http_api import Site
 from esb.admin.api.problem_responses import error_response
-from esb.admin.endpoints import find_endpoint
+from esb.admin.endpoints import NO_PREVIEW, find_endpoint
+from esb.admin.messages.message_words import describe_later
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
 from esb.features.page.rendering import render
@@ -71,6 +73,8 @@ class PageRequest:
         """The routes that the actions of the page affect, where it knows them."""
         self.csrf_token = self.principal.csrf_token
         self.is_signed_in = bool(self.csrf_token)
+        self._later = 0
+        """The held items that the actions of this request have left alone, because their form did not show them."""
 
     async def get(self, kind: type[T] | UnionType, path: str, /, **parameters: object) -> T:
         """Calls a GET endpoint as this user, and returns its response. Parameters that are None or empty are left out.
@@ -84,7 +88,9 @@ class PageRequest:
         """Calls a POST endpoint as this user, and returns its response. Parameters that are None are left out. Raises
         Refused.
         """
-        return cast(T, await self._call("POST", path, parameters))
+        response = await self._call("POST", path, parameters)
+        self._later += response.get("later", 0)
+        return cast(T, response)
 
     async def _call(self, method: str, path: str, parameters: Mapping[str, Any]) -> Any:
         endpoint = find_endpoint(method, path)
@@ -112,6 +118,13 @@ class PageRequest:
         except EsbError as error:
             return str(error)[:1].upper() + str(error)[1:]
         return ""
+
+    def require_bound(self, path: str, hidden: Mapping[str, object]) -> Mapping[str, object]:
+        """Returns the hidden fields of a form for a POST endpoint. Raises TypeError if they lack its field `seen`."""
+        name = find_endpoint("POST", path).seen
+        if name != NO_PREVIEW and name not in hidden:
+            raise TypeError(f"a form for POST {path} needs the hidden field {name}")
+        return hidden
 
     def list_menu(self) -> dict[str, list[list[MenuEntry]]]:
         """The entries of the menu for this person, by group, each followed by the entries under it.
@@ -153,6 +166,10 @@ class PageRequest:
     def redirect(self, address: str, notice: ActionNotice | None = None) -> web.Response:
         """Sends the browser to a page, which shows the notice."""
         response = web.Response(status=303, headers={"Location": address})
+        if self._later:
+            notice = notice or ActionNotice("attention", "")
+            text = f"{notice.text} {describe_later(self._later)}.".lstrip()
+            notice = replace(notice, tone="failing" if notice.tone == "failing" else "attention", text=text)
         if notice is not None:
             notices = self._notices
             token = secrets.token_urlsafe(16)

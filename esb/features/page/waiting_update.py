@@ -20,12 +20,15 @@ from esb.features.page.rendering import command
 
 
 async def request_report(page_request: PageRequest, target: str, *, update: bool, reason: str = "") -> UpdateReport:
-    """Compares or updates all waiting deliveries of a target, on all workers and nodes. Raises Refused."""
+    """Compares or updates all waiting deliveries of a target, on all workers and nodes. An update is bound to the
+    configuration that the posted form names. Raises Refused.
+    """
     report: UpdateReport | None = None
     while report is None or report["after"]:
         fields = {"target": target, "after": report and report["after"]}
         if update:
-            part = await page_request.post(UpdateReport, "/waiting/update", **fields, reason=reason)
+            seen = (await page_request.form()).get("configuration")
+            part = await page_request.post(UpdateReport, "/waiting/update", **fields, configuration=seen, reason=reason)
         else:
             part = await page_request.get(UpdateReport, "/waiting/outdated", **fields)
         report = waiting_report.add_report(report, part)

@@ -10,7 +10,7 @@ from esb.admin.access.route_scope import Fields, Limit, RouteScope
 from esb.admin.api.merge_rules import Identity
 from esb.admin.api.name_fields import PartName, RouteName
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import Endpoint, scopes
+from esb.admin.endpoints import NO_PREVIEW, Endpoint, scopes
 from esb.admin.request_parsing import BadRequest, parse_action
 from esb.admin.request_types import Action, Count
 from esb.admin.serializers import InformationJson, NamedCount, NamedTime, ProblemJson, WithNext, format_time
@@ -245,6 +245,7 @@ ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/quality/agree",
+        seen=NO_PREVIEW,
         about="Accepts the reported changes in the messages of a route as normal",
         handler=accept_drift,
         scope=scopes.EDIT_ROUTE,

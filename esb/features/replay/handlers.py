@@ -13,14 +13,14 @@ from msgspec.structs import asdict, replace
 
 from esb.admin.access.redactor import Redactor, masking_redactor
 from esb.admin.api.merge_rules import Earliest, Identity, Latest, OldestFirst
-from esb.admin.changes.applying import PlanOutdated
+from esb.admin.changes.seen_config import require_seen_config
 from esb.admin.control_bus import ControlBus
-from esb.admin.held.dead_letter_commands import MAX_ROWS
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES
 from esb.admin.held.failed_deliveries import DeliveryTrial, try_items
 from esb.admin.held.outdated_items import list_warnings, read_outdated, read_warnings
 from esb.admin.held.resent_files import read_letters, warn_of_repeats
 from esb.admin.held.running_release import keeps_newer
+from esb.admin.held.seen_items import MAX_ROWS, count_later
 from esb.admin.held.unguarded_ways import warn_of_ways
 from esb.admin.messages.step_view import OutputJson, with_request
 from esb.admin.repair.kinds import UNPAIRED, Cause
@@ -38,7 +38,8 @@ from esb.admin.request_parsing import (
     show_selection,
 )
 from esb.admin.request_types import Named, NoParameters, Withholding
-from esb.admin.serializers import WithNext, format_time
+from esb.admin.serializers import WithLater, WithNext, WithSeen, format_time
+from esb.admin.store.held_marks import keep_seen, read_seen
 from esb.admin.store.replay import Selected
 from esb.engine.bus import Bus
 from esb.engine.routing.request_builders import RequestBuilders
@@ -81,7 +82,7 @@ class TrialDetails(TrialJson):
     outputs: list[OutputJson]
 
 
-class ReplayPreview(WithNext):
+class ReplayPreview(WithNext, WithSeen):
     """The dry run of a replay of held items.
 
     `unpaired` counts the items that equal no corrected row or document, and stay held for that. `unsure` counts the
@@ -117,7 +118,7 @@ class _Risks(TypedDict, total=False):
     unguarded: list[str]
 
 
-class ReplayStarted(WithNext, _Risks):
+class ReplayStarted(WithNext, WithLater, _Risks):
     """The response to starting a replay: its name, and the number of selected items."""
 
     name: str
@@ -184,6 +185,7 @@ class ReplayStopped(WithNext):
 async def preview_replay(control: ControlBus, request: PreviewRequest) -> ReplayPreview:
     """The dry run of a replay. Nothing is changed. `selected` counts all items, `counts` the oldest ones, which are
     planned; `deliveries` shows the first planned ones. The results of `lacking_reply` ready items depend on a reply."""
+    seen = await control.query(read_seen)
     items = await control.query(select_items, request, MAX_ROWS)
     through = request.get("through") or "now"
     redactor = masking_redactor(control.config, request)
@@ -220,6 +222,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
         "deliveries": shown,
         "halts": await find_halts(control, targets_of(ready)),
         "configuration": control.config.hash,
+        "seen": seen,
         "next": f"{command} --through {through}" if ready else "esb status",
     }
 
@@ -279,14 +282,16 @@ async def start_replay(control: ControlBus, request: StartReplayRequest) -> Repl
     if known:
         return _started_json(known)
     async with open_planning(control, request):
-        items = await control.query(select_items, request, MAX_ROWS)
+        selected = await control.query(select_items, request, MAX_ROWS)
+    items = await control.query(keep_seen, selected, request.get("seen"))
     configuration = control.config.hash
     job = Resending(control, {**request, "through": through, "keep_newer": keeps_newer(request)}, items)
     warnings = await control.query(read_warnings, control.config, items)
     repeats = await _list_repeats(control, items)
     unguarded = await warn_of_ways(control, items)
     started = await start_job(control, request, job, len(items), configuration)
-    return {**started, "warnings": warnings, "repeats": repeats, "unguarded": unguarded}
+    later = count_later(len(selected) - len(items))
+    return {**started, **later, "warnings": warnings, "repeats": repeats, "unguarded": unguarded}
 
 
 async def _list_repeats(control: ControlBus, items: Sequence[Selected]) -> list[str]:
@@ -301,8 +306,7 @@ async def start_job(
     bus = control.require_bus()
     if not _NAME.fullmatch(request["name"]):
         raise BadRequest("the name of a replay has 1 to 64 letters, digits and hyphens")
-    if request.get("configuration") not in (None, "", configuration):
-        raise PlanOutdated("the configuration has changed since the dry run. Repeat the dry run")
+    require_seen_config(configuration, request.get("configuration"))
     action = parse_action(request, "replay")
     now = bus.clock.now()
     rate = parse_option(Rate, "--rate", request.get("rate") or DEFAULT_RATE)

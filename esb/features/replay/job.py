@@ -24,10 +24,12 @@ from esb.admin.endpoints import find_endpoint
 from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.held.outdated_items import read_outdated
+from esb.admin.messages.message_words import describe_later
 from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
 from esb.admin.repair.commands import REPLAY, command_of
 from esb.admin.store import config_history, message_queries
 from esb.admin.store.dead_letters import read_maybe_sent
+from esb.admin.store.held_marks import keep_seen
 from esb.admin.store.released_items import Watched, read_dropped
 from esb.admin.store.replay import Selected, read_routes, resend_outputs
 from esb.engine.store.journal_chain import OperatorAction
@@ -262,6 +264,7 @@ class Resending(ReplayJob):
         self._guard = (guard.of_lists() if self._kind == "delivered" else guard) if request["keep_newer"] else None
         self._repeats: RepeatFilter
         self._unsure = 0
+        self._later = 0
 
     @asynccontextmanager
     async def _open(self) -> AsyncIterator[Groups]:
@@ -302,6 +305,8 @@ class Resending(ReplayJob):
             is_delivered = self._kind == "delivered"
             other_way = "send their files again" if is_delivered else "check the target and discard them"
             return f"{count} not sent because of a newer value: {other_way}, or replay them with --overwrite"
+        if self._later:
+            return describe_later(self._later)
         return describe_unsure(self._unsure) if self._unsure else ""
 
     async def _send_batch(self, items: Sequence[Selected]) -> list[str]:
@@ -309,7 +314,8 @@ class Resending(ReplayJob):
         # New rows of a lookup make a new configuration with the same name.
         if not self._request["through"].startswith("plan:") and self._planning.config is not self._bus.config:
             self._planning = replace(self._planning, config=self._bus.config, origins={})
-        ready = [trial for trial in await try_items(control, self._planning, items) if trial.is_sent]
+        trials = await try_items(control, self._planning, items)
+        ready = [trial for trial in await self._leave_changed(items, trials) if trial.is_sent]
         if self._guard is not None:  # this also reads the newer values before the transaction
             outdated = await control.query(read_outdated, self._bus.config, items, ready, self._guard)
             needless = {item.id for item in outdated if item.is_needless} & {it.id for it in ready if not it.target}
@@ -324,6 +330,13 @@ class Resending(ReplayJob):
             if item.target and item.outputs
         }
         return await self._commit(partial(self._repair, ready, stored, len(items)))
+
+    async def _leave_changed(self, items: Sequence[Selected], trials: Sequence[DeliveryTrial]) -> list[DeliveryTrial]:
+        """Leaves out the trials of items that were changed while they waited for their step."""
+        unchanged = await self._control.query(keep_seen, items, self._request.get("seen"))
+        self._later += len(items) - len(unchanged)
+        rows = {(item.row, item.is_message) for item in unchanged}
+        return [trial for trial in trials if (trial.row, not trial.target) in rows]
 
     def _repair(
         self, ready: Sequence[DeliveryTrial], stored: _Stored, count: int, transaction: Transaction, act: OperatorAction

@@ -78,7 +78,7 @@ async def _render_dry_run(
         "replay/dry_run.html",
         http_status=refusal.status if refusal else 200,
         selection=selection,
-        seen=selection.up_to(found["last"]),
+        seen=selection.as_seen(found),
         through=through,
         pair_by=pair_by,
         needs_consent=await needs_consent(page_request, selection, as_stored=through == "sent" or bool(found["halts"])),
@@ -110,6 +110,7 @@ async def start(page_request: PageRequest) -> web.Response:
             "/replays",
             **selection.parameters,
             **fields,
+            seen=selection.seen,
             all=is_filter,
             keep_newer=False if form.get("overwrite") else None,
         )

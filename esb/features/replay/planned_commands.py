@@ -21,6 +21,7 @@ from esb.admin.api.name_fields import translate_names
 from esb.admin.changes.waiting_report import REPLACED, UpdateReport, count_findings
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, read_stored
 from esb.admin.held.outdated_items import read_warnings
+from esb.admin.held.seen_items import count_later
 from esb.admin.repair.commands import command_of
 from esb.admin.repair.kinds import UNPAIRED, Cause
 from esb.admin.request_parsing import BadRequest, parse_selection
@@ -33,6 +34,7 @@ from esb.cli.config_files import load_config
 from esb.cli.local_time import read_typed_times
 from esb.cli.message_names import read_names
 from esb.cli.output import CommandError, format_next, print_other_nodes, print_with_next
+from esb.cli.repair.selection import check_later
 from esb.cli.terminal import print_line, print_lines
 from esb.clock import SystemClock
 from esb.config.model import Config
@@ -64,6 +66,7 @@ if TYPE_CHECKING:
     from esb.admin.held.dead_letter_commands import Resent
     from esb.admin.monitoring.bus_status import BusStatus
     from esb.admin.monitoring.part_status import TargetStatus
+    from esb.admin.serializers import WithLater
     from esb.features.replay.handlers import ReplayJson, ReplayPreview, ReplayStarted
 
 BATCH_SIZE = 50
@@ -146,7 +149,7 @@ def run_replay(
         _check_halts(file, {names.shown("target", name) for name in targets_of(ready)})
         if ready and request["kind"] != "delivered" and not (as_json or options.overwrite):
             options = replace(options, overwrite=_confirm_overwriting(warnings))
-        run = _send(file, request, ready, options)
+        run, later = _send(file, request, ready, options)
         more = " --first-time" if request["kind"] == "delivered" and not (only_changed or request["first_time"]) else ""
         more += "" if options.rate == DEFAULT_RATE else f" --rate {shlex.quote(options.rate)}"
         hint = f"{command} --through {options.through}{more}" if run["left"] or has_more else "esb status"
@@ -154,8 +157,9 @@ def run_replay(
             hint = f"esb waiting --target {run['open'][0]['target']}"
         if not as_json:
             _print_counts(response)
-        print_with_next({**response, **run, "next": hint}, as_json, lambda _: print_progress(run))
+        print_with_next({**response, **run, **later, "next": hint}, as_json, lambda _: print_progress(run))
         _check_outcome(run)
+        check_later(later)
 
 
 def _ask_for_risks(file: Path | None, request: Mapping[str, Any]) -> list[str]:
@@ -165,7 +169,8 @@ def _ask_for_risks(file: Path | None, request: Mapping[str, Any]) -> list[str]:
     """
     if request["kind"] in ("waiting", "delivered"):
         return []
-    fields = {name: "1" if value is True else value for name, value in request.items() if value and name != "all"}
+    given = {name: value for name, value in request.items() if value and name not in ("all", "seen")}
+    fields = {name: "1" if value is True else value for name, value in given.items()}
     try:
         preview: ReplayPreview = call_api(
             file, "GET", "/held/{kind}/preview", {**fields, "limit": 1, "withhold": "1"}, local=False
@@ -208,6 +213,8 @@ def _next_after_diff(
     if request["kind"] == "delivered" and not is_same and not request["changed"]:
         can_process = through == "now" and not request["first_time"]
         return f"{typed} --process-again" if can_process else f"{command} --changed"
+    if request.get("seen"):
+        command += f" --seen {shlex.quote(request['seen'])}"
     return command if ready else "esb status"
 
 
@@ -310,8 +317,10 @@ async def _try_stores(
 
 def _send(
     file: Path | None, request: Mapping[str, Any], items: Sequence[DeliveryTrial], options: ReplayOptions
-) -> ReplayJson:
-    """Lets the bus replay exactly the items that were planned here, and waits for the end."""
+) -> tuple[ReplayJson, WithLater]:
+    """Lets the bus replay exactly the items that were planned here, and waits for the end. Also returns the count of
+    those that have changed since.
+    """
     fields = {
         **request,
         **options.start_fields(),
@@ -323,15 +332,18 @@ def _send(
     }
     config, _ = load_reachable_config(file)
     selected = 0
+    later: WithLater = {}
     if items:
         started: ReplayStarted = call_api(config, "POST", "/replays", fields, local=False)
         selected = started["selected"]
+        later = count_later(started.get("later", 0))
         for warning in _list_risks(started):
             print_line(f"! {warning}", err=True)
+    had = len(items) - selected - later.get("later", 0)
     if not selected:
-        return cast("ReplayJson", {"replayed": 0, "had": len(items), "failed": [], "open": [], "left": 0})
+        return cast("ReplayJson", {"replayed": 0, "had": had, "failed": [], "open": [], "left": 0}), later
     run = follow_replay(config, fields["name"])
-    return {**run, "had": run["had"] + len(items) - selected}
+    return {**run, "had": run["had"] + had}, later
 
 
 def _update(

@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, TypedDict
 
-from esb.admin.held.dead_letter_commands import MAX_ROWS
 from esb.admin.held.failed_deliveries import DeliveryTrial
 from esb.admin.held.outdated_items import MAX_NAMED, read_outdated
 from esb.admin.held.running_release import warn_of_same_ids
+from esb.admin.held.seen_items import MAX_ROWS
 from esb.admin.repair.commands import CHANGED, KEEPING_EDITS, command_of
 from esb.admin.repair.comparison import DeliveryDifference
 from esb.admin.repair.kinds import UNPAIRED, Cause

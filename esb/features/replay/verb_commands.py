@@ -19,12 +19,20 @@ from esb.cli.local_time import with_local_times
 from esb.cli.options import combine_options, config_option, json_option
 from esb.cli.output import CommandError, print_with_next
 from esb.cli.repair.release import choice_options, overwrite_option, run_release, take_choice
-from esb.cli.repair.selection import change_fields, kind_option, require_selection, selection_fields, selection_options
+from esb.cli.repair.selection import (
+    change_fields,
+    kind_option,
+    require_selection,
+    seen_option,
+    selection_fields,
+    selection_options,
+)
 from esb.cli.terminal import print_line, print_lines
 from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT, MISSING_HINT, ReplayOptions, list_repeatable
 from esb.redaction import printable
 
 if TYPE_CHECKING:
+    from esb.admin.held.dead_letter_commands import HeldList
     from esb.admin.messages.message_trace import Trace
     from esb.admin.monitoring.bus_status import BusStatus
     from esb.features.replay.send_again import SentAgain
@@ -208,6 +216,7 @@ def replan_waiting(target: str, through: str, diff: bool, why: str, file: Path |
 
 @click.command("replay", epilog="Example: esb held replay --all --diff")
 @selection_options
+@seen_option
 @kind_option
 @click.option("--delivered", is_flag=True, help="Also send delivered items again, with a new number added to the ID.")
 @choice_options
@@ -216,7 +225,9 @@ def replan_waiting(target: str, through: str, diff: bool, why: str, file: Path |
 @why_option
 @config_option
 @json_option
-def replay_held(file: Path | None, as_json: bool, delivered: bool, kind: str, **selection: Any) -> None:
+def replay_held(
+    file: Path | None, as_json: bool, delivered: bool, kind: str, seen: str | None, **selection: Any
+) -> None:
     """Try again, optionally with a preview and a corrected configuration.
 
     If you pass --through now, esb processes the messages again, and --diff shows the new results without sending
@@ -241,10 +252,17 @@ def replay_held(file: Path | None, as_json: bool, delivered: bool, kind: str, **
         require_selection(selection)
         request = {"kind": kind, **selection_fields(**selection)}
         options = options if plans_again else replace(options, through="sent")
-        run_replay(file, request, options, as_json, selection_command(request, "replay"))
+        command = selection_command(request, "replay")
+        run_replay(file, {**request, "seen": seen or _read_seen(file)}, options, as_json, command)
         return
-    request = {"kind": kind, **change_fields(**selection), "delivered": delivered or None}
+    request = {"kind": kind, **change_fields(seen, **selection), "delivered": delivered or None}
     run_release(file, as_json, {**request, "choice": choice, "reason": options.why or None}, options.overwrite)
+
+
+def _read_seen(file: Path | None) -> str | None:
+    """Returns the present mark of the held items. A bus of 1.0 has none."""
+    found: HeldList = call_api(file, "GET", "/held/{kind}", {"kind": "held", "limit": 1}, quiet=True)
+    return found.get("seen")
 
 
 def list_verbs(group: str) -> list[click.Command]:

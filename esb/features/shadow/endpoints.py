@@ -11,7 +11,7 @@ from typing import Final, TypedDict
 from esb.admin.access.redactor import Redactor, masking_redactor
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
 from esb.admin.monitoring.bus_status import ComparisonCounts
 from esb.admin.request_parsing import check_name, parse_action
 from esb.admin.request_types import TargetAction, Withholding
@@ -135,6 +135,7 @@ SHADOW_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/compared/forget",
+        seen=NO_PREVIEW,
         about="Resets the counters of a compared target",
         handler=reset_comparison,
         request=TargetAction,

@@ -349,8 +349,16 @@ def undo(file: Path | None, as_json: bool, **fields: Any) -> None:
     _report_edit(response, as_json)
 
 
+_deployment_option = click.option(
+    "--deployment",
+    metavar="ID",
+    help="Only if the table still has this `deployment`, as in `history --json`.",
+)
+
+
 @_subcommand("restore plants.csv")
 @click.argument("table")
+@_deployment_option
 @_reason_option
 def restore(file: Path | None, as_json: bool, **fields: Any) -> None:
     """Restore the edits that a deployed file lacks. The other rows of the file stay."""
@@ -360,6 +368,7 @@ def restore(file: Path | None, as_json: bool, **fields: Any) -> None:
 
 @_subcommand("accept plants.csv")
 @click.argument("table")
+@_deployment_option
 @_reason_option
 def accept(file: Path | None, as_json: bool, **fields: Any) -> None:
     """Accept a deployed file, and give up the edits that it lacks."""

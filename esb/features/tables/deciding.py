@@ -17,7 +17,7 @@ from esb.features.drafts import queries
 from esb.features.tables.applying import submit_draft
 from esb.features.tables.changes import TableConflict
 from esb.features.tables.conflicts import read_version
-from esb.features.tables.deployments import notice_deployments
+from esb.features.tables.deployments import identify_deployment, notice_deployments
 from esb.features.tables.draft import DraftRows, read_drafts
 from esb.features.tables.editing import based_on, new_draft, save_rows
 from esb.features.tables.history import Decision
@@ -38,7 +38,7 @@ async def accept_file(control: ControlBus, request: DecisionRequest) -> TableOut
     return await _decide(control, request, "accept")
 
 
-def _build_rows(table: Table, decision: Decision) -> tuple[DraftRows, str]:
+def _build_rows(table: Table, decision: Decision, seen: str | None) -> tuple[DraftRows, str]:
     """Builds the rows of the draft that resolves a conflict between a deployed table file and the users' edits that it
     lacks.
 
@@ -48,6 +48,8 @@ def _build_rows(table: Table, decision: Decision) -> tuple[DraftRows, str]:
     known = read_all_edits(table.config).get(table.name)
     if known is None or not known.undecided:
         raise BadRequest(f"no deployed file of {table.name} waits for a decision")
+    if seen and seen != identify_deployment(known):
+        raise TableConflict(f"{table.name} was deployed or edited again since you looked. Look at its history again")
     if read_disk(table.config, table.name) != table.content:
         raise TableConflict(f"the file {table.name} has changes on disk that are not applied. Apply them first")
     running = [cells for _, cells in table.rows]
@@ -66,7 +68,7 @@ async def _decide(control: ControlBus, request: DecisionRequest, decision: Decis
     async with control.require_bus().parts[ChangeState].files_lock:
         table = await open_table(control, request, request["table"])
         require_editor(request, table)
-        content, summary = await asyncio.to_thread(_build_rows, table, decision)
+        content, summary = await asyncio.to_thread(_build_rows, table, decision, request.get("deployment"))
         for other in await read_drafts(control):
             if other.table == table.name and other.decision and other.state != "open":
                 raise TableConflict(f"draft {other.id} already restores or accepts this file. Approve or discard it")

@@ -142,7 +142,7 @@ async def _add_to_history(control: ControlBus, file: TableFile, seen: OpenEdits,
         after=file.version,
         disk="",
         authors=["a deployment"],
-        reason=_describe(seen),
+        reason=describe_deployment(seen),
         summary=msgspec.json.encode((count_changes(rows), file.columns, rows[:MAX_RECORDED_ROWS])),
         is_deployment=True,
         took_effect=seen.file == seen.running,
@@ -152,21 +152,26 @@ async def _add_to_history(control: ControlBus, file: TableFile, seen: OpenEdits,
     log.warning("%s: %s", file.name, entry.reason)
 
 
-def _describe(known: OpenEdits) -> str:
+def describe_deployment(known: OpenEdits) -> str:
     if known.file == known.running:
         return f"the deployed file took back {known.undecided}"
     return f"the deployed file lacks {known.undecided}. The edited rows stay in force"
 
 
-async def read_undecided(control: ControlBus) -> dict[str, str]:
-    """Returns a sentence for each table whose deployed file lacks edits and waits for a decision.
+def identify_deployment(known: OpenEdits) -> str:
+    """The ID of a decision about a deployed file: of that file, the running rows and the edits that it lacks."""
+    return version_of(f"{known.file} {known.running} {known.undecided}".encode())[:12]
+
+
+async def read_undecided(control: ControlBus) -> dict[str, OpenEdits]:
+    """Returns the edits of each table whose deployed file lacks edits and waits for a decision.
 
     A table that was rolled back is left out, because other rows run.
     """
     found = await asyncio.to_thread(_read_undecided, control.config)
     tables = await read_catalog(control) if found and control.bus is not None else {}
     rolled_back = {name for name in found.keys() & tables.keys() if tables[name].version != found[name].running}
-    return {name: _describe(known) for name, known in found.items() if name not in rolled_back}
+    return {name: known for name, known in found.items() if name not in rolled_back}
 
 
 def _read_undecided(config: Config) -> dict[str, OpenEdits]:
@@ -178,13 +183,14 @@ def _read_undecided(config: Config) -> dict[str, OpenEdits]:
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
     """Returns a problem for the status for each table whose deployed file lacks edits."""
+    advice = "Restore the edits (esb tables restore), or accept the file (esb tables accept)"
     return [
         {
             "component": f"deployment.{name}",
             "state": "degraded",
             "title": f"A deployment lacks edits of {name}",
-            "reason": f"{text}. Restore the edits (esb tables restore), or accept the file (esb tables accept)",
+            "reason": f"{describe_deployment(known)}. {advice}",
             "command": shlex.join(["esb", "tables", "history", name]),
         }
-        for name, text in (await read_undecided(control)).items()
+        for name, known in (await read_undecided(control)).items()
     ]

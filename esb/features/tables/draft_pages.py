@@ -222,9 +222,11 @@ async def decide(decision: str, page_request: PageRequest) -> web.Response:
 
 async def decide_deployment(decision: str, page_request: PageRequest) -> web.Response:
     """Restores the edits that a deployed file lacks, or accepts the file, and shows the outcome."""
-    await page_request.form()
+    seen = (await page_request.form()).get("deployment")
     try:
-        outcome = await page_request.post(TableOutcome, f"/tables/{decision}", table=table_of(page_request))
+        outcome = await page_request.post(
+            TableOutcome, f"/tables/{decision}", table=table_of(page_request), deployment=seen
+        )
     except Refused as error:
         return page_request.redirect(table_url(page_request, "history"), refusal_notice("Nothing was done", error))
     return _show_outcome(page_request, outcome)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
 from esb.admin.request_types import ActingUser
 from esb.features.tables import (
     aftermath,
@@ -41,6 +41,7 @@ TABLES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/tables/match",
+        seen=NO_PREVIEW,
         role="editor",
         about="The rows of a table or of a draft that apply to some values",
         handler=views.match_rows,
@@ -68,6 +69,7 @@ TABLES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/tables/edit",
+        seen="revision",
         role="editor",
         about="Makes or changes a draft, by edits or by an upload",
         handler=editing.edit_table,
@@ -77,6 +79,7 @@ TABLES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/tables/merge",
+        seen="revision",
         role="editor",
         about="Adds to a draft the changes that were made meanwhile",
         handler=editing.merge_draft,
@@ -86,6 +89,7 @@ TABLES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/tables/undo",
+        seen="change",
         role="editor",
         about="Makes the draft that takes a change back",
         handler=editing.undo_change,
@@ -95,6 +99,7 @@ TABLES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/tables/restore",
+        seen="deployment",
         role="editor",
         about="Restores the edits that a deployed file lacks, on top of that file",
         handler=deciding.restore_changes,
@@ -104,6 +109,7 @@ TABLES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/tables/accept",
+        seen="deployment",
         role="editor",
         about="Accepts a deployed file without the edits that it lacks",
         handler=deciding.accept_file,
@@ -125,6 +131,7 @@ TABLES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/tables/apply",
+        seen="revision",
         role="editor",
         about="Applies a draft, submits it for approval, or schedules it",
         handler=applying.submit_draft,
@@ -134,6 +141,7 @@ TABLES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/tables/approve",
+        seen="revision",
         role="editor",
         about="Approves a submitted draft",
         handler=applying.approve_draft,
@@ -143,6 +151,7 @@ TABLES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/tables/reject",
+        seen="revision",
         role="editor",
         about="Opens a submitted or scheduled draft again",
         handler=applying.reject_draft,
@@ -152,6 +161,7 @@ TABLES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/tables/discard",
+        seen="revision",
         role="editor",
         about="Deletes a draft",
         handler=applying.discard_draft,
@@ -183,20 +193,22 @@ TABLES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/tables/update",
+        seen="configuration",
         role="editor",
         about="Updates the deliveries that wait for the targets of a changed table",
         handler=aftermath.update_affected,
         is_slow=True,
-        request=requests.ChangeAction,
+        request=requests.UpdateAffectedRequest,
     ),
     Endpoint(
         method="POST",
         path="/tables/replay",
+        seen="seen",
         role="editor",
         about="Replays the held items that a change alters",
         handler=aftermath.replay_affected,
         is_slow=True,
-        request=requests.ChangeAction,
+        request=requests.ReplayAffectedRequest,
     ),
     Endpoint(
         method="GET",
@@ -213,6 +225,7 @@ TABLES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/tables/process-again",
+        seen="configuration",
         role="editor",
         about="Starts a replay that sends what a change makes different or missing",
         handler=delivered.process_after_change,
@@ -222,6 +235,7 @@ TABLES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/tables/uses",
+        seen=NO_PREVIEW,
         role="admin",
         about="For workers and nodes: the use of rows",
         handler=views.count_uses,
@@ -231,6 +245,7 @@ TABLES_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/tables/exchange",
+        seen=NO_PREVIEW,
         role="admin",
         about="For workers and nodes: exchanges the changes of tables",
         handler=exchange.answer_exchange,

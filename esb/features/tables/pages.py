@@ -230,6 +230,7 @@ async def finish_change(page_request: PageRequest) -> web.Response:
         change = _change_in_address(page_request)
         return await _select_messages(page_request, change).start(page_request, replay_prefix(change))
     path = "/tables/replay" if "replay" in form else "/tables/update"
+    bound = ("configuration", "seen") if "replay" in form else ("configuration",)
     change = form.get("change", "")
     try:
         done = await page_request.post(
@@ -238,6 +239,7 @@ async def finish_change(page_request: PageRequest) -> web.Response:
             table=table_of(page_request),
             change=change,
             reason=form.get("reason"),
+            **{name: form[name] for name in bound if name in form},
         )
         notice = ActionNotice(
             "ok" if done["count"] else "attention", as_sentences(done["notes"]) or "Nothing was left."

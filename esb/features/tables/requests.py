@@ -3,7 +3,7 @@
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from typing import Literal, NotRequired, Required, TypedDict
 
-from esb.admin.request_types import ActingUser, Base64, Count, Flag, Limited, Withholding
+from esb.admin.request_types import ActingUser, Base64, Count, Flag, Limited, Seeing, Withholding
 from esb.features.replay.requests import ListingAgain, ResendChanged
 
 
@@ -88,8 +88,12 @@ class MergeRequest(DraftAction, total=False):
 
 
 class DecisionRequest(TableRequest, total=False):
-    """A request to restore the edits that a deployed file lacks, or to accept the file."""
+    """A request to restore the edits that a deployed file lacks, or to accept the file.
 
+    `deployment` is that field of the table, as the caller has seen it.
+    """
+
+    deployment: str
     reason: str
 
 
@@ -117,6 +121,16 @@ class ChangeAction(ChangeRequest, total=False):
     """A request to act on the messages that a change of a table affects."""
 
     reason: str
+
+
+class UpdateAffectedRequest(ChangeAction, total=False):
+    """A request to update the waiting deliveries that a change alters. `configuration` is from `/tables/affected`."""
+
+    configuration: str
+
+
+class ReplayAffectedRequest(UpdateAffectedRequest, Seeing):
+    """A request to replay the held items that a change alters."""
 
 
 class IncludingEarlier(TypedDict, total=False):

@@ -4,7 +4,7 @@ from typing import Literal, NotRequired, TypedDict
 
 from esb.admin.api.merge_rules import Identity
 from esb.admin.changes.impact_view import ImpactJson
-from esb.admin.serializers import TargetWaiting
+from esb.admin.serializers import TargetWaiting, WithLater, WithSeen
 
 DraftState = Literal["open", "submitted", "scheduled"]
 
@@ -61,6 +61,8 @@ class TableJson(TypedDict):
     """With `in_store`, the versions of the file that an export may overwrite."""
     undecided: str
     """Names the changes that a deployed file lacks, until somebody restores them or accepts the file."""
+    deployment: str
+    """With `undecided`, an ID that changes with the deployed file and with the running rows."""
     may_read: bool
     may_edit: bool
     may_approve: bool
@@ -312,13 +314,14 @@ class TableHistory(TypedDict):
     history: list[TableChangeJson]
 
 
-class Affected(TypedDict):
+class Affected(WithSeen):
     """The numbers of messages that a change of a table affects.
 
     `outdated` counts waiting deliveries that would be made differently now, `held` the dead letters and parked messages
     that a change alters. The replays are those of this change, the resends those of its delivered messages.
     """
 
+    configuration: str
     outdated: int
     held: int
     replayed: int
@@ -336,7 +339,7 @@ def replay_prefix(change: str) -> str:
     return f"table-{change}-"
 
 
-class Finished(TypedDict):
+class Finished(WithLater):
     """The result of updating or replaying the messages that a change affects: their number, and notes."""
 
     count: int

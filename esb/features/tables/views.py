@@ -22,7 +22,7 @@ from esb.features.tables import history, rights
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.cell_checks import describe_columns
 from esb.features.tables.conditions import find_matching_rows
-from esb.features.tables.deployments import read_undecided
+from esb.features.tables.deployments import describe_deployment, identify_deployment, read_undecided
 from esb.features.tables.differences import changed_cells
 from esb.features.tables.draft import DraftRows, TableDraft, draft_json, open_draft, read_drafts, read_rows
 from esb.features.tables.files import WORKBOOK_SUFFIX, refusing_as_decode_error, sheet_name
@@ -95,7 +95,8 @@ async def describe_tables(control: ControlBus, caller: ActingUser, tables: Seque
             "approvers": table.approvers,
             "read_only": table.read_only,
             "in_store": (table.name, table.version) in stored,
-            "undecided": undecided.get(table.name, ""),
+            "undecided": describe_deployment(undecided[table.name]) if table.name in undecided else "",
+            "deployment": identify_deployment(undecided[table.name]) if table.name in undecided else "",
             "may_read": rights.may_read(caller, table),
             "may_edit": rights.may_edit(caller, table),
             "may_approve": rights.may_approve(caller, table),

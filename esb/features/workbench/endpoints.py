@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from esb.admin.changes.config_view import mask_of, mask_value
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
 from esb.admin.request_parsing import BadRequest, NotFound
 from esb.engine.bus import Bus
 from esb.features.drafts.checking import check_draft, find_hidden, read_texts
@@ -114,7 +114,7 @@ async def _find_earlier(control: ControlBus, request: SaveRequest) -> ConfigDraf
     return draft
 
 
-_post: Final = partial(Endpoint, method="POST", role="admin", ask="first", has_written_names=True)
+_post: Final = partial(Endpoint, method="POST", seen=NO_PREVIEW, role="admin", ask="first", has_written_names=True)
 WORKBENCH_ENDPOINTS: Final = (
     _post(
         path="/workbench/open",
@@ -144,6 +144,7 @@ WORKBENCH_ENDPOINTS: Final = (
     ),
     _post(
         path="/workbench/save",
+        seen="versions",
         about="Saves a text as a draft, with its new tables and with samples as tests",
         handler=save_work,
         request=SaveRequest,

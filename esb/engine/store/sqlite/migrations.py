@@ -169,6 +169,7 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection, Cipher], None], ...] = (
     _read_sql("turns.sql"),
     _make_format_23,
     _ADD_CONTENT,  # Earlier releases also ignore the register, and would cross the positions of sources.
+    _read_sql("held_marks.sql"),
 )
 """MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
 
@@ -187,6 +188,7 @@ _STAND_INS = {
     "caller_day": "CREATE TEMP TABLE caller_day (day, source, caller, version, accepted, refused, last);",
     "message_facts": _read_sql("older_facts.sql"),
     "turn": "CREATE TEMP TABLE turn (seq, line, key, message, mode);",
+    "held_mark": "CREATE TEMP TABLE held_mark (mark, id, is_message);",
     **{table: _read_sql(name).replace("CREATE TABLE", "CREATE TEMP TABLE") for table, name in _FORMAT_23.items()},
 }
 """The script that a reading connection runs when the store lacks this table or view."""
