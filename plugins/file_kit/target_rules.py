@@ -21,7 +21,7 @@ from esb import Context, Delivery, FolderTemplate, NameTemplate, Occupied, Optio
 Compression = Literal["none", "gzip"]
 Exists = Literal["error", "replace", "number", "wait"]
 
-_GZIP_WINDOW: Final = 31
+GZIP_WINDOW: Final = 31
 _SERVER: Final = re.compile(r"smb://[^/]*/+[^/]*|\w+://[^/]*", re.IGNORECASE)
 _VARIABLE_LEVEL: Final = re.compile(r"[^/{}]*[{}]")
 _OPEN_BEGINNING: Final = re.compile(r"[./]*\{(?!today\}|\{).*\}.*/")
@@ -89,7 +89,8 @@ def name_in_use(name: str, exists: str) -> Occupied | Rejected:
     """The error for a delivery whose name another file has."""
     if exists == "wait":
         return Occupied(f"{name} still exists. Deliveries wait until the receiver has fetched it")
-    return Rejected(f"{name} already exists", code="D471")
+    cure = 'To overwrite such a file, write exists = "replace" in the target. With "number" it keeps both'
+    return Rejected(f"{name} already exists. {cure}", code="D471")
 
 
 class FilePaths:
@@ -148,7 +149,7 @@ async def _gzip_chunks(delivery: Delivery, context: Context) -> AsyncIterator[by
 
     The header has no time, so that a repeated delivery recognises its file by the content.
     """
-    packer = zlib.compressobj(wbits=_GZIP_WINDOW)
+    packer = zlib.compressobj(wbits=GZIP_WINDOW)
     async for chunk in delivery.chunks():
         yield await context.thread(packer.compress, chunk)
     yield packer.flush()

@@ -7,7 +7,7 @@ import hashlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext, suppress
 from typing import Any, Final
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 from weakref import WeakValueDictionary
 
 from esb_plugins.adapters.aws.s3_objects import (
@@ -23,6 +23,7 @@ from esb_plugins.adapters.aws.s3_objects import (
 from esb_plugins.adapters.aws.service import Response, ServiceError
 from esb_plugins.adapters.aws.sqs_queue import ID_ATTRIBUTE
 from esb_plugins.adapters.remote_files.upload import measure_body
+from esb_plugins.file_kit.earlier_files import EarlierContent, may_replace_earlier
 from esb_plugins.file_kit.numbered_names import Earlier, remote_names_to_try
 from esb_plugins.file_kit.target_rules import (
     Compression,
@@ -68,7 +69,7 @@ class S3Target:
         self._exists = options.exists
         self._folder = folder_of(options)
         self._paths = FilePaths("url", options.url, options.trigger)
-        self._compression = options.compression
+        self._options = options
         self._context = context
         self._log = context.logger("aws")
         self._writing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
@@ -78,7 +79,7 @@ class S3Target:
         marker = self._paths.marker_file(name)
         if marker is not None:
             _key_of(f"{self._folder}/{marker}")
-        delivery = compressed(delivery, self._compression, self._context)
+        delivery = compressed(delivery, self._options.compression, self._context)
         delivery.exchange.is_unsent = True
         try:
             async with nullcontext() if self._exists == "replace" else self._writing.setdefault(name, asyncio.Lock()):
@@ -121,8 +122,8 @@ class S3Target:
             found = await self._existing(delivery, path)
             if found is not None and await self._is_delivered(delivery, path, found):
                 return Receipt(note=key)
-            if found is None or self._exists == "replace":
-                if await self._write(delivery, path):
+            if found is None or self._exists == "replace" or await self._is_earlier_object(delivery, path, found):
+                if await self._write(delivery, path, replaced=found):
                     return self._receipt(delivery, key)
                 if (found := await self._in_the_way(path)) is None:
                     raise Unavailable(f"another sender has just written or removed {key}", code="D472")
@@ -168,12 +169,15 @@ class S3Target:
             text = f"{located(path)['Key']} already exists, and cannot be compared: the access keys may not read it"
             raise Rejected(text, code="D471") from None
 
-    async def _write(self, delivery: Delivery, path: str) -> bool:
-        """Writes the object. Returns False if the server refuses that because the key is in use."""
+    async def _write(self, delivery: Delivery, path: str, replaced: Response | None = None) -> bool:
+        """Writes the object. Returns False if the server refuses that because the key is in use, or no longer has the
+        object that is to be `replaced`.
+        """
+        expected = {"IfNoneMatch": "*"} if replaced is None else {"IfMatch": replaced.get("ETag", "*")}
 
         async def finish(operation: str, **parameters: Any) -> Response:
             delivery.exchange.is_unsent = False
-            condition = {} if self._exists == "replace" else {"IfNoneMatch": "*"}
+            condition = {} if self._exists == "replace" else expected
             return await self._objects.conditionally(operation, condition, **parameters)
 
         if delivery.size >= PART_BYTES and (delivery.maybe_sent or delivery.attempt > 1):
@@ -181,7 +185,7 @@ class S3Target:
         try:
             await self._objects.write(path, delivery.chunks(), delivery.size, _fields(delivery), finish)
         except ServiceError as error:
-            if error.status != 412 and error.name != "ConditionalRequestConflict":
+            if error.status != 412 and error.name not in ("ConditionalRequestConflict", "NoSuchKey"):
                 raise
             return False
         return True
@@ -205,6 +209,14 @@ class S3Target:
         await self._objects.service.download(add, **located(path))
         return digest.digest() == sha256
 
+    async def _is_earlier_object(self, delivery: Delivery, path: str, found: Response) -> bool:
+        """Whether an object still has the earlier content of the delivery's message, so that it may be replaced."""
+        if not may_replace_earlier(delivery, self._options, writer=unquote(_writer_of(found))):
+            return False
+        content = EarlierContent(delivery, self._options)
+        await self._objects.service.download(content.receive, **located(path))
+        return content.matches
+
 
 def _key_of(path: str) -> str:
     """Returns the key in the path `/BUCKET/KEY`. Raises Rejected for a key that is too long."""
@@ -220,8 +232,13 @@ def _own_id(delivery: Delivery) -> str:
 
 def _is_own(delivery: Delivery, found: Response) -> bool:
     """Whether the metadata of an object has the id of this delivery."""
+    return _writer_of(found) == _own_id(delivery)
+
+
+def _writer_of(found: Response) -> str:
+    """Returns the quoted id of the delivery that has written an object, or "" if its metadata has none."""
     metadata = {name.lower(): value for name, value in found.get("Metadata", {}).items()}
-    return metadata.get(ID_ATTRIBUTE) == _own_id(delivery)
+    return str(metadata.get(ID_ATTRIBUTE, ""))
 
 
 def _fields(delivery: Delivery) -> dict[str, Any]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
+import threading
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -15,6 +16,7 @@ from esb_plugins.adapters.file.appending import AppendingTarget
 from esb_plugins.adapters.file.peers import target_peer
 from esb_plugins.adapters.file.rolling import Roll, check_roll
 from esb_plugins.adapters.file.trace_context import write_context
+from esb_plugins.file_kit.earlier_files import EarlierContent, may_replace_earlier
 from esb_plugins.file_kit.file_modes import parse_mode
 from esb_plugins.file_kit.target_rules import (
     Compression,
@@ -49,7 +51,7 @@ from esb import (
 _MAX_INLINE_BYTES: Final = 1_000_000
 """A larger body is written in chunks."""
 _WRITER_ATTRIBUTE: Final = "user.esb.delivery"
-"""The extended attribute that names the delivery which has written a file. It is set with `exists = "wait"`."""
+"""The extended attribute that names the writer of a file: its message, and with `exists = "wait"` its delivery too."""
 
 
 class FileTargetOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -79,6 +81,7 @@ class FileTarget:
         self._folder = folder
         self._paths = FilePaths("folder", options.folder, options.trigger)
         self._context = context
+        self._replacing = threading.Lock()
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         """Writes the file and then its marker, and returns when both are on disk. Raises DeliveryError."""
@@ -195,9 +198,10 @@ class FileTarget:
 
         The mode comes last, because it may forbid setting the others."""
         write_context(part, delivery.trace_headers)
-        if self._options.exists == "wait" and hasattr(os, "setxattr"):
-            with suppress(OSError):
-                os.setxattr(part, _WRITER_ATTRIBUTE, _writer_of(delivery))
+        if self._options.exists == "wait":
+            _set_writer(part, _writer_of(delivery))
+        elif self._options.exists == "error":
+            _set_writer(part, delivery.message_id.encode())  # short enough to need no block of its own
         if self._mode is not None:
             part.chmod(self._mode)
 
@@ -219,11 +223,34 @@ class FileTarget:
             part.rename(self._folder / name)
             durable_files.sync_folder(part.parent)
             return Receipt(note=name)
+        if delivery.earlier_digests and self._replace_earlier(part, name, delivery):
+            durable_files.sync_folder(part.parent)
+            return Receipt(note=name)
         linked = durable_files.link_file(part, self._folder, name, number=may_number)
         durable_files.signal_closed(linked)
         final_name = str(linked.relative_to(self._folder))
         self._record_file(delivery, final_name)
         return Receipt(note=final_name)
+
+    def _replace_earlier(self, part: Path, name: str, delivery: Delivery) -> bool:
+        """Renames a temporary file over the earlier file of its message. Returns false if there is no such file."""
+        path = self._folder / name
+        state = durable_files.read_state(self._folder, name)
+        writer = _read_writer(path).decode(errors="replace")
+        if state is None or not may_replace_earlier(delivery, self._options, writer):
+            return False
+        content = EarlierContent(delivery, self._options)
+        try:
+            with path.open("rb") as file:
+                while chunk := file.read(_MAX_INLINE_BYTES):
+                    content.add(chunk)
+        except (FileNotFoundError, PermissionError):
+            return False
+        with self._replacing:  # the name may have gone to another file during the read
+            is_earlier = content.matches and durable_files.read_state(self._folder, name) == state
+            if is_earlier:
+                part.rename(path)
+        return is_earlier
 
 
 def _writer_of(delivery: Delivery) -> bytes:
@@ -231,6 +258,13 @@ def _writer_of(delivery: Delivery) -> bytes:
 
     It includes the id of the message, because the id of a delivery repeats when its `once` key is used again."""
     return f"{delivery.message_id} {delivery.id}".encode()
+
+
+def _set_writer(path: Path, writer: bytes) -> None:
+    """Names the writer of a file, if its file system has extended attributes."""
+    if hasattr(os, "setxattr"):
+        with suppress(OSError):
+            os.setxattr(path, _WRITER_ATTRIBUTE, writer)
 
 
 def _read_writer(path: Path) -> bytes:

@@ -15,6 +15,7 @@ from esb_plugins.adapters.remote_files.options import TargetOptions, address_of,
 from esb_plugins.adapters.remote_files.pooling import Sessions
 from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, SetsModes, chunks_of
 from esb_plugins.adapters.remote_files.upload import Emptied, Upload, Vanished, measure_body
+from esb_plugins.file_kit.earlier_files import EarlierContent, may_replace_earlier
 from esb_plugins.file_kit.new_names import check_windows_name
 from esb_plugins.file_kit.numbered_names import Earlier, remote_names_to_try
 from esb_plugins.file_kit.target_rules import FilePaths, compressed, name_in_use
@@ -253,7 +254,7 @@ class RemoteTarget:
         if self._receipts is not None:
             await self._receipts.write(session, upload)
         if self._options.exists == "replace":
-            await self._rename(session, upload, upload.name)
+            await self._rename(session, upload, upload.name, replaces=True)
             return upload.name
         async with self._wanted_names.lock_for(upload.name):
             async for name in self._names(session, upload, "none"):
@@ -261,7 +262,7 @@ class RemoteTarget:
                     if await self._size(session, join(upload.folder, name)) is None:
                         await self._rename(session, upload, name)
                         return name
-        return await self._settle_existing(session, upload)
+            return await self._settle_existing(session, upload)
 
     async def _verify_part(self, session: Session, upload: Upload) -> None:
         try:
@@ -277,8 +278,8 @@ class RemoteTarget:
                 raise Vanished from None
             raise
 
-    async def _rename(self, session: Session, upload: Upload, name: str) -> None:
-        rename = session.replace if self._options.exists == "replace" else session.rename
+    async def _rename(self, session: Session, upload: Upload, name: str, *, replaces: bool = False) -> None:
+        rename = session.replace if replaces else session.rename
         try:
             await rename(upload.part, join(upload.folder, name))
         except Refused as error:
@@ -293,12 +294,15 @@ class RemoteTarget:
     async def _settle_existing(self, session: Session, upload: Upload) -> str:
         """Ends an upload whose name is in use, and removes its temporary file.
 
-        An existing file with the same content counts as delivered, unless the target waits. Raises Rejected or Occupied
-        for any other.
+        An existing file with the same content counts as delivered, unless the target waits. The earlier file of
+        the same message is replaced. Raises Rejected or Occupied for any other.
         """
         path = join(upload.folder, upload.name)
         size = await session.size(path)
         is_copy = not self._waits and size is not None and await upload.is_at(session, path, size)
+        if not is_copy and await self._is_earlier_file(session, upload, path):
+            await self._rename(session, upload, upload.name, replaces=True)
+            return upload.name
         if not is_copy and self._receipts is not None:
             await self._receipts.remove(session, upload)  # first: without the temporary file it means "delivered"
         with suppress(Refused):
@@ -306,6 +310,17 @@ class RemoteTarget:
         if not is_copy:
             raise name_in_use(upload.name, self._options.exists)
         return upload.name
+
+    async def _is_earlier_file(self, session: Session, upload: Upload, path: str) -> bool:
+        """Whether a file still has the earlier content of the upload's message, so that the upload may replace it."""
+        if not may_replace_earlier(upload.delivery, self._options):
+            return False
+        content = EarlierContent(upload.delivery, self._options)
+        try:
+            await session.download(path, content.receive)
+        except Refused:  # many such servers do not allow reading
+            return False
+        return content.matches
 
     async def _write_in_place(self, session: Session, upload: Upload) -> str:
         """Uploads directly under the final name, for `rename = false`, and returns that name.
@@ -356,7 +371,7 @@ class RemoteTarget:
     async def _state_of(self, session: Session, upload: Upload, name: str) -> Literal["free", "written", "taken"]:
         """Returns whether a name on the server is "free", "written" with this delivery's whole body, or "taken".
 
-        A name with an incomplete upload of this delivery counts as free.
+        A name with an incomplete upload of this delivery, or with the earlier file of its message, counts as free.
         """
         path = join(upload.folder, name)
         size = await self._size(session, path)
@@ -369,7 +384,7 @@ class RemoteTarget:
                 return "free"
             if self._options.exists == "error" and await upload.is_at(session, path, size):
                 return "written"
-        return "taken"
+        return "free" if await self._is_earlier_file(session, upload, path) else "taken"
 
     async def _find_written(self, session: Session, upload: Upload) -> str | None:
         """The name under which an earlier attempt has completed the file. Raises Vanished."""

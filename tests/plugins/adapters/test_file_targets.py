@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import hashlib
 import json
 import os
 import random
@@ -433,3 +434,54 @@ def test_only_a_folder_with_placeholders_is_a_part_of_the_stored_key(folder: str
     text = f'esb = 2\n[target.out]\nfile = "{folder}"\nname = "{{body.id}}"\nexists = "replace"\n'
     target = loaded(text).targets["out"]
     assert target.component.overwrites(target.options) == key
+
+
+def repeat_of(name: str, content: bytes, earlier: bytes, message: str = "m") -> Any:
+    digests = (hashlib.sha256(earlier).hexdigest(),)
+    return delivery_of(name, content, f"{message}.t.r1", message_id=message, earlier_digests=digests)
+
+
+@every_target
+@pytest.mark.parametrize("compression", ["none", "gzip"])
+async def test_a_repeat_replaces_its_earlier_file_and_no_other(kind: str, compression: str, tmp_path: Path) -> None:
+    unpack = gzip.decompress if compression == "gzip" else bytes
+    old = b"0" * 1_100_000 if compression == "gzip" else b"old"
+    async with place_of(kind, tmp_path) as place, place.open(compression=compression) as target:
+        await target.deliver(delivery_of("own", old, "m.t"))
+        await target.deliver(delivery_of("taken", b"theirs", "n.t", message_id="n"))
+        for _ in range(2):
+            await target.deliver(repeat_of("own", b"new", old))
+        with pytest.raises(Rejected, match='exists = "replace"'):
+            await target.deliver(repeat_of("taken", b"new", old))
+        assert {name: unpack(data) for name, data in place.files().items()} == {"own": b"new", "taken": b"theirs"}
+
+
+@pytest.mark.parametrize("kind", [kind for kind in TARGETS if kind not in ("file", "s3")])
+async def test_a_repeat_without_a_rename_replaces_its_earlier_file(kind: str, tmp_path: Path) -> None:
+    async with place_of(kind, tmp_path) as place, place.open(rename=False, trigger="NAME.ok") as target:
+        await target.deliver(delivery_of("a", b"earlier", "m.t"))
+        await target.deliver(repeat_of("a", b"new", b"earlier"))
+        with pytest.raises(Rejected):
+            await target.deliver(repeat_of("a", b"third", b"other"))
+        assert place.files() == {"a": b"new", "a.ok": b""}
+
+
+@pytest.mark.parametrize("kind", ["file", "s3"])
+async def test_a_repeat_leaves_the_equal_file_of_another_message(kind: str, tmp_path: Path) -> None:
+    async with place_of(kind, tmp_path) as place, place.open() as target:
+        await target.deliver(delivery_of("a", b"old", "n.t", message_id="n"))
+        with pytest.raises(Rejected):
+            await target.deliver(repeat_of("a", b"new", b"old"))
+        assert place.files() == {"a": b"old"}
+
+
+@pytest.mark.parametrize("kind", ["file", "s3"])
+async def test_a_repeat_follows_an_exists_that_keeps_the_earlier_file(kind: str, tmp_path: Path) -> None:
+    async with place_of(kind, tmp_path) as place:
+        async with place.open(exists="number") as target:
+            await target.deliver(delivery_of("a", b"old", "m.t"))
+            await target.deliver(repeat_of("a", b"new", b"old"))
+        async with place.open(exists="wait") as target:
+            with pytest.raises(Occupied):
+                await target.deliver(repeat_of("a", b"new", b"old"))
+        assert place.files() == {"a": b"old", "a-2": b"new"}

@@ -19,17 +19,18 @@ from esb.engine.store.outbox.transaction import read_deliveries
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged.sequential_requests import TRIED
-from esb.message.delivery_marks import CORRECTION_KEY, SENT_DIGEST_KEY, planned_values, why_unreadable
+from esb.message.delivery_marks import CORRECTION_KEY, EARLIER_KEY, SENT_DIGEST_KEY, planned_values, why_unreadable
 
+_KEPT_MARKS: Final = (CORRECTION_KEY, EARLIER_KEY, SENT_DIGEST_KEY)
 _REFUSED: Final = "SELECT 1 FROM attempt WHERE delivery = ? AND class = 'permanent' LIMIT 1"
 
 
 def mark_sent_content(db: sqlite3.Connection, row: int) -> Mapping[str, str]:
     """Returns the marks that a delivery must keep when its content is replaced: the number of its correction, and the
-    digest of the content that its target has got under the present id.
+    digests of the contents that its target has got under earlier ids and under the present one.
     """
     [delivery] = read_deliveries(db, [row])
-    marks = {name: delivery.values[name] for name in (CORRECTION_KEY, SENT_DIGEST_KEY) if name in delivery.values}
+    marks = {name: delivery.values[name] for name in _KEPT_MARKS if name in delivery.values}
     if why_unreadable(delivery.values) or find_outcome(db, delivery) == "unsent":
         return marks
     return {SENT_DIGEST_KEY: _digest(db, delivery), **marks}
