@@ -173,6 +173,7 @@ def draft_json(caller: ActingUser, table: Table, draft: TableDraft) -> DraftJson
         "update": draft.update,
         "approver": draft.approver,
         "note": draft.note,
+        "undoes": draft.undoes,
         "counts": draft.counts,
         "error_count": draft.error_count,
         "may_approve": may_approve(caller, table, draft.authors),

@@ -44,12 +44,18 @@ def _basis_of(form: Mapping[str, str]) -> dict[str, Any]:
 
 
 def find_own_draft(page_request: PageRequest, table: TableJson) -> DraftJson | None:
-    """The open draft that this person has edited, or None."""
-    drafts = [item for item in table["drafts"] if item["state"] == "open"]
+    """The open draft that this person has edited, or None. An undo is none: it may have been opened only to look."""
+    drafts = [item for item in table["drafts"] if item["state"] == "open" and not item["undoes"]]
     return next(
         (item for item in drafts if not page_request.principal.name or page_request.principal.name in item["authors"]),
         None,
     )
+
+
+def _describe_continued(draft: DraftJson) -> str:
+    """Says what an earlier draft changes already, because the grid shows neither removed rows nor other pages."""
+    changes = ", ".join(f"{count:,} {kind}" for kind, count in draft["counts"].items() if count)
+    return f"You continue your earlier draft. Its rows so far: {changes or 'none changed'}."
 
 
 def leave_ended_draft(page_request: PageRequest, error: Refused) -> web.Response:
@@ -72,7 +78,8 @@ async def show_grid(page_request: PageRequest) -> web.Response:
     if found["draft"] is None:
         own = find_own_draft(page_request, table)
         if own:
-            return page_request.redirect(str(page_request.request.rel_url.update_query(draft=own["id"])))
+            address = page_request.request.rel_url.update_query(draft=own["id"])
+            return page_request.redirect(str(address), ActionNotice("info", _describe_continued(own)))
     return page_request.render("tables/grid.html", found=found, table=table, draft=found["draft"], paging=paging)
 
 
@@ -153,6 +160,8 @@ async def add_row(page_request: PageRequest) -> web.Response:
     text = "Fill in the new row. Its messages are released when the change is applied."
     if any(column["is_condition"] for column in found["columns"]):
         text += " The row matches only these exact values. Empty a condition to match any value."
+    if own:
+        text += f" {_describe_continued(own)}"
     notice = ActionNotice("info", text)
     return page_request.redirect(
         table_url(page_request, "edit", draft=edited["draft"]["id"], only="changed") + "#fill", notice

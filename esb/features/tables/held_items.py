@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequen
 from contextlib import suppress
 from datetime import tzinfo
 from functools import partial
+from itertools import product
 from typing import Any, TypeVar
 
 from esb.admin.access.redactor import Received, masking_redactor
@@ -43,6 +44,8 @@ MAX_SEARCHED = 200
 """The number of held messages of each route and kind that are searched for missing rows."""
 MAX_EXAMPLES = 5
 """The number of messages that are named for a row."""
+_AFTER_DELIVERIES = (sys.maxsize, 0)
+"""The position in a list of held items from which on it has only messages."""
 
 
 async def examine_held(
@@ -54,8 +57,8 @@ async def examine_held(
     only_messages: bool = False,
 ) -> AsyncIterator[tuple[HeldQueue, DeadLetter, T]]:
     """Calls `examine` in a thread for each selected held item, and yields the items with a truthy result."""
-    after = (sys.maxsize if only_messages else 0, 0)
-    for kind, selection in ((kind, selection) for kind in KINDS for selection in selections):
+    after = _AFTER_DELIVERIES if only_messages else (0, 0)
+    for kind, selection in product(KINDS, selections):
         letters = await control.query(read_dead_letters, kind, selection, limit=limit, after=after)
         for start in range(0, len(letters), BATCH_ITEMS):
             rows = [Selected(item.row, item.kind == "message") for item in letters[start : start + BATCH_ITEMS]]
@@ -64,6 +67,17 @@ async def examine_held(
             for item, found in zip(items, results, strict=True):
                 if found:
                     yield kind, item.letter, found
+
+
+async def _exceeds_search(control: ControlBus, selections: Sequence[Selection]) -> bool:
+    """Whether more messages are held than are searched for missing rows."""
+    for kind, selection in product(KINDS, selections):
+        letters = await control.query(
+            read_dead_letters, kind, selection, limit=MAX_SEARCHED + 1, after=_AFTER_DELIVERIES
+        )
+        if len(letters) > MAX_SEARCHED:
+            return True
+    return False
 
 
 def of_routes(routes: Collection[str]) -> list[Selection]:
@@ -128,6 +142,7 @@ async def list_missing(control: ControlBus, request: MissingRequest) -> MissingR
     tables = [table for table in tables if table.uses[0].file and may_see(request, table)]
     selections = of_routes({route for table in tables for route in table.routes})
     selections = [Selection(ids=(request["id"],))] if request.get("id") and tables else selections
+    is_partial = await _exceeds_search(control, selections)
     rows: dict[str, MissingRow] = {}
     examine = partial(_missed_rows, running_replanner(control.require_bus()))
     async for _, letter, missed in examine_held(control, selections, examine, MAX_SEARCHED, only_messages=True):
@@ -142,6 +157,7 @@ async def list_missing(control: ControlBus, request: MissingRequest) -> MissingR
                     "table": table.name,
                     "cells": cells,
                     "count": 0,
+                    "is_partial": is_partial,
                     "examples": [],
                     "may_edit": rights.may_edit(request, table),
                 },

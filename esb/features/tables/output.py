@@ -78,7 +78,7 @@ def print_missing(response: MissingRows) -> None:
         [
             item["table"],
             " ".join(map("=".join, item["cells"].items())),
-            item["count"],
+            f"at least {item['count']}" if item["is_partial"] else item["count"],
             _format_messages(item["examples"]),
         ]
         for item in response["missing"]

@@ -1,6 +1,6 @@
 """The responses for tables. Rows are numbered from 1, without the header."""
 
-from typing import Literal, NotRequired, TypedDict
+from typing import Annotated, Literal, NotRequired, TypedDict
 
 from esb.admin.api.merge_rules import Identity
 from esb.admin.changes.impact_view import ImpactJson
@@ -22,7 +22,7 @@ class DraftJson(TypedDict):
     """A draft of a table, without its rows.
 
     A draft is "submitted" while it waits for an approver, and "scheduled" while it waits for the time `at`. `note` says
-    why it is open again.
+    why it is open again. `undoes` is the change that it takes back, if any.
     """
 
     id: str
@@ -36,6 +36,7 @@ class DraftJson(TypedDict):
     update: bool
     approver: str
     note: str
+    undoes: str
     counts: ChangeCounts
     error_count: int
     may_approve: bool
@@ -52,6 +53,7 @@ class TableJson(TypedDict):
     file: str
     version: str
     row_count: int
+    conditions: list[str]
     routes: list[str]
     editors: list[str]
     approvers: list[str]
@@ -168,10 +170,22 @@ class MatchingRow(TypedDict):
     results: dict[str, str]
 
 
+class MatchAnswer(TypedDict):
+    """The rows that the bus chooses. Without any, `outcome` says what becomes of the message.
+
+    `given` is the assumption under which the answer holds, such as "kg is a number", if there are several answers.
+    """
+
+    given: str
+    rows: list[MatchingRow]
+    outcome: str
+
+
 class MatchingRows(TypedDict):
-    """The response of `/tables/match`."""
+    """The response of `/tables/match`. `rows` are those of the first answer, which takes the values as typed."""
 
     rows: list[MatchingRow]
+    answers: list[MatchAnswer]
 
 
 class Download(TypedDict):
@@ -349,13 +363,15 @@ class Finished(WithLater):
 class MissingRow(TypedDict):
     """A row that a table lacks, with the held messages that need it.
 
-    `cells` are the known cells of the row, by column. `name` tells the rows apart.
+    `cells` are the known cells of the row, by column. `name` tells the rows apart. With `is_partial` only some of the
+    held messages were searched, so `count` may be too low and other rows may be missing too.
     """
 
     name: Identity[str]
     table: str
     cells: dict[str, str]
     count: int
+    is_partial: Annotated[bool, any]
     examples: list[NamedMessage]
     may_edit: bool
 

@@ -21,11 +21,11 @@ from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER, CsvFile
 from esb.features.tables import history, rights
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.cell_checks import describe_columns
-from esb.features.tables.conditions import find_matching_rows
 from esb.features.tables.deployments import describe_deployment, identify_deployment, read_undecided
 from esb.features.tables.differences import changed_cells
 from esb.features.tables.draft import DraftRows, TableDraft, draft_json, open_draft, read_drafts, read_rows
 from esb.features.tables.files import WORKBOOK_SUFFIX, refusing_as_decode_error, sheet_name
+from esb.features.tables.matching import match_values
 from esb.features.tables.readings import cells_of_rows, find_warnings, read_cells
 from esb.features.tables.requests import DownloadRequest, HistoryRequest, MatchRequest, RowsRequest, UseRequest
 from esb.features.tables.responses import (
@@ -90,6 +90,7 @@ async def describe_tables(control: ControlBus, caller: ActingUser, tables: Seque
             "file": table.uses[0].file and f"{LOOKUPS_FOLDER}/{table.name}",
             "version": table.version,
             "row_count": len(table.rows),
+            "conditions": list(table.use.options.get("when") or ()),
             "routes": list(table.routes),
             "editors": table.editors,
             "approvers": table.approvers,
@@ -167,8 +168,7 @@ async def show_rows(control: ControlBus, request: RowsRequest) -> Rows:
 async def match_rows(control: ControlBus, request: MatchRequest) -> MatchingRows:
     """Returns the rows of a table or draft that match the given values. This does not count as a use."""
     table, _, content = await _open_rows(control, request)
-    zone = control.require_bus().services.zone
-    return {"rows": await asyncio.to_thread(find_matching_rows, table, content.rows, request["values"], zone)}
+    return await asyncio.to_thread(match_values, control.require_bus(), table, content.rows, request["values"])
 
 
 def _select_rows(content: DraftRows, searched: Table | DraftRows, request: RowsRequest) -> Sequence[int]:

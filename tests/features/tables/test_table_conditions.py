@@ -67,7 +67,7 @@ async def test_cells_are_checked_and_a_wrong_condition_has_no_winner(tmp_path):
         refusal = await tables.post("/match", status=400, table=TABLE, values=HEAVY, draft=edited["draft"]["id"])
         assert "row 1" in refusal["title"]
         await tables.post("/match", status=400, table=TABLE, values={"weight": "1"})
-        await tables.post("/match", status=400, table=TABLE, values=HEAVY | {"kg": "heavy"})
+        assert await winners(tables, HEAVY | {"kg": "heavy"}) == []
         await tables.post("/match", "nils", 403, table=TABLE, values=HEAVY)
         assert await winners(tables, {}) == []
         workbook = await tables.get("/download", table=TABLE, format="xlsx")
@@ -140,8 +140,8 @@ async def test_an_offered_row_has_the_day_and_the_number_that_the_table_compares
 
 async def test_no_winner_is_named_where_the_route_would_hold_a_message_without_a_value(tmp_path):
     async with open_depots(tmp_path, CONFIG.replace("[route.orders]", '[route.orders]\nmissing = "park"')) as tables:
-        refusal = await tables.post("/match", status=400, table=TABLE, values=HEAVY | {"kg": ""})
-        assert "type a value for kg" in refusal["title"]
+        (answer,) = (await tables.post("/match", table=TABLE, values=HEAVY | {"kg": ""}))["answers"]
+        assert answer["outcome"] == "the message is held: the choice depends on body.kg, which has no value"
 
 
 async def test_one_changed_condition_is_undone_alone_and_clashes_with_a_later_change(tmp_path):

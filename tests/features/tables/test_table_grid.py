@@ -64,7 +64,9 @@ async def test_rows_are_typed_chosen_pasted_moved_and_removed_and_stay_text(brow
         await keys(tab, "Control+Enter")
         await paste(tab, "a\tb\tc\td\te\r\n")
         await expect(tab.locator("#remark")).to_contain_text("Nothing was pasted")
-        await paste(tab, f'key\tname\r\n007\tDora\twms\t"two\n""lines"""\r\nemu\tEmu\twms\t{MARKUP}\r\n')
+        await paste(tab, "name\tkey\r\nDora\t007\r\n")
+        await expect(tab.locator("#remark")).to_contain_text("“name” would land in another column")
+        await paste(tab, f'Key \tNAME\r\n007\tDora\twms\t"two\n""lines"""\r\nemu\tEmu\twms\t{MARKUP}\r\n')
         await keys(tab, "Control+ArrowUp ArrowDown Alt+Delete")
         assert await column(bus, tab, 0) == ["acme", "007", "emu", "cora"]
         await keys(tab, "Control+z")
@@ -144,6 +146,29 @@ async def test_no_typed_change_is_lost_or_overwrites_another(browser: Browser, t
         await press(tab, "Combine, with the other cells", "builds on the other change")
         await tab.goto(GRID)
         assert await column(bus, tab, 3) == ["offline", "on disk", "theirs"]
+
+
+async def test_a_paste_names_the_rows_that_it_overwrites(browser: Browser, tmp_path: Path) -> None:
+    async with open_grid(browser, tmp_path) as (bus, tab):
+        await tab.get_by_label("key, row 2").focus()
+        await paste(tab, "x\tX\twms\ny\tY\twms\nz\tZ\twms\n")
+        await expect(tab.locator("#remark")).to_contain_text("has overwritten the rows 2, 3.")
+        await take_screenshots(tab, "table-pasted")
+        await keys(tab, "Control+z")
+        assert await column(bus, tab, 0) == ["acme", "bolt", "cora"]
+
+
+async def test_a_viewer_sees_both_choices_of_the_bus_for_a_short_code(browser: Browser, tmp_path: Path) -> None:
+    async with (
+        open_page_bus(tmp_path, table_depots.CONFIG, {"lookups/depots.csv": table_depots.DEPOTS}) as bus,
+        open_tab(browser, bus.url) as tab,
+    ):
+        await sign_in(tab, "/ui/tables/depots.csv", "vera")
+        for name, value in {"country": "DE", "postcode": "1067", "kg": "31"}.items():
+            await tab.locator("#match").get_by_label(name).fill(value)
+        await expect(tab.locator("#match")).to_contain_text("If postcode is a text, the message is held")
+        await expect(tab.locator("#match")).to_contain_text("If postcode is a number, row 1 wins: to “leipzig”")
+        await take_screenshots(tab, "depots-match")
 
 
 async def test_typing_after_add_this_row_fills_its_first_empty_cell(browser: Browser, tmp_path: Path) -> None:

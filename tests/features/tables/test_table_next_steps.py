@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 from lxml import html
 from support.table_bus import TableBus, open_table_bus
-from support.users import bearer
+from support.users import bearer, sign_in
 
 from esb import Rejected
+from esb.features.tables import held_items
 
 pytestmark = pytest.mark.slow
 
@@ -34,6 +35,29 @@ async def test_the_lists_of_tables_and_of_held_messages_offer_a_missing_row(tabl
         assert page.count("Add this row") == 1
     for path, user in (("/ui/tables", "abe"), ("/ui/held/parked", "vera"), ("/ui/held/dead", "ada")):
         assert "has no row for" not in await read(tables, path, user)
+
+
+async def test_a_count_is_a_minimum_if_not_all_held_messages_were_searched(tables: TableBus, monkeypatch) -> None:
+    monkeypatch.setattr(held_items, "MAX_SEARCHED", 2)
+    for number in (1, 2):
+        await tables.order(number, partner="new")
+    assert "At least" not in await read(tables, "/ui/tables/partners.csv")
+    await tables.order(3, partner="other")
+    page = await read(tables, "/ui/tables/partners.csv")
+    assert "At least 2 messages wait" in page
+    assert "Further missing rows" in page
+
+
+async def test_edit_continues_an_own_draft_with_a_notice_but_no_undo(tables: TableBus) -> None:
+    applied = await tables.change("partners.csv", key="b", to="erp")
+    await tables.post("/undo", table="partners.csv", change=applied["change"])
+    grid = await tables.client.get("/ui/tables/partners.csv/edit", headers=bearer("edda"))
+    assert "draft" not in grid.url.query
+    own = await tables.post("/edit", table="partners.csv", edits=[{"op": "remove", "row": 1}])
+    await sign_in(tables.client, "", "edda")
+    grid = await tables.client.get("/ui/tables/partners.csv/edit")
+    assert grid.url.query["draft"] == own["draft"]["id"]
+    assert "Its rows so far: 1 removed" in await grid.text()
 
 
 async def test_a_route_links_its_own_tables(tables: TableBus) -> None:

@@ -2,13 +2,6 @@
 "use strict";
 
 const MAX_PASTED_ROWS = 1000;
-const MAX_LISTED = 5;
-
-function element(name, properties = {}, ...children) {
-  const made = Object.assign(document.createElement(name), properties);
-  made.append(...children);
-  return made;
-}
 
 // Spreadsheets copy cells with tabs between them, and with quotes around a cell that has a tab or a line break.
 function parseCopied(text) {
@@ -20,6 +13,23 @@ function parseCopied(text) {
     if (end === "\n") lines.push([]);
   }
   return lines.slice(0, -1);
+}
+
+// Whether the first line of a copy has only names of columns. A single word is a name only above its own column.
+function isHeader(cells, names, at) {
+  const words = cells.map(foldName).filter(Boolean);
+  return words.length > 1 ? words.every((word) => names.includes(word)) : words[0] === names[at];
+}
+
+function foldName(name) {
+  return name.trim().toLowerCase();
+}
+
+function describeOverwritten(rows) {
+  const numbers = rows.slice(0, MAX_LISTED).map((row) => row.number ?? "new").join(", ");
+  const more = rows.length > MAX_LISTED ? ` and ${rows.length - MAX_LISTED} more` : "";
+  return `The paste has overwritten ${rows.length > 1 ? "the rows" : "row"} ${numbers}${more}. `
+    + "To insert the lines instead, press Undo and Add row, and paste into the empty row.";
 }
 
 function fillList(list, texts) {
@@ -298,16 +308,23 @@ class Grid {
     if (!/[\t\r\n]/.test(text)) return;
     event.preventDefault();
     const [lines, { at, columns }, first] = [parseCopied(text), this, this.rows.indexOf(this.row)];
-    if (lines.length > 1 && lines[0].every((cell, step) => cell === columns[at + step]?.name)) lines.shift();
+    const names = columns.map(({ name }) => foldName(name));
+    const header = lines.flat().length > 1 && isHeader(lines[0], names, at) ? lines.shift() : [];
+    const misplaced = header.find((cell, step) => foldName(cell) && foldName(cell) !== names[at + step]);
+    if (misplaced) return this.remark(`Nothing was pasted: the copied column “${misplaced}” would land in another column.`);
     if (lines.length > MAX_PASTED_ROWS) return this.remark(`Nothing was pasted: for more than ${MAX_PASTED_ROWS} rows, upload the file.`);
     if (lines.some((cells) => cells.slice(columns.length - at).some(Boolean))) {
       return this.remark(`Nothing was pasted: the copied cells have more columns than there are from “${columns[at].name}” on.`);
     }
     const isIntoNewRow = this.row.is_new && !this.row.cells.some(Boolean);
+    const covered = isIntoNewRow ? [] : this.rows.slice(first, first + lines.length);
+    const former = covered.map((row) => String(row.cells));
     this.step(() => lines.forEach((cells, step) => {
       const row = (step && isIntoNewRow ? null : this.rows[first + step]) ?? this.insert(first + step);
       cells.slice(0, columns.length - at).forEach((cell, offset) => this.set(row, at + offset, cell));
     }));
+    const overwritten = covered.filter((row, step) => String(row.cells) !== former[step]);
+    if (lines.length > 1 && overwritten.length) this.remark(describeOverwritten(overwritten));
   }
 
   // Keys, buttons and links

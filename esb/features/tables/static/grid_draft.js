@@ -36,14 +36,8 @@ class Draft {
     this.timer = setTimeout(() => this.save(), SAVE_AFTER_MS);
   }
 
-  async request(query, body, page = "cells") {
-    const options = { method: body ? "POST" : "GET", body, redirect: "manual", cache: "no-store" };
-    const response = await fetch(`${this.address}/${page}?${query}`, options).catch(() => null);
-    if (!response) throw { status: 503, title: "the bus does not answer" };
-    const result = await response.json().catch(() => null);
-    if (response.ok && result) return result;
-    const status = response.status || 401; // a redirect leads to the form to sign in
-    throw { status, title: status === 401 ? "you are signed out" : result?.title ?? response.statusText };
+  request(query, body) {
+    return requestJson(`${this.address}/cells?${query}`, body);
   }
 
   read(search = location.search, id = this.stored?.id ?? "") {

@@ -1,9 +1,14 @@
-// The form above the grid in which a person types values, and sees which row of the draft wins.
+// The form in which a person types values, and sees which row the bus would choose. In the grid it follows the draft.
 "use strict";
 
 const MATCH_AFTER_MS = 300;
 
+function capitalize(text) {
+  return text[0].toUpperCase() + text.slice(1);
+}
+
 class MatchForm {
+  // Without a `grid` the form asks about the rows that are in effect.
   constructor(form, grid) {
     Object.assign(this, { form, grid, winners: [], asked: 0 });
     form.oninput = () => {
@@ -22,28 +27,40 @@ class MatchForm {
   }
 
   async ask() {
-    const { draft } = this.grid;
+    const { address, csrf, draft } = this.form.dataset;
+    const stored = this.grid?.draft.stored;
     const turn = ++this.asked;
-    this.revision = draft.stored?.revision;
+    this.revision = stored?.revision;
     const values = JSON.stringify(Object.fromEntries(new FormData(this.form)));
-    const body = new URLSearchParams({ csrf: draft.csrf, draft: draft.stored?.id ?? "", values });
-    const answer = await draft.request("", body, "match").catch((failure) => ({ rows: [], failure }));
-    if (turn === this.asked) this.show(answer);
+    const body = new URLSearchParams({ csrf: this.grid?.draft.csrf ?? csrf, draft: stored?.id ?? draft, values });
+    const found = await requestJson(`${address}/match`, body).catch((failure) => (
+      { answers: [{ given: "", rows: [], outcome: `no answer: ${failure.title}` }] }
+    ));
+    if (turn === this.asked) this.show(found);
   }
 
-  show({ rows, failure }) {
-    const lines = rows.slice(0, MAX_LISTED).map((row) => this.describe(row, rows.length > 1 ? "matches" : "wins"));
-    if (rows.length > MAX_LISTED) lines.push(`And ${rows.length - MAX_LISTED} more.`);
-    if (!rows.length) lines.push(failure ? `No answer: ${failure.title}.` : "No row matches.");
-    this.form.querySelector("[role=status]").replaceChildren(...lines);
-    this.winners = rows.map((row) => row.id);
-    this.grid.show();
+  show({ answers }) {
+    this.form.querySelector("[role=status]").replaceChildren(...answers.flatMap((answer) => this.describe(answer)));
+    this.winners = answers.flatMap(({ rows }) => rows.map((row) => row.id));
+    this.grid?.show();
   }
 
-  describe({ number, results }, verb) {
-    const href = `?rows=${Math.ceil(number / this.grid.size)}#row-${number}`;
+  describe({ given, rows, outcome }) {
+    const condition = given && `If ${given}, `;
+    if (!rows.length) return [element("p", {}, condition, `${given ? outcome : capitalize(outcome)}.`)];
+    const verb = rows.length > 1 ? "matches" : "wins";
+    const lines = rows.slice(0, MAX_LISTED).map((row) => element("p", {}, condition, ...this.describeRow(row, given ? "row" : "Row", verb)));
+    return rows.length > MAX_LISTED ? [...lines, `And ${rows.length - MAX_LISTED} more.`] : lines;
+  }
+
+  describeRow({ number, results }, noun, verb) {
     const cells = Object.entries(results).map(([name, text]) => `${name} “${text}”`).join(", ");
-    const link = element("a", { href }, `Row ${number.toLocaleString("en")}`);
+    const name = `${noun} ${number.toLocaleString("en")}`;
+    return [this.grid ? this.linkRow(number, name) : name, ` ${verb}${cells && ": "}${cells}.`];
+  }
+
+  linkRow(number, name) {
+    const link = element("a", { href: `?rows=${Math.ceil(number / this.grid.size)}#row-${number}` }, name);
     link.onclick = (event) => {
       const shown = this.grid.rows.find((row) => row.number === number);
       if (!shown) return;
@@ -51,6 +68,8 @@ class MatchForm {
       event.stopPropagation();
       this.grid.focus(shown, 0);
     };
-    return element("p", {}, link, ` ${verb}${cells && ": "}${cells}.`);
+    return link;
   }
 }
+
+for (const form of document.querySelectorAll("#match[data-alone]")) new MatchForm(form);
