@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from decimal import Decimal
 from functools import cached_property
-from itertools import islice
+from itertools import chain, islice
 from typing import Final
 
 from esb.config.tables.condition_parser import EXACTLY, STARTS_WITH, list_items
@@ -30,6 +30,9 @@ _SHORT_CODE: Final = re.compile(r"[A-Z]{2,3}")
 _NEGATED_CODE: Final = re.compile(r"(?i:not|non|no|without|nicht|ohne|keine?)[ -]([A-Z]{2,3})")
 _MARKED_AREA: Final = re.compile(r"(\d{1,4})(?:[%x_]|er)|PLZ (\d{1,3})")
 _AREAS: Final = re.compile(rf"([0-9]{{1,{MAX_AREA_DIGITS}}})(?: ?(?:[-\u2013]|\.\.) ?([0-9]{{1,{MAX_AREA_DIGITS}}}))?")
+_DASHED_NUMBERS: Final = re.compile(r"([1-9]\d*) ?- ?([1-9]\d*)")
+_DIGIT_LETTERS: Final = str.maketrans("OoIl", "0011")
+_MISTYPED_NUMBER: Final = re.compile(r"\b(?=\w*\d)[\dOoIl]+\b")
 _ANY_VALUE: Final = re.compile(r"-|[Aa](?:ll|lle|ny)|[Ee](?:gal|lse)|[Ss]onst|[Oo]therwise")
 
 
@@ -52,9 +55,16 @@ class ColumnReader:
             problem = f"looks like {text.upper()}, but small letters do not match capitals"
             return self._explain(text, problem, text.upper(), f'If you mean the text, write "{EXACTLY}{text}"')
         misread = self._reader.find_misread(cell)
-        if misread is not None:
+        if misread is not None or text.startswith(EXACTLY):
             return misread
-        meant = self._respell_word(text) or self._respell_list(text) or self._respell_number(text)
+        meant = (
+            self._respell_word(text)
+            or self._respell_list(text)
+            or self._respell_prefixes(text)
+            or self._respell_number(text)
+            or self._respell_letters(text)
+            or self._respell_dash(text)
+        )
         return self._reader.explain_misread(text, meant) if meant and self._reader.describe(text) else None
 
     def _respell_word(self, text: str) -> Respelling | None:
@@ -77,6 +87,36 @@ class ColumnReader:
         if "".join(items).isdecimal() and len(items[0]) > 1 and (self._has_number_ranges or self._has_digit_codes):
             return Respelling("a list", self._respell_areas(listed) or listed)
         return None
+
+    def _respell_prefixes(self, text: str) -> Respelling | None:
+        """Finds a list without its separator behind `(starts with)`, such as `50 51`."""
+        head, sign, listed = text.partition(STARTS_WITH.strip())
+        items = [item.strip() for item in re.split("[|,;]", listed)]
+        groups = [self._split_prefix(item) for item in items]
+        if not sign or all(len(group) == 1 for group in groups):
+            return None
+        return Respelling("a list", head + STARTS_WITH + " | ".join(chain.from_iterable(groups)))
+
+    def _split_prefix(self, prefix: str) -> list[str]:
+        """The prefixes that one is probably meant to be: several only if they are codes of one length."""
+        parts = _LOOSE_SEPARATOR.split(prefix)
+        are_digits = "".join(parts).isdecimal() and (self._has_number_ranges or self._has_digit_codes)
+        are_letters = all(map(_SHORT_CODE.fullmatch, parts)) and len(parts[0]) == self._code_letters
+        return parts if len(set(map(len, parts))) == 1 and (are_digits or are_letters) else [prefix]
+
+    def _respell_letters(self, text: str) -> Respelling | None:
+        """Finds the letters O and l in the place of digits, in a limit or among numbers."""
+        cell = _MISTYPED_NUMBER.sub(lambda found: found[0].translate(_DIGIT_LETTERS), text)
+        if cell == text or not self._reader.describe(cell):
+            return None
+        is_number = text.startswith(("<", ">")) or self._has_number_ranges or self._has_digit_prefixes
+        return Respelling("a number", cell) if is_number else None
+
+    def _respell_dash(self, text: str) -> Respelling | None:
+        """Finds a range such as `100-20` among other ranges, whose upper limit lacks a digit."""
+        found = _DASHED_NUMBERS.fullmatch(text)
+        lacks_digit = found is not None and len(found[1]) == len(found[2]) + 1
+        return Respelling("a range") if lacks_digit and self._has_number_ranges else None
 
     def _respell_number(self, text: str) -> Respelling | None:
         area = _MARKED_AREA.fullmatch(text)
@@ -123,11 +163,14 @@ class ColumnReader:
         return any(end and type(end.value) is Decimal for item in ranges for end in (item.low, item.high))
 
     @cached_property
+    def _has_digit_prefixes(self) -> bool:
+        return any(prefix.isdecimal() for cell in self._conditions for prefix in cell.prefixes)
+
+    @cached_property
     def _has_digit_codes(self) -> bool:
         """Whether the column has postcodes, or other codes of digits."""
-        has_prefixes = any(prefix.isdecimal() for cell in self._conditions for prefix in cell.prefixes)
         has_padded_ranges = any(item.padded_to for cell in self._conditions for item in (cell, *cell.ranges))
-        return has_prefixes or has_padded_ranges or POSTCODE_NAME.search(self._name) is not None
+        return self._has_digit_prefixes or has_padded_ranges or POSTCODE_NAME.search(self._name) is not None
 
     @cached_property
     def _has_whole_codes(self) -> bool:

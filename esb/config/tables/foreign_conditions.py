@@ -168,6 +168,8 @@ def _judge_dash(low: str, high: str, *, is_spaced: bool) -> Respelling | None:
     """
     is_same_length = len(low) == len(high)
     if int(low) > int(high):
+        if len(low) == len(high) + 1 and low.endswith("00") and high.endswith("99"):  # a digit is missing
+            return Respelling("a range")
         is_reversed = is_same_length and high.endswith("0") and (low.endswith("9") or is_spaced)
         return Respelling("a range", f"{high}..{low}") if is_reversed else None
     if not is_same_length and re.match(r"0\d", low):

@@ -159,6 +159,10 @@ class CellReader:
             spellings += [as_list] if as_list and self._is_sensible_list(as_list) else []
         return tuple(dict.fromkeys(filter(None, spellings)))
 
+    def warn_of_units(self, cell: str) -> str:
+        """The caution that the spellings of an invalid cell leave out its units; "" if it has none."""
+        return _warn_of_units(self._read_items(cell))
+
     def _is_sensible_list(self, cell: str) -> bool:
         """Whether a suggested condition is a plausible list of ranges and numbers: it has a range, and no listed number
         lies within one. `0..31 | 5` is not what `0-31,5` means.
@@ -183,10 +187,9 @@ class CellReader:
         return ""
 
     def _advise(self, items: Sequence[_Item], spellings: Sequence[str]) -> str:
-        meanings = [item.meant for item in items if item.meant]
         if spellings:
-            units = {meant.unit for meant in meanings if meant.unit}
-            return f"A cell has no unit, so check that the values are in {' and '.join(sorted(units))}" if units else ""
+            return _warn_of_units(items)
+        meanings = [item.meant for item in items if item.meant]
         rows = [meant.cell for meant in meanings if meant.cell and self._follow(meant.cell) == meant.cell]
         if rows:
             return f"This cannot be in a list or behind !, so write a row of its own for {_quote_all(rows)}"
@@ -261,6 +264,11 @@ class CellReader:
         for part in parts:
             for item in self._split(part, working, separators):
                 yield _Item(item.text, Respelling(sign, item.text)) if sign and not _is_doubted(item) else item
+
+
+def _warn_of_units(items: Sequence[_Item]) -> str:
+    units = {item.meant.unit for item in items if item.meant and item.meant.unit}
+    return f"A cell has no unit, so check that the values are in {' and '.join(sorted(units))}" if units else ""
 
 
 def _describe_problem(sign: Sign) -> str:

@@ -71,10 +71,12 @@ def _read_cell(column: str, text: str, reader: CellReader | None, misread: Misre
     if reader is not None and (misread or not meaning):
         cells = [*misread.spellings, EXACTLY + text.strip()] if misread else reader.find_spellings(text)
         offers = [{"cell": cell, "meaning": reader.describe(cell)} for cell in cells]
-    warning = ""
+    sentences = []
     if misread:
-        warning = f"This {misread.problem}."
-        warning += f" {misread.advice}." if misread.advice else ""
+        sentences = [f"This {misread.problem}", misread.advice]
+    elif reader is not None and offers:
+        sentences = [reader.warn_of_units(text)]
+    warning = " ".join(f"{sentence}." for sentence in sentences if sentence)
     return {"column": column, "cell": text, "meaning": meaning, "warning": warning, "offers": offers}
 
 

@@ -187,6 +187,7 @@ async def test_the_draft_and_its_review_say_how_a_cell_is_read_and_offer_its_spe
         assert 'kg "10-30" means: 10 to 30' in capsys.readouterr().out
         wrong = await edit(tables, {"op": "set", "row": 1, "cells": {"kg": "> 30 kg"}})
         assert wrong["readings"][0]["offers"] == [{"cell": "> 30", "meaning": "more than 30"}]
+        assert "check that the values are in kg" in wrong["readings"][0]["warning"]
 
 
 async def test_a_cell_that_does_not_fit_its_column_gets_the_warning(tmp_path):
