@@ -6,7 +6,7 @@ from __future__ import annotations
 import hmac
 import logging
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final
 from urllib.parse import parse_qs
@@ -48,6 +48,12 @@ class SignInForm(Struct, frozen=True):
 
 RENDER_FORM: Final[web.AppKey[Callable[[SignInForm], str]]] = web.AppKey("render_form")
 """Makes the HTML of the form. The hook `esb_serve` sets it."""
+KEEP_FORM: Final[web.AppKey[Callable[[web.Request], Awaitable[str]]]] = web.AppKey("keep_form")
+"""Keeps a form that has come without a session, and returns the address of its page or "". `esb_serve` sets it."""
+LOGIN_MARK: Final[web.RequestKey[str]] = web.RequestKey("login_mark")
+"""A hash of the browser's login, which outlasts its session. Another site cannot put it into a form."""
+STALE_FORM: Final[web.RequestKey[bool]] = web.RequestKey("stale_form")
+"""Set for a form of this site that lacks the token of the present session."""
 
 
 class SignIn:
@@ -86,18 +92,33 @@ class SignIn:
         login = await self._check_header(request) if needs_login else None
         if principal is not None:
             request[FIND_PRINCIPAL] = lambda: self._find_in_session(token)
+            request[LOGIN_MARK] = self._mark_login(token)
             await _refuse_forgery(request, principal)
         elif login:
             request[FIND_PRINCIPAL] = lambda: self._find_principal(login)
         elif request.path == "/logout":
             return _redirect("/login")
-        elif _PAGE_ADDRESS.fullmatch(request.raw_path) and "text/html" in request.headers.get("Accept", ""):
-            is_read = request.method == "GET"
-            error = "" if is_read else "Your session has ended, and nothing was changed. Sign in and try again."
-            return self._form(request, 401, error, request.raw_path if is_read else "/")
+        elif _PAGE_ADDRESS.fullmatch(request.raw_path) and wants_page(request):
+            return await self._ask_to_sign_in(request)
         else:
             raise web.HTTPUnauthorized
         return await handler(request)
+
+    async def _ask_to_sign_in(self, request: web.Request) -> web.Response:
+        """Shows the form, which leads back to the page that was asked for, or from which a form was posted."""
+        if request.method == "GET":
+            return self._form(request, 401, page=request.raw_path)
+        may_keep = KEEP_FORM in request.app and not is_from_other_site(request)
+        page = await request.app[KEEP_FORM](request) if may_keep else ""
+        advice = "What you typed is kept: sign in to go on." if page else "Sign in and try again."
+        return self._form(request, 401, f"Your session has ended, and nothing was changed. {advice}", page or "/")
+
+    def _mark_login(self, token: str) -> str:
+        session = self._sessions.find(token)
+        if session is None:
+            return ""
+        login = session.login
+        return hash_key(f"form {login.user} {login.account} {login.credential_hash}")[-24:]
 
     async def _check_header(self, request: web.Request) -> Login | None:
         """Authenticates the `Authorization` header. A provider's token or password is journaled as a sign-in, but a key
@@ -223,6 +244,16 @@ class SignIn:
         return response
 
 
+def wants_page(request: web.Request) -> bool:
+    """Whether a browser will show the response to a person."""
+    return "text/html" in request.headers.get("Accept", "")
+
+
+def is_page_address(address: str) -> bool:
+    """Whether an address is that of a page of this site."""
+    return _PAGE_ADDRESS.fullmatch(address) is not None
+
+
 def session_token(request: web.Request) -> str:
     """The token that a browser has sent; "" without one."""
     return request.cookies.get(cookie_name(request), "")
@@ -240,6 +271,10 @@ async def _refuse_forgery(request: web.Request, principal: Principal) -> None:
     except (ValueError, LookupError):
         sent = None
     is_right = isinstance(sent, str) and hmac.compare_digest(hash_key(sent), hash_key(principal.csrf_token))
+    if sent and not is_right and wants_page(request) and not is_from_other_site(request):
+        if request.path == "/logout":  # from a tab of an earlier session
+            return
+        request[STALE_FORM] = True
     if not is_right or is_from_other_site(request):
         raise Forbidden("the request lacks the token of this session. Load the page again")
 

@@ -27,7 +27,7 @@ from esb.admin.access.message_excerpts import limit_examples
 from esb.admin.access.payload_audit import PayloadAudit
 from esb.admin.access.providers import Accounts, ProviderAnswer, ProviderQuestion, ask_provider, read_accounts
 from esb.admin.access.quoted_values import hide_in_reasons
-from esb.admin.access.refusal_audit import RefusalAudit, socket_actor
+from esb.admin.access.refusal_audit import PAGE_REFUSAL, RefusalAudit, socket_actor
 from esb.admin.access.refusal_journal import RefusalJournal
 from esb.admin.access.rights import (
     FIND_PRINCIPAL,
@@ -40,7 +40,7 @@ from esb.admin.access.rights import (
     shows_payloads,
 )
 from esb.admin.access.sessions import LINKS, SignInLinks, refuse_link
-from esb.admin.access.sign_in import FORM_PATHS, SignIn
+from esb.admin.access.sign_in import FORM_PATHS, SignIn, wants_page
 from esb.admin.access.sign_in_journal import SignInJournal
 from esb.admin.api.addresses import (
     ACTOR_HEADER,
@@ -97,6 +97,9 @@ _SECURITY_HEADERS = {
     "Referrer-Policy": "no-referrer",
     "X-Frame-Options": "DENY",
 }
+_ShowRefusal = Callable[[web.Request, int, Mapping[str, Any]], Awaitable[web.Response]]
+SHOW_REFUSAL: web.AppKey[_ShowRefusal] = web.AppKey("show_refusal")
+"""Makes the page for a status and its problem details. The hook `esb_serve` sets it."""
 
 
 class Site(Struct, frozen=True, kw_only=True):
@@ -180,21 +183,21 @@ class AdminApi:
 
     @web.middleware
     async def _guard_request(self, request: web.Request, handler: Any) -> web.StreamResponse:
-        """Checks the host. Every error becomes problem+json without internal details."""
+        """Checks the host. Every error becomes problem+json or a page, without internal details."""
         try:
             if self._hosts and re.sub(r":\d*$", "", request.host).lower() not in self._hosts:
                 raise web.HTTPMisdirectedRequest(reason="this host name is not in [bus] admin_hosts")
             response: web.StreamResponse = await handler(request)
         except web.HTTPException as error:
             reason = _TOO_LARGE if error.status == 413 and request.path not in FORM_PATHS else error.reason
-            response = json_response(error.status, problem(error.status, f"C{error.status}", reason))
+            response = await _refuse(request, error.status, problem(error.status, f"C{error.status}", reason))
             if "Allow" in error.headers:
                 response.headers["Allow"] = error.headers["Allow"]
         except EsbError as error:
-            response = json_response(*error_response(error))
+            response = await _refuse(request, *error_response(error))
         except Exception:
             log.exception("the admin API failed at %s", request.path)
-            response = json_response(500, problem(500, "C500", "the admin API failed. See the log"))
+            response = await _refuse(request, 500, problem(500, "C500", "the admin API failed. See the log"))
         return response
 
     @web.middleware
@@ -276,6 +279,15 @@ class AdminApi:
 
     async def _serve_openapi(self, request: web.Request) -> web.Response:
         return web.json_response(openapi_document(self._name, version("esb")))
+
+
+async def _refuse(request: web.Request, status: int, details: Mapping[str, Any]) -> web.Response:
+    """Returns the response with these problem details, in the form that the caller can read."""
+    if SHOW_REFUSAL not in request.app or not wants_page(request):
+        return json_response(status, details)
+    if status == 403:
+        request[PAGE_REFUSAL] = details["title"]
+    return await request.app[SHOW_REFUSAL](request, status, details)
 
 
 async def add_security_headers(request: web.Request, response: web.StreamResponse) -> None:

@@ -18,11 +18,11 @@ from esb.features.drafts.viewing import DraftDetails, DraftList, DraftPlan, Draf
 from esb.features.page.configuration import describe_refusal, read_plan_form, render_plan
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.page_request import ActionNotice, MenuCount, MenuEntry, PageRequest, Refused
+from esb.features.page.posted_form import FIELD_PREFIX
 from esb.features.page.rendering import url
 from esb.features.page.waiting_update import after_change
 
 HOME: Final = "/ui/drafts"
-FIELD_PREFIX: Final = "field."
 
 
 async def _read_seen(page_request: PageRequest) -> dict[str, Any]:

@@ -1,8 +1,9 @@
 """The web page of a bus, and its overview in a terminal and as a file.
 
-Read `site.py` (the addresses and the menu), `page_request.py` (one request, and its calls of the admin API) and
-`rendering.py` (the templates). Then read `overview.py`, with `figures.py` and `problems.py`. Most other modules serve
-one page each. Other features add their pages as a `PagePart`.
+Read `site.py` (the addresses and the menu), `serving.py` (forms and refusals), `page_request.py` (one request, and its
+calls of the admin API) and `rendering.py` (the templates). Then read `overview.py`, with `figures.py` and
+`problems.py`. Most other modules serve one page each.
+Other features add their pages as a `PagePart`.
 """
 
 from __future__ import annotations

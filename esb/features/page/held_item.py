@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 from collections.abc import Mapping, Sequence
 
@@ -94,11 +93,10 @@ async def upload(page_request: PageRequest) -> web.Response:
     """Replaces the body with a corrected file."""
     form = await page_request.form()
     kind, name = _item_of(page_request)
-    file = (await page_request.request.post()).get("file")
-    if not isinstance(file, web.FileField):
+    file = page_request.posted.files.get("file")
+    if file is None:
         raise BadRequest("choose the corrected file")
-    with file.file:
-        body = base64.b64encode(await asyncio.to_thread(file.file.read)).decode()
+    body = base64.b64encode(file.content).decode()
     found = await page_request.post(
         Edited, "/held/{kind}/edit", kind=kind, id=name, body=body, seen=form.get("seen"), reason=form.get("reason")
     )

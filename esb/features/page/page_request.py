@@ -13,14 +13,16 @@ from msgspec.structs import replace
 
 from esb.admin.access.refusal_audit import PAGE_REFUSAL
 from esb.admin.access.rights import authorize, principal_of, require_access
+from esb.admin.access.sign_in import LOGIN_MARK
 from esb.admin.api.http_api import Site
 from esb.admin.api.problem_responses import error_response
 from esb.admin.endpoints import NO_PREVIEW, find_endpoint
 from esb.admin.messages.message_words import describe_later
-from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
+from esb.features.page.kept_forms import KeptForm
+from esb.features.page.posted_form import FormOrigin, PostedForm
 from esb.features.page.rendering import render
-from esb.groups import group_by, group_pairs
+from esb.groups import group_by
 
 T = TypeVar("T", bound=Mapping[str, object])
 """The type of the response of an endpoint. A test compares it with that of the handler."""
@@ -73,6 +75,13 @@ class PageRequest:
         """The routes that the actions of the page affect, where it knows them."""
         self.csrf_token = self.principal.csrf_token
         self.is_signed_in = bool(self.csrf_token)
+        self.login = request.get(LOGIN_MARK, "")
+        self.once = "" if request.headers.get("Accept") == "text/event-stream" else secrets.token_urlsafe(12)
+        """The token of this view's forms. The tabs of a person share a live update, so `page.js` fills in its own."""
+        self.posted = PostedForm(request.raw_path)
+        self.kept: KeptForm | None = None
+        """A form of this page that came after the end of a session."""
+        self.sent_notice: ActionNotice | None = None
         self._later = 0
         """The held items that the actions of this request have left alone, because their form did not show them."""
 
@@ -140,16 +149,17 @@ class PageRequest:
         return group_by(families, lambda family: family[0].group if sees_routes else "")
 
     async def form(self) -> Mapping[str, str]:
-        """The text fields of the posted form. Raises BadRequest."""
-        return {name: values[0] for name, values in (await self.form_lists()).items()}
+        """The text fields of the posted form."""
+        return {name: values[0] for name, values in self.posted.fields.items()}
 
     async def form_lists(self) -> Mapping[str, list[str]]:
-        """All values of each text field of the posted form. Raises BadRequest."""
-        try:
-            posted = await self.request.post()
-        except (ValueError, LookupError):
-            raise BadRequest("the form is not readable. Load its page again") from None
-        return group_pairs((name, value) for name, value in posted.items() if isinstance(value, str))
+        """All values of each text field of the posted form."""
+        return self.posted.fields
+
+    def describe_origin(self, label: str) -> str:
+        """The hidden field that leads from a form with this button back to its page."""
+        page = self.posted.origin.page if self.request.method == "POST" else self.request.raw_path
+        return FormOrigin(page, label, self.login).encode()
 
     def render(self, template: str, /, *, http_status: int = 200, **values: Any) -> web.Response:
         """Renders a template as the response, with the notice that waits for this browser."""
@@ -176,6 +186,7 @@ class PageRequest:
             if len(notices) >= MAX_NOTICES:
                 del notices[next(iter(notices))]
             notices[token] = notice
+            self.sent_notice = notice
             response.set_cookie(NOTICE_COOKIE, token, max_age=60, httponly=True, samesite="Strict")
         return response
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 from collections.abc import Mapping
 from typing import Any, TypedDict
@@ -36,7 +35,7 @@ async def try_message(page_request: PageRequest) -> web.Response:
         headers = parse_header_lines(line for line in form.get("headers", "").splitlines() if line.strip())
     except ValueError as error:
         return await _render(page_request, form, http_status=400, notice=ActionNotice("failing", str(error)))
-    body, name = await _read_message(page_request, form)
+    body, name = _read_message(page_request, form)
     try:
         encoded = base64.b64encode(body).decode()
         draft = page_request.request.query.get("draft")
@@ -58,12 +57,12 @@ async def try_message(page_request: PageRequest) -> web.Response:
     )
 
 
-async def _read_message(page_request: PageRequest, form: Mapping[str, str]) -> tuple[bytes, str]:
+def _read_message(page_request: PageRequest, form: Mapping[str, str]) -> tuple[bytes, str]:
     """The bytes and the name of a chosen file; else the pasted text, whose line ends a browser has made CRLF."""
-    upload = (await page_request.request.post()).get("file")
+    upload = page_request.posted.files.get("file")
     name = form.get("name", "").strip()
-    if isinstance(upload, web.FileField):
-        return await asyncio.to_thread(upload.file.read, MAX_PASTED_BYTES + 1), name or upload.filename
+    if upload is not None:
+        return upload.content[: MAX_PASTED_BYTES + 1], name or upload.filename
     return form.get("body", "").replace("\r\n", "\n").encode("utf-8", "replace"), name
 
 

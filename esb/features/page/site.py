@@ -1,4 +1,4 @@
-"""The pages of the core with their menu, and how all pages are served."""
+"""The pages of the core with their menu, and the addresses of all pages."""
 
 from __future__ import annotations
 
@@ -8,15 +8,11 @@ from functools import partial
 from typing import Final
 
 from aiohttp import web
-from aiohttp.typedefs import Handler
 from msgspec.structs import asdict
 
-from esb.admin.access.rights import is_from_other_site
-from esb.admin.access.sign_in import RENDER_FORM
-from esb.admin.api.http_api import Site
-from esb.admin.api.problem_responses import error_response
+from esb.admin.access.sign_in import KEEP_FORM, RENDER_FORM
+from esb.admin.api.http_api import SHOW_REFUSAL, Site
 from esb.admin.request_parsing import NotFound
-from esb.errors import EsbError
 from esb.features.page import (
     configuration,
     connections,
@@ -34,11 +30,10 @@ from esb.features.page import (
     timeline,
     waiting_update,
 )
-from esb.features.page.completion import show_complete
-from esb.features.page.live import LivePages
-from esb.features.page.page_part import Page, list_menu_entries, list_pages
-from esb.features.page.page_request import ActionNotice, MenuCount, MenuEntry, PageRequest, Refused
+from esb.features.page.page_part import Page, list_pages
+from esb.features.page.page_request import MenuCount, MenuEntry, PageRequest
 from esb.features.page.rendering import STATIC_PATH, read_static_files, render
+from esb.features.page.serving import PageServer
 
 PAGES: Final = (
     Page("GET", "/", overview.show_overview, is_live=True),
@@ -108,53 +103,21 @@ MENU: Final = (
     MenuEntry("Audit", "/ui/audit", "audit", "Bus", rank=20, endpoint=("GET", "/actions"), under="/ui/system"),
     MenuEntry("Help", "/ui/help", "help", "Bus", rank=90, is_for_editors=True),
 )
-RETRY_S: Final = 2
-_HEADINGS: Final = {403: "Not allowed", 404: "Not found", 503: "The bus is not ready"}
 
 
 def add_pages(app: web.Application, site: Site) -> None:
-    """Adds all pages, their static files and the sign-in form to an application."""
-    live = LivePages(site)
-    notices = dict[str, ActionNotice]()
+    """Adds all pages, their static files, the sign-in form and the page of a refusal to an application."""
+    server = PageServer(site)
     app[RENDER_FORM] = lambda form: render(
         "sign_in.html", now=0, zone=UTC, environment=site.environment, **asdict(form)
     )
-    app.on_shutdown.append(live.close)
+    app[KEEP_FORM] = server.keep_for_sign_in
+    app[SHOW_REFUSAL] = server.show_refusal
+    app.on_shutdown.append(server.live.close)
     for page in list_pages():
-        app.router.add_route(page.method, page.path, _handler(site, page, live, notices))
-    app.router.add_get("/ui/{rest:.*}", _handler(site, Page("GET", "/ui/", _refuse_unknown), live, notices))
+        app.router.add_route(page.method, page.path, partial(server.serve, page))
+    app.router.add_get("/ui/{rest:.*}", partial(server.serve, Page("GET", "/ui/", _refuse_unknown)))
     app.router.add_get(STATIC_PATH + "{name}", serve_static)
-
-
-def _handler(site: Site, page: Page, live: LivePages, notices: dict[str, ActionNotice]) -> Handler:
-    async def handle(request: web.Request) -> web.StreamResponse:
-        if page.method == "POST" and is_from_other_site(request):
-            raise web.HTTPForbidden
-        if page.is_live and request.headers.get("Accept") == "text/event-stream":
-            return await live.stream(page, request)
-        page_request = PageRequest(site, request, list_menu_entries(), notices, is_live=page.is_live)
-        return await show_complete(partial(_respond, page), page_request)
-
-    return handle
-
-
-async def _respond(page: Page, page_request: PageRequest) -> web.Response:
-    """The response of a page, or a page that says why it was refused."""
-    try:
-        return await page.view(page_request)
-    except EsbError as error:
-        refused = Refused(*error_response(error))
-    except Refused as error:
-        refused = error
-    retry_s = RETRY_S if refused.status == 503 and page.method == "GET" else 0
-    heading = _HEADINGS.get(refused.status, "Not done" if page.method == "POST" else "Not possible")
-    page_request.is_live = False
-    response = page_request.render(
-        "refused.html", http_status=refused.status, heading=heading, error=refused, retry_s=retry_s
-    )
-    if retry_s:
-        response.headers["Retry-After"] = str(retry_s)
-    return response
 
 
 async def _refuse_unknown(page_request: PageRequest) -> web.Response:

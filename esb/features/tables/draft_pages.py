@@ -122,13 +122,12 @@ async def match_values(page_request: PageRequest) -> web.Response:
 async def upload(page_request: PageRequest) -> web.Response:
     """Makes a draft from an uploaded file. The draft is new, unless the form names a draft to replace."""
     form = await page_request.form()
-    file = (await page_request.request.post()).get("file")
-    if not isinstance(file, web.FileField):
+    file = page_request.posted.files.get("file")
+    if file is None:
         return page_request.redirect(
             table_url(page_request), ActionNotice("failing", "Choose a CSV file or a workbook first.")
         )
-    with file.file:
-        content = base64.b64encode(file.file.read()).decode()
+    content = base64.b64encode(file.content).decode()
     try:
         edited = await page_request.post(
             Edited, "/tables/edit", table=table_of(page_request), **_basis_of(form), upload=content

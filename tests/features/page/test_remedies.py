@@ -74,7 +74,7 @@ async def test_a_notice_leads_to_its_messages_and_is_acknowledged_within_rights(
     buttons = await read_buttons(bus)
     assert "Process 1 message again" in (await read(bus, buttons["Process again"])).text_content()
     [form] = (await read(bus, buttons["Acknowledge…"])).forms
-    for user, status in (("vera", 403), ("otto", 200), ("otto", 400)):
+    for user, status in (("vera", 403), ("otto", 200), ("paula", 400)):
         response = await bus.client.post(form.action, data=dict(form.fields), headers=bearer(user))
         assert response.status == status
     assert await read_buttons(bus) == {}

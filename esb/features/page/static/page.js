@@ -193,8 +193,13 @@ function patch(old, fresh) {
   }
 }
 
+// The tabs of a person get the same update, so it has no token for its forms. Each tab keeps its own.
+let formToken;
+
 function patchPage(html) {
   const fresh = new DOMParser().parseFromString(html, "text/html");
+  formToken ??= document.querySelector("input[name=once]")?.value ?? crypto.getRandomValues(new Uint32Array(3)).join("-");
+  for (const field of fresh.querySelectorAll("input[name=once]")) field.value = formToken;
   document.title = fresh.title;
   for (const region of document.querySelectorAll("[data-live]")) {
     const update = fresh.getElementById(idOf(region));
