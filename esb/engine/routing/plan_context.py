@@ -58,6 +58,8 @@ class DecisionLog(Struct, omit_defaults=True):
     """The encoded types of a body in JSON, and those of `carry`."""
     rows: PartRows | None = None
     """The rows of a part that has several. `part` is the position of the first."""
+    keys_of_parts: tuple[str, ...] = ()
+    """The route's business keys for which the whole message has no value. Each of its parts computes them."""
     known_to: tuple[str, ...] = ()
     """The steps that remember this message, as `resequence` does its number. After a release it is no duplicate
     there."""
@@ -148,7 +150,7 @@ class DecisionEncoder:
         decisions = context.decisions
         routed = context.routed
         is_special = decisions.notes or decisions.part or decisions.after or decisions.errors or decisions.doubts
-        if state == "open" and not is_special and not decisions.lookups:
+        if state == "open" and not is_special and not decisions.lookups and not decisions.keys_of_parts:
             cached = self._usual.get(routed)
             if cached is not None:
                 return cached

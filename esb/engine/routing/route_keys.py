@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from esb.config.sections.part_keys import has_order
+from esb.config.sections.part_keys import body_fields, has_order
 from esb.engine.routing.compiled_route import CompiledRoute
 from esb.engine.routing.message_keys import (
     SPLIT_HINT,
@@ -35,6 +35,8 @@ class RouteKeys:
         self._scope = scope
         self.of_whole = route.once is not None or bool(route.keys) or has_order(route.spec)
         self.of_parts = route.part_once is not None or bool(route.part_keys) or has_order(route.spec)
+        has_parts = route.split_index is not None
+        self._may_be_of_parts = [name for name, text in route.spec.keys.items() if has_parts and body_fields(text)]
 
     def fill_whole(self, message: Message, once: str | None, context: PlanContext) -> str | None:
         """Computes the keys of a whole message. Returns its idempotency key, and sets its business keys and its turn in
@@ -54,6 +56,8 @@ class RouteKeys:
             context.keys = fill_business_keys(route.keys, scope, hint)
         except MessageError as error:
             raise self._steps.bad_data_error(error) from error
+        if self._may_be_of_parts:
+            context.decisions.keys_of_parts = tuple(name for name in self._may_be_of_parts if name not in context.keys)
         return once
 
     def fill_part(self, part: Message, fields: dict[str, Any], context: PlanContext) -> None:
@@ -68,6 +72,9 @@ class RouteKeys:
             except MessageError:
                 fields["keys"] = fill_present_keys(self._route.part_keys, self._scope(part))
                 raise
+        if names := context.decisions.keys_of_parts:
+            templates = {name: template for name, template in self._route.keys.items() if name in names}
+            fields["keys"] = {**fill_present_keys(templates, self._scope(part)), **fields.get("keys", {})}
         if self._route.part_once is not None and PROBE_HEADER not in part.headers:
             fields["part_key"] = fill_part_key(self._route.part_once, part, self._scope(part), self._spec)
         context.turn = self._turn_of_part(part, context)
