@@ -12,10 +12,13 @@ from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor
 from esb.admin.held.actions import Circumstances, advise, list_actions, name_hold
+from esb.admin.held.doubt_waivers import list_waivers
+from esb.admin.held.failing_step import FailurePoint
 from esb.admin.held.release_preview import ReleasePreview
 from esb.admin.held.row_editing import CsvForm
 from esb.admin.held.shown_responses import ResponseJson, read_responses
 from esb.admin.held.titles import HeldFault, find_example, make_title
+from esb.admin.held.wrong_values import list_named_paths
 from esb.admin.messages.next_steps import HeldFacts, error_class_of, held_next_step
 from esb.admin.serializers import (
     AttemptJson,
@@ -36,7 +39,6 @@ from esb.admin.store_access import StoreAccess
 from esb.config.contracts.waivers import FINDING_CODES, broken_rules, rule_name
 from esb.config.model import Config
 from esb.config.sections.part_keys import part_once
-from esb.config.sections.waivers import GUESS_WARNING, find_suggested_place, format_doubt_waiver
 from esb.config.specs.routes import RouteSpec
 from esb.engine.routing.plan_context import decisions_to_show
 from esb.engine.staged.bad_parts import TooManyBadParts
@@ -52,9 +54,10 @@ PREVIEW_BYTES = 4000
 
 MAX_ANSWER_CHARS = 200
 
-ReplayToFailure = Callable[[DeadLetterRecord, bytes], Awaitable[bytes | None]]
-"""Returns the body of a message where its planning failed, from the body that it was planned with; None when that
-cannot be found out."""
+ReplayToFailure = Callable[[DeadLetterRecord, bytes], Awaitable[FailurePoint]]
+"""Returns the point where the planning of a message failed, from the body that it was planned with."""
+TryEdit = Callable[[DeadLetterRecord, bytes], Awaitable[DeadLetterRecord | None]]
+"""Returns the record that a message would have if its edited body were held again; None if nothing shows that."""
 NamedEncoding = Callable[[str, str], str]
 """Returns the encoding that the configuration names for the bodies of a route or a target."""
 
@@ -118,6 +121,8 @@ class HeldDetails(HeldItemJson, FailureJson, VersionsJson, EditNote, WithNext):
     """Everything that `esb held show` and the page of an item show about one held item."""
 
     is_edit_untried: bool
+    failing_paths: list[str]
+    """The fields that the failing expression reads, such as `body.qty`."""
     encoding: str
     csv: CsvForm | None
     warning: str
@@ -136,6 +141,7 @@ class BodyVersions(Struct, frozen=True):
     original: bytes | None
     failing: bytes | None
     edited: bytes | None
+    failing_expression: str = ""
 
 
 class DeadLetterDetails(Struct, frozen=True):
@@ -143,6 +149,7 @@ class DeadLetterDetails(Struct, frozen=True):
 
     access: StoreAccess
     replay_to_failure: ReplayToFailure
+    try_edit: TryEdit
     named_encoding: NamedEncoding
     csv_form: Callable[[str], CsvForm | None]
     config: Config
@@ -152,8 +159,14 @@ class DeadLetterDetails(Struct, frozen=True):
         record = await self.access.query(dead_letter_queries.read_details, item.id)
         assert record is not None, item.id
         edit = None if record.edited is None else await self._read_last_edit(item)
+        is_edit_untried = _is_untried(edit, record)
+        untried = await self._read_body(record.edited) if is_edit_untried else None
+        tried = None if untried is None else await self.try_edit(record, untried)
+        if tried is not None:  # the fault of the correction is the one to correct next
+            record = tried
+            is_edit_untried = False
         with collecting_examples() as examples:
-            content = await self._read_versions(record, edit)
+            content = await self._read_versions(record, is_edit_untried=is_edit_untried)
         redactor = (await redactor.with_stored(self.access, record.journey, content.original)).with_body(content.edited)
         responses = await self.access.query(read_responses, record, self.config.routes.get(item.route))
         if responses.answers:  # a step may give a value of a response the name of a hidden field
@@ -168,7 +181,8 @@ class DeadLetterDetails(Struct, frozen=True):
             **versions,
             **_describe_edit(edit),
             "title": example or _make_title(record, redactor),
-            "is_edit_untried": edit is not None and edit.at > _last_failure_time(record),
+            "is_edit_untried": is_edit_untried,
+            "failing_paths": list(dict.fromkeys(list_named_paths(content.failing_expression))),
             "encoding": self.named_encoding(item.route, item.target),
             "csv": None if item.target else self.csv_form(item.route),
             "warning": "",
@@ -176,7 +190,7 @@ class DeadLetterDetails(Struct, frozen=True):
             "conflict": None,
             "release": None,
             "responses": await responses.describe(redactor, cut, knows_secrets=content.failing is not None),
-            "waivers": _format_waivers(record),
+            "waivers": list_waivers(record, self.config),
             "next": "",
         }
 
@@ -229,7 +243,7 @@ class DeadLetterDetails(Struct, frozen=True):
         if record is None:
             return ()
         edit = None if record.edited is None else await self._read_last_edit(record.letter)
-        content = await self._read_versions(record, edit)
+        content = await self._read_versions(record, is_edit_untried=_is_untried(edit, record))
         return content.original, content.failing, content.edited
 
     async def read_current(self, name: str) -> tuple[bytes, str, str] | None:
@@ -246,17 +260,17 @@ class DeadLetterDetails(Struct, frozen=True):
         object = f"message {item.uid}" if item.kind == "message" else f"delivery {item.id}"
         return await self.access.query(message_queries.last_action, "edit", object)
 
-    async def _read_versions(self, record: DeadLetterRecord, edit: message_queries.ActionRow | None) -> BodyVersions:
+    async def _read_versions(self, record: DeadLetterRecord, *, is_edit_untried: bool) -> BodyVersions:
         """Reads the versions of an item's body. A message is planned again, to get its body at the failing step."""
         original = await self._read_body(record.original)
         edited = await self._read_body(record.edited)
-        tried_again = edited if edit is not None and edit.at <= _last_failure_time(record) else None
+        tried_again = None if is_edit_untried else edited
         if record.letter.kind == "delivery":
-            failing = tried_again if tried_again is not None else await self._read_body(record.sent)
-        else:
-            planned = tried_again if tried_again is not None else original
-            failing = None if planned is None else await self.replay_to_failure(record, planned)
-        return BodyVersions(original, failing, edited)
+            sent = tried_again if tried_again is not None else await self._read_body(record.sent)
+            return BodyVersions(original, sent, edited)
+        planned = tried_again if tried_again is not None else original
+        point = FailurePoint() if planned is None else await self.replay_to_failure(record, planned)
+        return BodyVersions(original, point.body, edited, point.expression)
 
     async def _read_body(self, body: DeadLetterBody | None) -> bytes | None:
         """Reads a stored body. Returns None for a missing body, and also for a damaged one: it must not be edited and
@@ -299,16 +313,6 @@ def _make_title(record: DeadLetterRecord, redactor: Redactor) -> str:
     else:
         fault = HeldFault.of_message(letter.cause, unpack_values(record.journey.trace or None))
     return make_title(fault, letter.reason, redactor.redact_text)
-
-
-def _format_waivers(record: DeadLetterRecord) -> list[str]:
-    """Returns a `[[waive]]` for each doubt that holds an item."""
-    if record.letter.kind == "delivery":
-        reason = record.letter.reason  # a parked delivery stores nothing else of its doubt
-        doubts = [(reason, find_suggested_place(reason))] if record.letter.cause == "doubted" else []
-    else:
-        doubts = [(it["message"], it.get("place", "")) for it in record.errors if it["code"] == GUESS_WARNING]
-    return list(dict.fromkeys(format_doubt_waiver(text, place) for text, place in doubts if place))
 
 
 def _pair_bodies(content: BodyVersions, shown: VersionsJson) -> list[tuple[bytes, str]]:
@@ -378,6 +382,11 @@ def describe_next_step(details: HeldDetails) -> str:
         is_edited=details["edit"] is not None,
     )
     return held_next_step(facts)
+
+
+def _is_untried(edit: message_queries.ActionRow | None, record: DeadLetterRecord) -> bool:
+    """Whether an item was edited after its last failure."""
+    return edit is not None and edit.at > _last_failure_time(record)
 
 
 def _last_failure_time(record: DeadLetterRecord) -> float:

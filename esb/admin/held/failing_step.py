@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.messages.next_steps import error_class_of
@@ -19,15 +20,25 @@ from esb.engine.routing.planner import Planner
 from esb.engine.routing.purpose import planning_with
 from esb.engine.staged.resume import NextPlan, decisions_of, replan, restore, stored_message
 from esb.engine.store.outbox.facts import Stage
+from esb.engine.store.outbox.rows import HELD_STATES, unpack_values
 from esb.engine.store.records import NewBody, NewMessage
 from esb.engine.store.staged.open_messages import message_with_answers
 from esb.engine.store.staged.stages import OpenMessage
-from esb.errors import MessageError, NotReady, StoreCorrupt
+from esb.errors import ExpressionError, MessageError, NotReady, StoreCorrupt
 from esb.message.message import Message
 from esb.message.values.written_values import tree_for
 
+T = TypeVar("T")
+
 UNSAFE_CLASSES = ("fault", "timeout", "poison")
 """Error classes of messages that may harm the process and are not planned again only to be shown."""
+
+
+class FailurePoint(Struct, frozen=True):
+    """The body of a message at the step that failed, if it is known, and the text of the expression that failed."""
+
+    body: bytes | None = None
+    expression: str = ""
 
 
 class FailureListener(PlanListener):
@@ -35,19 +46,55 @@ class FailureListener(PlanListener):
 
     def __init__(self, message: Message) -> None:
         self.message = message
+        self.expression = ""
         self._failed = False
 
     def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
         if isinstance(after, BaseException):
             self.message = before
+            self.expression = _find_expression(after)
             self._failed = True
         elif after and not self._failed:
             self.message = after[-1]
 
 
-async def replay_to_failure(bus: Bus, record: DeadLetterRecord, data: bytes) -> bytes | None:
-    """The body of the message where its planning failed. None when it may harm the process, or when its configuration
-    can no longer be built, or a response is missing."""
+def _find_expression(error: BaseException | None) -> str:
+    """The text of the expression that has caused an error, or ""."""
+    while error is not None and not isinstance(error, ExpressionError):
+        error = error.__cause__ or error.__context__
+    return "" if error is None else error.text
+
+
+async def replay_to_failure(bus: Bus, record: DeadLetterRecord, data: bytes) -> FailurePoint:
+    """The point where the planning of a message failed. It is empty when the message may harm the process, or when its
+    configuration can no longer be built, or a response is missing."""
+    return await _plan_again(bus, record, data, _plan_to_failure) or FailurePoint()
+
+
+async def try_edit(bus: Bus, record: DeadLetterRecord, edited: bytes) -> DeadLetterRecord | None:
+    """Returns the record of a held message with the fault of its edited body. Returns None if the steps up to the first
+    request find none, and for a delivery.
+    """
+    new = await _plan_again(bus, record, edited, _plan_first_steps) if record.letter.kind == "message" else None
+    if new is None or new.state not in HELD_STATES:
+        return None
+    decisions = unpack_values(new.trace)
+    errors = tuple(decisions.get("errors", ()))
+    return replace(
+        record,
+        letter=replace(record.letter, reason=new.reason, cause=new.cause),
+        journey=replace(record.journey, trace=new.trace),
+        step=decisions.get("step", ""),
+        code=errors[0]["code"] if errors else "",
+        place=errors[0].get("place", "") if errors else "",
+        errors=errors,
+    )
+
+
+async def _plan_again(
+    bus: Bus, record: DeadLetterRecord, data: bytes, plan: Callable[[Planner, Message, OpenMessage, Any], T]
+) -> T | None:
+    """Calls `plan` in a thread, for a held message with this body. Returns None if it cannot be planned again."""
     journey = record.journey
     if error_class_of(record) in UNSAFE_CLASSES:
         return None
@@ -63,25 +110,30 @@ async def replay_to_failure(bus: Bus, record: DeadLetterRecord, data: bytes) -> 
         return None
     message = stored_message(row, data)
     try:
-        return await bus.watchdog.run_in_thread(
-            f"route {message.route}", len(data), _plan_to_failure, planner, message, row, json
-        )
+        return await bus.watchdog.run_in_thread(f"route {message.route}", len(data), plan, planner, message, row, json)
     except (MessageError, NotReady, msgspec.DecodeError):  # the last one is from a damaged decision log
         return None
 
 
-def _plan_to_failure(planner: Planner, message: Message, row: OpenMessage, json: Any) -> bytes | None:
-    """Runs the steps of a message again, and returns its body at the step that fails. A split part or an aggregated
-    message begins behind the step that made it.
+def _plan_first_steps(
+    planner: Planner, message: Message, row: OpenMessage, json: Any, listener: PlanListener | None = None
+) -> NewMessage:
+    """Runs the steps of a message again, up to the first one that stops it. A split part or an aggregated message
+    begins behind the step that made it.
     """
-    listener = FailureListener(message)
     with planning_with(counts=False, logs=False):
-        if row.made not in ("part", "gathered"):
-            new = planner.plan(message, NewBody(data=message.raw), may_refuse=False, listener=listener).message
-        else:
-            new = replan(planner, row, message.raw, json, listener)
+        if row.made in ("part", "gathered"):
+            return replan(planner, row, message.raw, json, listener)
+        return planner.plan(message, NewBody(data=message.raw), may_refuse=False, listener=listener).message
+
+
+def _plan_to_failure(planner: Planner, message: Message, row: OpenMessage, json: Any) -> FailurePoint | None:
+    """Runs the steps of a message again, up to the one that fails."""
+    listener = FailureListener(message)
+    new = _plan_first_steps(planner, message, row, json, listener)
+    with planning_with(counts=False, logs=False):
         is_at_failure = _pass_requests(planner, new, replace(row, body=message.raw, body_file=None), json, listener)
-    return _encode_body(listener.message, json) if is_at_failure else None
+    return FailurePoint(_encode_body(listener.message, json), listener.expression) if is_at_failure else None
 
 
 def _pass_requests(planner: Planner, new: NewMessage, row: OpenMessage, json: Any, listener: PlanListener) -> bool:

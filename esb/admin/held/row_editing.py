@@ -13,6 +13,7 @@ from typing import Any, Final, TypedDict
 
 from msgspec import Struct
 
+from esb.admin.held.wrong_values import list_named_paths
 from esb.admin.request_parsing import BadRequest
 from esb.config.model import Config
 from esb.message.csv.column_names import spell_columns
@@ -21,6 +22,7 @@ from esb.message.csv.known_header import KnownHeader
 
 MAX_FIELDS: Final = 300
 _LINE_END: Final = re.compile(r"\r\n|\r|\n")
+_COLUMN_PATH: Final = re.compile(r"""(?:body|rows)[.\[]["']?(.*?)(?:["']\]?)?""")
 
 
 class CsvForm(TypedDict):
@@ -64,10 +66,12 @@ class BadRow(Struct, frozen=True):
     record: Record
     is_alone: bool
 
-    def list_fields(self, errors: Sequence[Mapping[str, Any]]) -> list[EditableField]:
-        """A field for each column and each cell beyond them, with the errors that concern it."""
+    def list_fields(self, errors: Sequence[Mapping[str, Any]], paths: Sequence[str] = ()) -> list[EditableField]:
+        """A field for each column and each cell beyond them, with the errors that concern it. `paths` are those that
+        the failing expression reads.
+        """
         values = [_unquote(cell, self.form) for cell in self.record.cells]
-        faults = [(_find_column(error, self.columns, values), str(error["message"])) for error in errors]
+        faults = [(_find_column(error, paths, self.columns, values), str(error["message"])) for error in errors]
         fields = []
         for at, (name, value) in enumerate(zip_longest(self.columns, values)):
             fault = "; ".join(text for column, text in faults if column == at)
@@ -168,12 +172,23 @@ def _quote(value: str, form: CsvForm) -> str:
     return quote + value.replace(quote, quote * 2) + quote
 
 
-def _find_column(error: Mapping[str, Any], columns: Sequence[str], values: Sequence[str]) -> int | None:
-    """The column that is the place of an error, or else the only one with the value that the error quotes."""
-    place = re.fullmatch(r'(?:body|rows)[.\[]"?(.*?)(?:"\]?)?', str(error.get("place", "")))
-    if place is not None:
-        names = spell_columns(columns, [place[1]])
-        if place[1] in names:
-            return names.index(place[1])
+def _find_column(
+    error: Mapping[str, Any], paths: Sequence[str], columns: Sequence[str], values: Sequence[str]
+) -> int | None:
+    """The column that an error has as its place or names. Else the only one that has the value which the error quotes,
+    or that the failing expression reads by its `paths`.
+    """
+    named = _list_columns([str(error.get("place", "")), *list_named_paths(error["message"])], columns)
+    if named:
+        return named[0]
     quoted = [at for at, value in enumerate(values) if f'"{value}"' in error["message"]]
-    return quoted[0] if len(quoted) == 1 else None
+    read = _list_columns(paths, columns)
+    candidates = ([at for at in quoted if at in read], quoted, read)
+    return next((found[0] for found in candidates if len(found) == 1), None)
+
+
+def _list_columns(paths: Sequence[str], columns: Sequence[str]) -> list[int]:
+    """The positions of the columns that these paths lead to."""
+    wanted = [found[1] for found in map(_COLUMN_PATH.fullmatch, paths) if found]
+    names = spell_columns(columns, wanted)
+    return [names.index(name) for name in wanted if name in names]

@@ -107,7 +107,7 @@ def _report_edit(page_request: PageRequest, found: Edited) -> web.Response:
     kind, name = _item_of(page_request)
     saved = ActionNotice("ok", "The body is saved, and the original is kept. Nothing has been sent yet.")
     unchanged = ActionNotice("info", "The stored body has this text already: nothing was changed.")
-    address = url("/ui/held", kind, "item", name, saved=1 if found["edited"] else None)
+    address = url("/ui/held", kind, "item", name)
     return page_request.redirect(address, saved if found["edited"] else unchanged)
 
 
@@ -134,7 +134,7 @@ def _find_row(letter: HeldDetails | None, text: str) -> BadRow | None:
 
 def _open_errors(letter: HeldDetails) -> Sequence[Mapping[str, object]]:
     """The errors of an item, unless its body was edited after them."""
-    if letter["edit"] and letter["edit"]["at"] > (letter["ended"] or letter["accepted"]):
+    if letter["is_edit_untried"]:
         return []
     return letter["errors"] or [{"message": letter["reason"]}]
 
@@ -144,7 +144,9 @@ def _locate_error(letter: HeldDetails, text: str, error: Mapping[str, object]) -
     if any(response["is_read"] for response in letter.get("responses", ())):
         return None
     place = str(error.get("place", ""))
-    return find_wrong_value(text, place, str(error["message"]), is_unreadable=letter["class"] == "decode")
+    found = find_wrong_value(text, place, str(error["message"]), is_unreadable=letter["class"] == "decode")
+    paths = letter.get("failing_paths", ())
+    return found or (find_wrong_value(text, paths[0], "") if len(paths) == 1 else None)
 
 
 def _item_of(page_request: PageRequest) -> tuple[str, str]:
@@ -173,7 +175,7 @@ async def _render(
         letter=letter,
         editor=editor,
         row=row,
-        fields=row.list_fields(errors) if row else None,
+        fields=row.list_fields(errors, letter.get("failing_paths", ())) if letter and row else None,
         wrong_value=_locate_error(letter, editor.text, errors[0]) if letter and errors else None,
         fault=errors[0]["message"] if errors else "",
         offer=offer,

@@ -2,6 +2,8 @@
 
 import pytest
 
+from esb.admin.control_bus import create_control_bus
+from esb.admin.held.dead_letter_commands import show_held
 from esb.testing.harness import open_harness
 
 CONFIG = """esb = 2
@@ -48,3 +50,23 @@ async def test_only_its_own_waiver_ends_a_hold(doubt, waiver, held):
         await bus.advance(5)
         await bus.settled()
         assert len(bus.targets["erp"].bodies) == len(bodies) - held
+
+
+@pytest.mark.parametrize("doubt", JOBS)
+async def test_a_held_item_gives_the_waiver_that_ends_its_hold(doubt):
+    route, bodies = JOBS[doubt]
+    config = CONFIG.replace("ROUTE", route).partition("[[waive]]")[0]
+
+    async def list_waivers(text):
+        async with open_harness(text) as bus:
+            for body in bodies:
+                await bus.send("r", body)
+                await bus.settled()
+            await bus.advance(5)
+            await bus.settled()
+            shown = await show_held(create_control_bus(bus.bus), {"kind": "held"})
+            return [item["waivers"] for item in shown["letters"]]
+
+    [[waiver]] = await list_waivers(config)
+    assert f'doubt = "{doubt}"' in waiver and 'at = "route.r.' in waiver
+    assert await list_waivers(config + waiver.replace('reason = ""', 'reason = "agreed"')) == []

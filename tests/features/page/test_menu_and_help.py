@@ -206,3 +206,17 @@ async def test_a_row_is_corrected_in_fields_on_a_phone(browser: Browser, tmp_pat
         await expect(tab.locator("#notice")).to_contain_text("sent on")
         await own.harness.settled()
         assert own.harness.targets["review"].bodies == ['{"Order No":"A-1","Article":"Dübel","Qty":12}'.encode()]
+
+
+async def test_enter_in_a_correction_saves_and_sends_it(browser: Browser, tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG, sources=True) as own, open_tab(browser, own.url) as tab:
+        await send_bad_messages(own)
+        await tab.goto("/ui/held/quarantine")
+        await tab.get_by_role("link", name="Correct").first.click()
+        await expect(tab.get_by_label("Qty", exact=True)).to_be_focused()
+        await tab.keyboard.type("dozen")
+        await tab.keyboard.press("Enter")
+        await expect(tab.locator("#title")).to_contain_text("dozen")
+        await expect(tab.locator("#notice")).to_contain_text("again")
+        await expect(tab.locator("#actions .primary:visible")).to_have_text("Correct")
+        await expect(tab.locator("[aria-invalid]")).to_have_value("dozen")
