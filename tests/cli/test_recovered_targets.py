@@ -100,8 +100,10 @@ def test_a_target_that_paused_itself_is_shown_so_by_every_command(shop: Shop) ->
     assert "fix the target, then run esb resume target erp" in line
     for words in (("waiting", "now", "erp"), ("now", "erp")):
         output = shop.output_lines(*words)
-        assert output[0] == "0 deliveries are sent now"
-        assert output[1].startswith("! nothing is sent: paused by the bus: 3 messages rejected in a row: ")
+        assert output[0] == "0 deliveries are due now"
+        assert output[1].startswith(
+            "! nothing is sent while the target is paused by the bus: 3 messages rejected in a row: "
+        )
         assert output[-1] == f"next: esb held list --target erp {shop.option}"
     ended = shop.call("held", "replay", "--kind", "dead", "--target", "erp", "--through", "now")
     assert (ended.exit_code, ended.stdout) == (1, "")

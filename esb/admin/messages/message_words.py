@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from esb.admin.held.release_preview import ReleasePreview, WriteJson
     from esb.admin.messages.message_view import DecidedCase, MessageDetails
     from esb.admin.messages.step_view import ExplanationJson
+    from esb.admin.messages.waiting_reasons import HaltJson
     from esb.admin.serializers import AttemptJson
     from esb.admin.store.failed_calls import FailedCall
     from esb.admin.store.released_items import DroppedItem
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
 
 Figures = TypeVar("Figures", bound=Mapping[str, Any])
 
+_PAUSE_KINDS: Final = ("table", "probed", "bus", "restore", "person", "connection")
+"""The halts whose reason begins with "paused"."""
 MAX_NAMED_IDS = 100
 """Ids in one request for names. They must fit into its address."""
 MADE_WORDS = {
@@ -245,3 +248,16 @@ def describe_later(count: int) -> str:
     """Says that an action has left alone the items that its preview did not show."""
     items = counted(count, "item was", "items were")
     return f"{items} left alone: held or changed after you looked"
+
+
+def describe_left(count: int) -> str:
+    """Says why some deliveries of a target still wait after `esb waiting now`."""
+    waiting = counted(count, "other delivery waits", "other deliveries wait")
+    return f"{waiting} for an earlier one with the same key, or until esb may ask the target about an attempt"
+
+
+def describe_halt(halt: HaltJson) -> str:
+    """Says in one clause why a target gets nothing."""
+    if halt["kind"] in _PAUSE_KINDS:
+        return f"nothing is sent while the target is {halt['why']}"
+    return f"nothing is sent: {halt['why']}"

@@ -45,13 +45,19 @@ class BacklogTrend:
         counts = self._store.backlog.count_waiting()
         self._samples.append((now, counts))
         self._paused_at |= {name: now for name, lane in self._lanes().items() if lane.flow.current_pause is not None}
-        peaks = self._peaks.setdefault(int(now // 60), {})
-        peaks |= {target: count for target, count in counts.items() if count > peaks.get(target, 0)}
+        self._note_peaks()
+
+    def _note_peaks(self) -> None:
+        """Adds the peaks of the store to the present minute. A backlog may come and go between two samples."""
+        peaks = self._peaks.setdefault(int(self._clock.now() // 60), {})
+        latest = self._store.backlog.take_peaks()
+        peaks |= {target: count for target, count in latest.items() if count > peaks.get(target, 0)}
         if len(self._peaks) > HISTORY_MINUTES + 1:
             del self._peaks[next(iter(self._peaks))]
 
     def series(self, target: str) -> dict[str, int]:
         """The largest backlog of each minute that had one, by the number of the minute since 1970."""
+        self._note_peaks()
         return {str(minute): peaks[target] for minute, peaks in self._peaks.items() if target in peaks}
 
     def watched_s(self, target: str) -> float:

@@ -418,7 +418,8 @@ def _of_target(target: TargetStatus, problems: Sequence[ProblemJson]) -> Iterato
     component = f"target.{name}"
     code = target.get("code", "")
     if halt is not None and halt["kind"] in _INTENDED_HALTS:
-        yield Incident("paused", component, f"Target {name} is paused", halt["why"], halt["type"], halt["since"])
+        reason = halt["why"].removeprefix("paused: ").removeprefix("paused ")  # the title says that
+        yield Incident("paused", component, f"Target {name} is paused", reason, halt["type"], halt["since"])
     elif halt is not None and halt["kind"] != "stopped":
         title = f"Target {name} gets nothing"
         line = _halt_line(target, halt, problems)

@@ -27,6 +27,10 @@ _DUE = """SELECT id FROM delivery WHERE target = ?1 AND state = 'due' AND due IS
 SELECT id FROM delivery WHERE target = ?1 AND line IS NOT NULL AND +state = 'due' AND due IS NULL"""
 _HELD = """SELECT id FROM delivery INDEXED BY delivery_held WHERE state IN ('dead', 'parked') AND target = ?1
 AND state = '{}'"""
+_PARKED_MESSAGES = """SELECT m.route, count(*) FROM (
+    SELECT message, count(*) AS n FROM delivery INDEXED BY delivery_held
+    WHERE state IN ('dead', 'parked') AND state = 'parked' GROUP BY message
+) parked JOIN message m ON m.id = parked.message WHERE m.open = parked.n + (m.stage <> '') GROUP BY m.route"""
 _OF_STATE = {"waiting": _DUE, "parked": _HELD.format("parked"), "dead": _HELD.format("dead")}
 
 
@@ -123,3 +127,15 @@ def _last_failure(db: sqlite3.Connection, row: int) -> AttemptRow | None:
     if select_value(db, "SELECT cause FROM delivery_facts WHERE id = ?", (row,)) == "occupied":
         return None
     return next(reversed(read_attempts(db, row)), None)
+
+
+def count_parked_messages(db: sqlite3.Connection) -> dict[str, int]:
+    """Counts for each route the messages that are open only because deliveries of them are parked."""
+    return dict(db.execute(_PARKED_MESSAGES))
+
+
+def count_due(db: sqlite3.Connection, target: str, now: float) -> tuple[int, int]:
+    """Counts the waiting deliveries of a target that are due at this time, and those that are not."""
+    query = f"SELECT count(*), count(*) FILTER (WHERE due <= ?2) FROM delivery WHERE id IN ({_DUE})"
+    waiting, due = db.execute(query, (target, now)).fetchone()
+    return due, waiting - due

@@ -43,6 +43,7 @@ class Backlog:
         self.size: dict[str, int] = {}
         self.all_rows = 0
         self.all_size = 0
+        self._peaks: dict[str, int] = {}
         self._total_limits = BacklogLimits(limits.rows, limits.size)
         self._default_limits = BacklogLimits(max(limits.rows // 4, 1), max(limits.size // 4, 1))
         self._target_limits: dict[str, BacklogLimits] = {}
@@ -72,7 +73,10 @@ class Backlog:
 
     def add(self, target: str, rows: int, size: int) -> None:
         """Adds the rows and bytes of a commit."""
-        self.rows[target] = self.rows.get(target, 0) + rows
+        waiting = self.rows.get(target, 0) + rows
+        self.rows[target] = waiting
+        if waiting > self._peaks.get(target, 0):
+            self._peaks[target] = waiting
         self.size[target] = self.size.get(target, 0) + size
         self.all_rows += rows
         self.all_size += size
@@ -99,3 +103,9 @@ class Backlog:
     def count_waiting(self) -> dict[str, int]:
         """Returns the number of waiting deliveries of each target that has any, without a query."""
         return {name: rows for name, rows in self.rows.items() if rows}
+
+    def take_peaks(self) -> dict[str, int]:
+        """Returns the largest number of waiting deliveries that each target has had since the last call."""
+        peaks = self._peaks
+        self._peaks = self.count_waiting()
+        return peaks

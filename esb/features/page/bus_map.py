@@ -251,7 +251,7 @@ class _Sketch:
             column="route",
             y=self._bottom + height / 2,
             title=row.name,
-            note=_describe(row, row.route["open"]),
+            note=_describe(row, row.waiting),
             address=url("/ui/routes", row.name),
             state=row.state,
         )

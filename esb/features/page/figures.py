@@ -72,6 +72,11 @@ class FigureRow(Struct, frozen=True):
         return cast("RouteStatus", self.status)
 
     @property
+    def waiting(self) -> int:
+        """The messages of a route that wait. A message that is open only because it is held does not count."""
+        return max(0, self.route["open"] - self.route.get("parked", 0))
+
+    @property
     def target(self) -> TargetStatus:
         """The status in a row of `Overview.targets`."""
         return cast("TargetStatus", self.status)

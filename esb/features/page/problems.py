@@ -235,7 +235,7 @@ def _with_target(problem: PageProblem, target: TargetStatus) -> PageProblem:
     in_turn = target.get("in_turn", 0)
     counts = [(waiting, "delivery waits", "deliveries wait"), (in_turn, "waits for its turn", "wait for their turn")]
     cause = {"target": target["name"]}
-    if halt is not None and halt["why"] == problem.reason:
+    if halt is not None and (problem.severity == "paused" or halt["why"] == problem.reason):
         cause = cause if halt["kind"] in ("bus", "probed") else {}
         advice = "" if halt["do"] == problem.command else halt["do"]
     else:

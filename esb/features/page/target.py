@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from esb.admin.access.route_scope import ALL_ROUTES
 from esb.admin.messages.backlog import WaitingList
+from esb.admin.messages.message_words import describe_halt, describe_left
 from esb.admin.monitoring.backlog_forecast import forecast_end
 from esb.admin.monitoring.part_status import TargetStatus
 from esb.admin.operation.targets import Retried
@@ -50,10 +51,13 @@ def draw_backlog(minutes: Mapping[str, int], started: float, waiting: int, now: 
     span = RANGES[name][1]
     last = int(now // 60)
     known = range(min(max(last - span, int(started // 60)), last - 1), last)
-    values = {minute: minutes.get(str(minute), 0) for minute in known} | {last: waiting}
-    peak = max(values.values())
+    values = [(minute, minutes.get(str(minute), 0)) for minute in known]
+    if minutes.get(str(last), 0) > waiting:
+        values.append((last, minutes[str(last)]))
+    values.append((last, waiting))
+    peak = max(count for _, count in values)
     top = next(step * 10**power for power in range(19) for step in (2, 4, 6, 10) if step * 10**power >= peak)
-    points = [(round(100 - 100 * (last - at) / span, 2), round(100 - 100 * n / top, 1)) for at, n in values.items()]
+    points = [(round(100 - 100 * (last - at) / span, 2), round(100 - 100 * n / top, 1)) for at, n in values]
     times = [60 * minute for minute in range(last - span, last + 1, span // 4)]
     return BacklogChart(name, " ".join(f"{x},{y}" for x, y in points), points[0][0], peak, (top, top // 2, 0), times)
 
@@ -106,10 +110,12 @@ async def retry_now(page_request: PageRequest) -> web.Response:
     """Makes all waiting deliveries of a target due at once, and goes back to its page."""
     name = page_request.request.match_info["name"]
     response = await page_request.post(Retried, "/now", target=name)
-    text = f"{format_count(response['now'], 'delivery is', 'deliveries are')} due now."
+    text = f"{format_count(response['due'], 'delivery is', 'deliveries are')} due now."
+    if response["left"]:
+        text += f" {describe_left(response['left'])}."
     notice = done(response, text, command("now", name))
     if halt := response["halt"]:
-        notice = ActionNotice("attention", f"{text} But nothing is sent: {halt['why']}.", halt["type"])
+        notice = ActionNotice("attention", f"{text} But {describe_halt(halt)}.", halt["type"])
     return page_request.redirect(part_url("target", name), notice)
 
 

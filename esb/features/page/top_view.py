@@ -74,7 +74,7 @@ _ROUTE_COLUMNS: Final = (
     _STATE,
     OverviewColumn("today", 6, lambda row: format_number(row.traffic.get("today", 0))),
     *_RATES,
-    OverviewColumn("waiting", 1, lambda row: format_number(row.route["open"])),
+    OverviewColumn("waiting", 1, lambda row: format_number(row.waiting)),
     OverviewColumn("oldest", 5, _oldest),
     _HELD,
     OverviewColumn("last message", 8, _last_message),
@@ -118,7 +118,7 @@ def _text(text: str, style: str = "") -> Text:
 
 def _draw_head(overview: Overview, failure: str) -> list[Text]:
     status = overview.status
-    waiting = sum(row.route["open"] for row in overview.routes)
+    waiting = sum(row.waiting for row in overview.routes)
     head = _text(
         f"{status['bus']}: {'running' if status['running'] else 'stopped'}, {format_number(overview.today)} today, "
         f"{format_number(overview.rates.per_minute)} a minute, {format_number(waiting)} waiting",

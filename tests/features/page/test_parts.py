@@ -40,7 +40,7 @@ async def test_the_rate_of_a_backlog_begins_when_it_shrinks(tmp_path: Path) -> N
         await send_orders(bus.harness, 30)
         await bus.harness.advance(40)
         assert "Caught up Unknown nothing is sent now" in words(await bus.text("/ui/targets/erp"))
-        assert "But nothing is sent: paused: maintenance" in await post(bus, "/ui/targets/erp/now")
+        assert "nothing is sent while the target is paused: maintenance" in await post(bus, "/ui/targets/erp/now")
         bus.harness.targets["erp"].answer(*["200"] * 20, "down for 1h")
         await post(bus, "/ui/targets/erp/resume")
         await bus.harness.advance(10)

@@ -70,7 +70,7 @@ async def test_an_outage_is_finished_on_a_phone(browser: Browser, tmp_path: Path
             await plant.harness.bus.parts[BacklogTrend].sample()
             await plant.harness.advance(60)
             await plant.order(number)
-        assert list((await plant.get("/activity/target?name=erp"))["backlog"].values()) == [3, 4, 5, 6]
+        assert list((await plant.get("/activity/target?name=erp"))["backlog"].values()) == [3, 4, 5, 6, 7]
         plant.harness.targets["erp"].forget()  # a target that is held back has not used up its refusals
         await plant.apply()
         await tab.goto("/ui/targets/erp?range=20m")
