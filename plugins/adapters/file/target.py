@@ -51,7 +51,9 @@ from esb import (
 _MAX_INLINE_BYTES: Final = 1_000_000
 """A larger body is written in chunks."""
 _WRITER_ATTRIBUTE: Final = "user.esb.delivery"
-"""The extended attribute that names the writer of a file: its message, and with `exists = "wait"` its delivery too."""
+"""The extended attribute that names the delivery which has written a file. It is set with `exists = "wait"`."""
+_MESSAGE_ATTRIBUTE: Final = "user.esb.message"
+"""The extended attribute that names the message of a file. It is set with `exists = "error"`."""
 
 
 class FileTargetOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -199,9 +201,9 @@ class FileTarget:
         The mode comes last, because it may forbid setting the others."""
         write_context(part, delivery.trace_headers)
         if self._options.exists == "wait":
-            _set_writer(part, _writer_of(delivery))
+            _set_attribute(part, _WRITER_ATTRIBUTE, _writer_of(delivery))
         elif self._options.exists == "error":
-            _set_writer(part, delivery.message_id.encode())  # short enough to need no block of its own
+            _set_attribute(part, _MESSAGE_ATTRIBUTE, delivery.message_id.encode())
         if self._mode is not None:
             part.chmod(self._mode)
 
@@ -236,7 +238,7 @@ class FileTarget:
         """Renames a temporary file over the earlier file of its message. Returns false if there is no such file."""
         path = self._folder / name
         state = durable_files.read_state(self._folder, name)
-        writer = _read_writer(path).decode(errors="replace")
+        writer = _read_writer(path, _MESSAGE_ATTRIBUTE).decode(errors="replace")
         if state is None or not may_replace_earlier(delivery, self._options, writer):
             return False
         content = EarlierContent(delivery, self._options)
@@ -260,18 +262,18 @@ def _writer_of(delivery: Delivery) -> bytes:
     return f"{delivery.message_id} {delivery.id}".encode()
 
 
-def _set_writer(path: Path, writer: bytes) -> None:
-    """Names the writer of a file, if its file system has extended attributes."""
+def _set_attribute(path: Path, name: str, value: bytes) -> None:
+    """Sets an extended attribute of a file, if its file system has them."""
     if hasattr(os, "setxattr"):
         with suppress(OSError):
-            os.setxattr(path, _WRITER_ATTRIBUTE, writer)
+            os.setxattr(path, name, value)
 
 
-def _read_writer(path: Path) -> bytes:
+def _read_writer(path: Path, attribute: str = _WRITER_ATTRIBUTE) -> bytes:
     """Returns the value that names the writer of a file. It is empty if the file or its attribute is missing."""
     if hasattr(os, "getxattr"):
         with suppress(OSError):
-            return os.getxattr(path, _WRITER_ATTRIBUTE, follow_symlinks=False)
+            return os.getxattr(path, attribute, follow_symlinks=False)
     return b""
 
 
