@@ -8,6 +8,7 @@ import json
 import random
 import zipfile
 from functools import partial
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
@@ -125,6 +126,8 @@ async def test_a_repeat_finds_its_object_and_another_delivery_replaces_it_only_o
             assert (await sender.deliver(same)).note == "out/2026/a b+ü.txt"
         with pytest.raises(Rejected, match="already exists"):
             await sender.deliver(delivery(b"2", values=name))
+        corrected = replace(first, id=f"{first.id}.r1", content=b"3", earlier_digests=(sha256(b"1").hexdigest(),))
+        await sender.deliver(replace(corrected, message_id=first.id))
     async with opened(S3_TARGET, store.endpoint, url=url, exists="number") as sender:
         second = delivery(b"1", values=name)
         for same in (second, replace(second, maybe_sent=True)):

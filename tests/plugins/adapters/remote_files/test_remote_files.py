@@ -303,7 +303,8 @@ async def test_a_target_replaces_another_file_only_on_request_and_recognises_its
     async with opened("target", server, folder) as target:
         for is_repeat in (False, True):
             assert (await target.deliver(delivery_of("ä b.csv", b"one", maybe_sent=is_repeat))).note == "ä b.csv"
-        await target.deliver(delivery_of("empty", b""))
+        await target.deliver(delivery_of("empty", b"earlier"))
+        await target.deliver(delivery_of("empty", b"", earlier_digests=(hashlib.sha256(b"earlier").hexdigest(),)))
         for name, code in (("ä b.csv", "D471"), ("../x", "D470"), ("x\r\nDELE empty", "D470")):
             with pytest.raises(Rejected) as refused:
                 await target.deliver(delivery_of(name, b"two", "d2"))
