@@ -10,11 +10,11 @@ from typing import Final, Literal, NamedTuple, get_args
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.model import Config
 from esb.dry_run.changed_fields import FieldNames
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.replayed_requests import OutputKind
 from esb.dry_run.request_changes import find_request_change
+from esb.dry_run.template_changes import TemplateComparison
 from esb.engine.store.outbox.rows import fingerprint
 from esb.engine.store.records import NewDelivery
 from esb.message.bodies.diff import describe_changes, describe_placeholders
@@ -22,7 +22,6 @@ from esb.message.delivery_marks import planned_values
 from esb.message.masking import Mask
 from esb.message.part_names import Names
 from esb.message.topic_names import TOPIC_PREFIX
-from esb.plugin.option_types import Template
 
 DifferenceKind = Literal["fails", "passes", "elsewhere", "body", "otherwise"]
 """The kind of a difference, the gravest first. fails: the message fails now. passes: it failed before.
@@ -122,7 +121,7 @@ class PlanComparison:
         self._old_requests = before.requests
         self._new_requests = after.requests
         self._field_names = FieldNames(after, before.config)
-        self._changed_templates = _find_changed_templates(before.config, after.config)
+        self._templates = TemplateComparison(before, after)
 
     def compare(
         self, before: ReplanResult, after: ReplanResult
@@ -202,10 +201,11 @@ class PlanComparison:
                     yield PlanDifference("elsewhere", f"{word} {noun}", f"{word} {verb}")
             yield from self._compare_content(noun, verb, change)
             labels = {**_METADATA, "values": "the status or the addressee"} if kind == "reply" else _METADATA
-            others = [labels[field] for pair in change.pairs for field in _changed_metadata(*pair)]
-            option = self._changed_templates.get(name)
-            if change.pairs and kind != "reply" and option:
-                others.append(f"the {option}")
+            is_rewritten = kind != "reply" and self._templates.is_rewritten(name)
+            fields = (field for pair in change.pairs for field in _changed_metadata(*pair))
+            others = [labels[field] for field in fields if field != "values" or not is_rewritten]
+            if is_rewritten:
+                others += [f"the {option}" for option in self._list_changed_options(name, change)]
             others += ["the order"] * change.is_reordered
             found = [
                 _differ_in(f"{what} of {noun}", change if what == _METADATA["values"] else None) for what in others
@@ -218,9 +218,9 @@ class PlanComparison:
 
         Returns the difference under its `what`, or an empty dict.
         """
-        option = self._changed_templates.get(target)
         if self._new_requests.find(target) is None:
             return {}
+        option = next(iter(self._list_changed_options(target, change)), None)
         for old, new in change.pairs:
             if old.body != new.body or (option is None and old.delivery.values != new.delivery.values):
                 continue
@@ -236,6 +236,10 @@ class PlanComparison:
                 }
         return {}
 
+    def _list_changed_options(self, target: str, change: TargetChange) -> list[str]:
+        values = [(old.delivery.values, new.delivery.values) for old, new in change.pairs]
+        return self._templates.list_changed(target, values)
+
     def _compare_content(self, what: str, verb: str, change: TargetChange) -> Iterator[PlanDifference]:
         if not (pairs := change.changed):
             return
@@ -249,16 +253,17 @@ class PlanComparison:
         headers.
         """
         shown = self._names.shown("target", target)
-        option = self._changed_templates.get(target)
-        if change.pairs and option:
+        for option in self._list_changed_options(target, change):
             yield f"the {option} at {shown}"
         if change.is_reordered:
             yield f"the order of the deliveries to {shown}"
         for old, new in change.pairs:
             for name in _changed_metadata(old, new):
+                if name == "order_key" and self._templates.gives_order(target):
+                    continue
                 if name == "values" and planned_values(old.delivery.values) == planned_values(new.delivery.values):
                     yield f"the handling of the response of {shown}"
-                elif name != "values" or target not in self._changed_templates:
+                elif name != "values" or not self._templates.is_rewritten(target):
                     yield f"{_METADATA[name]} to {shown}"
 
 
@@ -313,25 +318,6 @@ def _keys(result: ReplanResult) -> list[object]:
 
 def _groups(result: ReplanResult) -> list[str]:
     return [item.group for item in result.with_inner() if item.group is not None]
-
-
-def _find_changed_templates(before: Config, after: Config) -> dict[str, str]:
-    """Returns the name of a changed template option for each target, such as the name of its files.
-
-    The address is left out. Comparing deliveries cannot find such a change: they have only the values of the
-    placeholders, not the text around them.
-    """
-    changed = {}
-    for name, new in after.targets.items():
-        old = before.targets.get(name)
-        if old is None or type(old.options) is not type(new.options):
-            continue
-        for option in getattr(new.options, "__struct_fields__", ()):
-            was = getattr(old.options, option)
-            now = getattr(new.options, option)
-            if option != new.component.main and was != now and (isinstance(was, Template) or isinstance(now, Template)):
-                changed[name] = option
-    return changed
 
 
 def _match(old: Sequence[Sent], new: Sequence[Sent]) -> TargetChange:
