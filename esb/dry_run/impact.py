@@ -57,6 +57,11 @@ class ComparedMessage(Struct, frozen=True):
 
     kind: DifferenceKind | None
     planning_s: tuple[float, float]
+    kinds: frozenset[DifferenceKind] = frozenset()
+
+
+ChangedMessages = dict[str, frozenset[DifferenceKind]]
+"""The kinds of differences of each changed message, by its ID."""
 
 
 class DifferenceGroup(Struct):
@@ -178,12 +183,12 @@ class ImpactComparison:
                 impact.counts[group.kind] = impact.counts.get(group.kind, 0) + group.count
                 impact.changed += group.count
 
-    def add(self, rows: Iterable[OpenMessage], duplicates: Collection[int] = ()) -> None:
-        """Compares further messages, and adds them to `impact`. `duplicates` are the row IDs of the messages that were
-        dropped as duplicates.
+    def add(self, rows: Iterable[OpenMessage], duplicates: Collection[int] = ()) -> ChangedMessages:
+        """Compares further messages, adds them to `impact`, and returns the changed ones. `duplicates` are the row IDs
+        of the messages that were dropped as duplicates.
         """
-        for row in rows:
-            self.compare(row, is_duplicate=row.row in duplicates)
+        compared = {row.uid: self.compare(row, is_duplicate=row.row in duplicates) for row in rows}
+        return {uid: result.kinds for uid, result in compared.items() if result is not None and result.kinds}
 
     def compare(self, row: OpenMessage, sent_by: str = "", *, is_duplicate: bool = False) -> ComparedMessage | None:
         """Compares one more message; None when that is impossible. Raises RepliesMissing when the configuration with
@@ -208,7 +213,7 @@ class ImpactComparison:
         if (kinds := self.count(row, before, after, seen, is_duplicate=is_duplicate)) is None:
             return None
         self.reached |= self.touched.reached_by(marks_of(before, old_steps), marks_of(after, new_steps))
-        return ComparedMessage(kinds[0] if kinds else None, planning_s)
+        return ComparedMessage(kinds[0] if kinds else None, planning_s, frozenset(kinds))
 
     def count(
         self, row: OpenMessage, before: ReplanResult, after: ReplanResult, seen: SeenMessages, *, is_duplicate: bool
@@ -304,13 +309,26 @@ async def impact_on(
 ) -> Impact:
     """Compares the last messages of these stores, which are only read. Messages of unchanged routes count as the same.
     Raises ConfigError and StoreError."""
+    impact, _ = await compare_stores(stores, last, before, after, changed, files)
+    return impact
+
+
+async def compare_stores(
+    stores: Sequence[Path],
+    last: int,
+    before: PlannedConfig,
+    after: PlannedConfig,
+    changed: frozenset[str],
+    files: Collection[str],
+) -> tuple[Impact, ChangedMessages]:
+    """Compares as `impact_on` does, and also returns the changed messages."""
     chosen = newest_messages(stores, last)
     if before[0].errors:
-        return Impact(examined=sum(map(len, chosen.values())), left_out=[NOT_RUNNABLE])
+        return Impact(examined=sum(map(len, chosen.values())), left_out=[NOT_RUNNABLE]), {}
     unchanged = sum(route not in changed for rows in chosen.values() for _, route in rows)
     if not (changed and chosen):
         touched = await asyncio.to_thread(TouchedParts, before[0], after[0], files)
-        return Impact(examined=unchanged, same=unchanged, left_out=touched.left_out())
+        return Impact(examined=unchanged, same=unchanged, left_out=touched.left_out()), {}
     watchdog = Watchdog(float(after[0].bus.step_timeout))
     with watchdog.watching():
         async with AsyncExitStack() as stack:
@@ -320,10 +338,10 @@ async def impact_on(
             except ConfigError:  # a subscriber may need a secret that only the bus has
                 old, new = await _open_both(stack, (before, after), watchdog, changed)
             comparison = await asyncio.to_thread(ImpactComparison, old, new, files=files)
-            await asyncio.to_thread(_compare, comparison, chosen, changed, last)
+            messages = await asyncio.to_thread(_compare, comparison, chosen, changed, last)
     comparison.impact.examined += unchanged
     comparison.impact.same += unchanged
-    return comparison.impact
+    return comparison.impact, messages
 
 
 async def _open_both(
@@ -350,10 +368,11 @@ def newest_messages(stores: Sequence[Path], last: int) -> Mapping[Path, Sequence
 
 def _compare(
     comparison: ImpactComparison, chosen: Mapping[Path, Sequence[tuple[int, str]]], routes: Collection[str], last: int
-) -> None:
+) -> ChangedMessages:
     """Compares the plans of the chosen messages of these routes. It adds up to `last` responses, copies of dead letters
     and results of aggregations that were stored since the oldest one.
     """
+    changed: ChangedMessages = {}
     for store, rows in chosen.items():
         file = partial(body_file_of, store)
         with open_reader(store, seconds=READ_TIMEOUT_S) as reader:
@@ -362,9 +381,10 @@ def _compare(
             for page in batched(numbers, PAGE_MESSAGES):
                 stored = reader.query(messages_with_answers, page, file)
                 found = [row for row in stored if row.made == "source" or is_successor(row)]
-                comparison.add(found, reader.query(_find_duplicates, page))
+                changed |= comparison.add(found, reader.query(_find_duplicates, page))
                 comparison.impact.examined += len(found)
     comparison.impact.left_out = comparison.left_out(comparison.reached)
+    return changed
 
 
 def plan_to_compare(replanner: Replanner, row: OpenMessage, seen: SeenMessages) -> tuple[ReplanResult, set[Place]]:

@@ -12,6 +12,7 @@ from typing import TypedDict
 
 from msgspec import Struct, to_builtins
 
+from esb.admin.changes.canary_plan import open_canary_share
 from esb.admin.changes.feature_warnings import list_feature_warnings
 from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.impact_view import ChangeJson, ImpactJson
@@ -33,8 +34,9 @@ from esb.config.sections.topics import local_subscriptions
 from esb.config.tools.affected_routes import affected_routes, affected_targets
 from esb.config.tools.diff import compare_configs, compare_files
 from esb.config.tools.leftovers import describe_leftovers
+from esb.dry_run.canary_impact import with_canary
 from esb.dry_run.differences import DifferenceKind
-from esb.dry_run.impact import Impact, impact_on
+from esb.dry_run.impact import Impact, compare_stores
 from esb.engine.register.naming import match_offline, match_parts, read_known, with_names
 from esb.engine.staged.topic_subscriptions import subscription_specs
 from esb.engine.store.outbox.engine_queries import waiting_by_target
@@ -170,7 +172,9 @@ def build_plan(
     folders = list(find_stores(after.data_folder).values())
     routes = affected_routes(before, after, files_changed=bool(files))
     sides = (before, running.registry), (after, registry)
-    impact = asyncio.run(impact_on(folders, last, *sides, routes, [file.name for file in files]))
+    compared = asyncio.run(compare_stores(folders, last, *sides, routes, [file.name for file in files]))
+    with open_canary_share(before, after, registry) as (canary, canary_notes):
+        impact = compared[0] if canary is None else asyncio.run(with_canary(compared, folders, last, sides[1], canary))
     impact.left_out += [] if running.exact else ["the code of plugins: esb does not keep the old code"]
     sums = count_waiting(folders)
     unread = _count_unread_events(folders, before, after)
@@ -193,7 +197,7 @@ def build_plan(
         "events": [{"subscription": name, "events": number} for name, number in unread.items()],
         "as_planned": [{"target": after.names.shown("target", name), "waiting": sums[name]} for name in affected],
         "leftovers": [*describe_leftovers(before, after), *describe_home_moves(before, after)],
-        "notes": [*_list_notes(running, after, registry, is_draft=is_draft), *_as_warnings(memory)],
+        "notes": [*canary_notes, *_list_notes(running, after, registry, is_draft=is_draft), *_as_warnings(memory)],
         "impact": impact_json(impact, after.names),
         "hash": None if is_same else name,
         "next": "esb status" if is_same else _next_command(name, moves, running, config, can_apply=can_apply),

@@ -15,10 +15,11 @@ from esb.admin.serializers import InformationJson, ProblemJson
 
 
 class CanaryFigures(TypedDict):
-    """The state of a canary, and its compared messages by outcome."""
+    """The state of a canary, and its compared messages by outcome. `title` says that it runs, or is empty."""
 
     table: str
     state: str
+    title: str
     same: int
     fails: int
     differ: int

@@ -311,6 +311,13 @@ def last_action(db: sqlite3.Connection, what: str, thing: str) -> ActionRow | No
     return None if row is None else ActionRow(*row)
 
 
+def read_canary_undo(db: sqlite3.Connection, config_hash: str) -> ActionRow | None:
+    """The action that has ended the canary trial of a configuration; None if there is none, or it was started again."""
+    ended = last_action(db, "canary undo", f"canary {config_hash}")
+    begun = last_action(db, "canary start", f"canary {config_hash}")
+    return None if ended is None or (begun is not None and begun.at > ended.at) else ended
+
+
 def oldest_accepted(db: sqlite3.Connection, target: str) -> float | None:
     """The acceptance time of the oldest message that waits for this target."""
     found: float | None = db.execute(_OLDEST, {"t": target}).fetchone()[0]

@@ -94,6 +94,7 @@ def _print_status(response: BusStatus, is_unfolded: bool) -> None:
         print_line(f"environment {environment}", err=True)
     problems = list_problems(response)
     remarks = [
+        *_list_canary(response),
         *format_contacts(list_troubled_routes(response)),
         *(f"{draft['title']}: {draft['command']}" for draft in response.get("drafts", ())),
         *_list_paused_connections(response),
@@ -125,6 +126,11 @@ def _cut_to_screen(head: str, details: Sequence[str], end: Sequence[str]) -> lis
         if not _fits_screen([head, *details[: count + 1], "...", *end]):
             return [head, *details[:count], "...", *end]
     return [head, *details, *end]
+
+
+def _list_canary(response: BusStatus) -> list[str]:
+    canary = response.get("canary")
+    return [f"{canary['title']}: esb canary status"] if canary and canary.get("title") else []
 
 
 def _list_paused_connections(response: BusStatus) -> list[str]:

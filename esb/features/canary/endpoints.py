@@ -180,12 +180,22 @@ async def read_figures(control: ControlBus) -> dict[str, object]:
     figures: CanaryFigures = {
         "table": trial.config.hash,
         "state": trial.state,
+        "title": _describe_running(trial),
         "same": counts["same"],
         "fails": counts["fails"],
         "differ": counts["differ"],
         "missed": counts["missed"],
     }
     return {"canary": figures}
+
+
+def _describe_running(trial: CanaryTrial) -> str:
+    """Says which messages the canary gets, or returns "" if it has ended."""
+    if trial.state != "tried":
+        return ""
+    if not trial.is_signed or not trial.spec.share:
+        return f"The canary {trial.spec.config} compares its results, and sends nothing"
+    return f"The canary {trial.spec.config} handles {trial.spec.share} of the messages, so their results may differ"
 
 
 def list_alarms(bus: Bus) -> list[ProblemJson]:

@@ -15,6 +15,7 @@ from esb.admin.changes.config_view import ConfigJson, ConfigText, RollbackChange
 from esb.admin.changes.impact_words import MAX_SHOWN, describe_impact
 from esb.admin.changes.plan_main import PlanErrors
 from esb.admin.changes.plan_process import SignedPlan
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import NodeList
 from esb.features.page.formats import format_count
@@ -29,14 +30,20 @@ SECTIONS_OF_PAGE: Final = 25
 
 async def show_running(page_request: PageRequest) -> web.Response:
     """Shows the running configuration and its history."""
-    config, history, nodes = await asyncio.gather(
+    config, history, nodes, status = await asyncio.gather(
         page_request.get(ConfigJson, "/config"),
         page_request.get(History, "/history", limit=HISTORY_ROWS),
         page_request.get(NodeList, "/nodes"),
+        page_request.get(BusStatus, "/status"),
     )
     problems = [item for item in await read_problems_of(page_request, "/ui/config") if item.component == "canary"]
     return page_request.render(
-        "config.html", config=config, changes=history["changes"], nodes=nodes["nodes"], problems=problems
+        "config.html",
+        config=config,
+        changes=history["changes"],
+        nodes=nodes["nodes"],
+        problems=problems,
+        trial=status.get("canary"),
     )
 
 
