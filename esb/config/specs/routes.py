@@ -154,6 +154,11 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
         return {(*case.place, "when"): case.when for case in self.cases if case.when is not None}
 
     @property
+    def written_conditions(self) -> Mapping[Place, str]:
+        """The `conditions` as their author wrote them: a routing table with `on` has one for all of its rows."""
+        return self.conditions if self.number_keys is None else {(*self.place, "cases", "on"): self.number_keys.on}
+
+    @property
     def recipients(self) -> tuple[RecipientSpec, ...]:
         """The items of every `to` of the route, including its cases."""
         return (*self.to, *(to for case in self.cases for to in case.to))

@@ -97,12 +97,24 @@ class BodyFlow:
         body = self._apply_steps(route.do, BodyState())
         self._check_keys()
         self._check_recipients(route.to, body)
+        self._check_conditions(body)
+        for case in route.cases:
+            self._check_recipients(case.to, self._apply_steps(case.do, body))
+
+    def _check_conditions(self, body: BodyState) -> None:
+        """Checks the conditions of the cases. A fault in the `on` of a table is reported there, and at no row."""
+        route = self._route
+        problems = self._diagnostics.problems
+        before = len(problems)
+        if route.number_keys is not None:
+            self._check_text(route.number_keys.on, (*route.place, "cases", "on"), body, template=False)
+        of_on = {(item.code, item.message) for item in problems[before:]}
+        after = len(problems)
         for place, text in route.conditions.items():
             self._check_text(text, place, body, template=False)
             if route.decision is None:
                 self._check_condition(text, place)
-        for case in route.cases:
-            self._check_recipients(case.to, self._apply_steps(case.do, body))
+        problems[after:] = [item for item in problems[after:] if (item.code, item.message) not in of_on]
 
     def _check_recipients(self, items: Sequence[RecipientSpec], body: BodyState) -> None:
         """Checks a whole `to`. A choice among several of its items is checked once."""

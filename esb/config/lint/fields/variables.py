@@ -131,7 +131,7 @@ class _Flow:
             known = self._follow([step], known)
             self.step_bounds.append(len(self.readings))
         self._send(route.to, known)
-        for place, condition in route.conditions.items():
+        for place, condition in route.written_conditions.items():
             self._read(condition, place, known)
         for case in route.cases:
             self._send(case.to, self._follow(case.do, known))
