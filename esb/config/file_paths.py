@@ -175,9 +175,9 @@ def data_folder(file: Path) -> Path:
     return file.parent / str(named)
 
 
-def included_files(file: Path) -> list[Path]:
-    """The included files; [] when the main file cannot be parsed."""
-    patterns = read_head(file).get("include", [])
+def included_files(file: Path, text: str | None = None) -> list[Path]:
+    """The included files; [] when the main file cannot be parsed. `text` stands in for that of the main file."""
+    patterns = read_head(file, text).get("include", [])
     named = [str(item) for item in patterns] if isinstance(patterns, list) else [str(patterns)]
     return [path for pattern in named for path in files_matching(file.parent, pattern)]
 

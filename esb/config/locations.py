@@ -334,11 +334,16 @@ def restore_config(content: bytes, folder: Path) -> ConfigSnapshot:
     """Decodes a stored configuration for `load_earlier`. Its companion files are written to `folder`, which is
     emptied first."""
     definition = msgspec.msgpack.decode(content, type=StoredConfig)
+    write_snapshot(folder, definition.beside, definition.environment)
+    return ConfigSnapshot(definition.texts, folder)
+
+
+def write_snapshot(folder: Path, companions: Mapping[str, bytes], environment: str) -> None:
+    """Empties a folder, and writes the contracts, stylesheets and lookups of a configuration into it."""
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
-    write_files(folder, definition.beside)
-    (folder / ENVIRONMENT_FILE).write_text(definition.environment)
-    return ConfigSnapshot(definition.texts, folder)
+    write_files(folder, companions)
+    (folder / ENVIRONMENT_FILE).write_text(environment)
 
 
 def delete_older_snapshots(newest: Path, running: Config, in_use: Collection[Path] = ()) -> None:

@@ -86,6 +86,11 @@ def esb_keep_edits(config: Config) -> Mapping[str, bytes] | None:
     """
 
 
+@hook_spec
+def esb_drop_edits(config: Config, files: Mapping[str, bytes | None]) -> None:
+    """Gives up the edits of tables that a rollback has ended, before their files get these running contents."""
+
+
 def read_kept_tables(config: Config, data: Path) -> dict[str, bytes]:
     """Reapplies the edits of tables, such as lookups, that their files on disk lack.
     Returns the content of each such file with these edits, by name. Raises ConfigError.

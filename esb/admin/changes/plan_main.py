@@ -38,6 +38,8 @@ class PlanJob(Struct, frozen=True):
     """The texts of a draft that has passed its guard, in place of those on disk."""
     new_lookups: dict[str, bytes] = {}
     """The new lookups of that draft."""
+    snapshot_folder: str = ""
+    """The folder with the contracts, stylesheets and lookups of that draft, if they are not those on disk."""
     environment: str | None = None
 
 
@@ -63,7 +65,10 @@ def make_plan(request: PlanJob) -> MadePlan | PlanErrors:
         os.environ[ENVIRONMENT_VARIABLE] = request.environment
     try:
         registry = load_config_plugins(file)
-        config = load(file, registry, text_overrides=request.texts, new_lookups=request.new_lookups)
+        folder = Path(request.snapshot_folder) if request.snapshot_folder else None
+        config = load(
+            file, registry, text_overrides=request.texts, snapshot_folder=folder, new_lookups=request.new_lookups
+        )
         if not request.running:
             return {"errors": []}
         if request.running != config.hash:

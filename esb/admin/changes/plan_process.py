@@ -7,6 +7,7 @@ import asyncio
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -50,12 +51,24 @@ def _parse_last(request: PlanRequest) -> int:
 
 
 async def plan_texts(
-    bus: Bus, request: PlanRequest, texts: Mapping[str, str], new_lookups: Mapping[str, bytes] = {}
+    bus: Bus,
+    request: PlanRequest,
+    texts: Mapping[str, str],
+    new_lookups: Mapping[str, bytes] = {},
+    snapshot_folder: Path | None = None,
 ) -> SignedPlan | PlanErrors:
     """Makes the plan of a change to these configuration texts and new lookups; without any, to the files on disk."""
     last = _parse_last(request)
     moves = [item.strip() for item in request.get("move", "").split(",") if item.strip()]
-    job = PlanJob(str(bus.config.file.absolute()), bus.config.hash, last, moves, dict(texts), dict(new_lookups))
+    job = PlanJob(
+        file=str(bus.config.file.absolute()),
+        running=bus.config.hash,
+        last=last,
+        moves=moves,
+        texts=dict(texts),
+        new_lookups=dict(new_lookups),
+        snapshot_folder=str(snapshot_folder or ""),
+    )
     response = await _run_process(job)
     if "wanted" not in response:
         mask = Mask(bus.config.hidden_fields, bus.services.secrets)

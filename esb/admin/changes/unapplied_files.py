@@ -42,14 +42,14 @@ FILE_TIME_STEP_S: Final = 2.0
 """Within this time a file may change again without getting another time."""
 
 
-async def describe_unapplied(bus: Bus, delay_s: float = WATCH_DELAY_S) -> str:
+async def describe_unapplied(bus: Bus) -> str:
     """Names the files on disk that have changed and are not applied; "" when there are none."""
     config = bus.config
     try:
         names = await _list_unapplied(bus, config)
     except (OSError, ConfigError) as error:
         return f"the files on disk cannot be read: {error}"
-    return await asyncio.to_thread(_describe_names, config, names, delay_s) if names else ""
+    return await asyncio.to_thread(_describe_names, config, names) if names else ""
 
 
 async def _list_unapplied(bus: Bus, config: Config) -> list[str]:
@@ -78,15 +78,15 @@ def _compare_disk(bus: Bus, config: Config, definition: bytes) -> list[str]:
     stored = read_replaced_tables(config)
     beside = read_companion_files(msgspec.structs.replace(config, snapshot_folder=None, stored_tables=stored))
     on_disk = StoredConfig(read_disk_texts(config.file), beside)
-    names = _list_changed(_join_files(_decode(definition)), _join_files(on_disk))
+    names = _list_changed(decode_files(definition), _join_files(on_disk))
     if config.bus.plugins and not is_unchanged(bus.registry, plugins_folder(config.file)):
         names.append(f"{config.bus.plugins}/")
     return names
 
 
-def _describe_names(config: Config, names: list[str], delay_s: float) -> str:
+def _describe_names(config: Config, names: list[str]) -> str:
     age_s = min(_read_ages(config.folder, names), default=None)
-    if config.bus.reload == "watch" and age_s is not None and abs(age_s) < delay_s:
+    if config.bus.reload == "watch" and age_s is not None and abs(age_s) < WATCH_DELAY_S:
         return ""
     more = f" and {counted(len(names) - MAX_NAMED_FILES, 'more file')}" if names[MAX_NAMED_FILES:] else ""
     when = "" if age_s is None else f" {_format_age(age_s)}"
@@ -107,6 +107,11 @@ def _format_age(seconds: float) -> str:
 
 def _decode(definition: bytes) -> StoredConfig:
     return msgspec.msgpack.decode(definition, type=StoredConfig)
+
+
+def decode_files(definition: bytes) -> dict[str, bytes]:
+    """Returns all files of a stored configuration by name, its texts included."""
+    return _join_files(_decode(definition))
 
 
 def _join_files(config: StoredConfig) -> dict[str, bytes]:

@@ -4,14 +4,15 @@ back. All checks come before the first step, because a start or a watcher applie
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
+from pathlib import Path
 from typing import Any, Final, TypedDict
 
 from msgspec.structs import replace
 
 from esb.admin.changes.applying import PlanOutdated
-from esb.admin.changes.approvals import BREAK_GLASS, check_approved
+from esb.admin.changes.approvals import BREAK_GLASS, ChangeState, check_approved
 from esb.admin.changes.config_versions import apply_plan
 from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.new_routes import list_folders_to_make
@@ -30,6 +31,7 @@ from esb.errors import EsbError
 from esb.features.drafts.applied_edits import AppliedEdits, add_applied, read_modified_ns
 from esb.features.drafts.checking import check_draft, is_writable
 from esb.features.drafts.deployments import notice_deployment
+from esb.features.drafts.disk_state import DiskState, read_disk_state, restore_files
 from esb.features.drafts.draft import ConfigDraft, actor_of, finish_draft, is_admin, read_draft, save_draft
 from esb.features.drafts.new_files import make_folders, remove_files, replace_text, select_missing, write_with_files
 from esb.features.drafts.requests import DraftApplyRequest, DraftRequest
@@ -66,10 +68,9 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
     plan = requested_plan(bus.config, config, moved)
     if len(request["plan"]) < 8 or not plan.hash.startswith(request["plan"]):
         raise PlanOutdated("the draft or the configuration has changed since this plan. Review the new plan")
-    path = bus.config.folder / draft.file
+    base = checked.disk.texts[draft.file]
     text = config.file_texts[draft.file]
-    if not is_writable(path):
-        raise DraftOutdated(f"{draft.file} is read-only for the bus. Make this change where the file is deployed from")
+    _require_writable(bus.config.folder, [draft.file, *checked.disk.restored])
     await check_approved(bus, plan, action)
     await asyncio.to_thread(describe_home_moves, bus.config, config)
     await asyncio.to_thread(require_readable_secrets, bus.config, config)
@@ -79,13 +80,14 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
         await probe_new_targets(bus, config, bus.registry)
     reason = "; ".join(filter(None, (f"{draft.title} by {draft.author}", draft.reason, action.why)))
     approver, action = action.actor, replace(action, actor=_name_actors(draft, action), why=reason)
-    written = replace(draft, base=checked.on_disk, written=text, written_revision=draft.revision + 1)
+    written = replace(draft, base=base, written=text, written_revision=draft.revision + 1)
     created = select_missing(bus.config.folder, draft.files)
     await save_draft(control, replace(written, created=created, action=action, approver=approver))
     # A start or a watcher that applies the file does not know who approved it.
     await control.record_action(replace(action, what="draft write"), f"{draft.id} {draft.title}")
     await control.access.commit(partial(save_intent, plan=actual_plan(bus.config, config, moved), act=action))
-    await asyncio.to_thread(write_with_files, bus.config.folder, draft.file, checked.on_disk, text, draft.files)
+    await _restore(control, checked.disk)
+    await asyncio.to_thread(write_with_files, bus.config.folder, draft.file, base, text, draft.files)
     return {
         "plan": plan.hash,
         "moved": moved,
@@ -93,6 +95,32 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
         "reason": reason,
         "break_glass": action.what == BREAK_GLASS,
     }
+
+
+def _require_writable(folder: Path, names: Iterable[str]) -> None:
+    for name in names:
+        if (folder / name).exists() and not is_writable(folder / name):
+            raise DraftOutdated(f"{name} is read-only for the bus. Make this change where the file is deployed from")
+
+
+async def _restore(control: ControlBus, checked: DiskState) -> None:
+    """Takes a rolled-back change out of the files. Raises DraftOutdated if they have changed since the check."""
+    if not checked.restored:
+        return
+    bus = control.require_bus()
+    async with bus.parts[ChangeState].files_lock:
+        if await read_disk_state(bus) != checked:
+            raise DraftOutdated("the files have changed on disk. Nothing was overwritten")
+        await asyncio.to_thread(restore_files, bus.config, checked.restored)
+    for name in checked.restored.keys() & bus.config.file_texts.keys():
+        await _note_own_write(control, name, bus.config.file_texts[name])
+
+
+async def _note_own_write(control: ControlBus, file: str, text: str) -> None:
+    """Records that the bus itself has written a file's running text, which is no deployment."""
+    modified_ns = await asyncio.to_thread(read_modified_ns, control.config, file)
+    unchanged = AppliedEdits(file=file, base=text, written=text, authors=[], modified_ns=modified_ns)
+    await control.access.commit(partial(add_applied, edits=unchanged))
 
 
 def _name_actors(draft: ConfigDraft, action: OperatorAction) -> str:
@@ -121,11 +149,7 @@ async def close_draft(control: ControlBus, request: DraftRequest) -> AppliedDraf
     if not is_running:
         await asyncio.to_thread(replace_text, config.folder / draft.file, draft.written, draft.base)
         await asyncio.to_thread(remove_files, config.folder, draft.created)
-        modified_ns = await asyncio.to_thread(read_modified_ns, config, draft.file)  # this write is no deployment
-        unchanged = AppliedEdits(
-            file=draft.file, base=draft.base, written=draft.base, authors=[], modified_ns=modified_ns
-        )
-        await control.access.commit(partial(add_applied, edits=unchanged))
+        await _note_own_write(control, draft.file, draft.base)
     else:
         await finish_draft(control, draft)
     return {"applied": is_running, "hash": config.hash, "waiting": []}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -19,11 +19,11 @@ from esb.admin.changes.trial_components import open_components
 from esb.admin.request_parsing import DraftOutdated
 from esb.config.file_paths import plugins_folder, relative_name
 from esb.config.loader import load, load_with_problems
-from esb.config.locations import read_disk_texts
 from esb.config.model import Config
 from esb.config.rules import check_rules
 from esb.engine.bus import Bus
 from esb.errors import ConfigError, Problem
+from esb.features.drafts.disk_state import DiskState, read_disk_state, stage_companions
 from esb.features.drafts.draft import ConfigDraft
 from esb.features.drafts.new_files import find_taken, select_lookups
 from esb.features.drafts.text.guard import guard_draft
@@ -42,10 +42,10 @@ _FIELD_PATH: Final = re.compile(r"body(\.\w+|\[[^\]]*\])+")
 class CheckedDraft(Struct, frozen=True):
     """The result of loading the configuration with a draft.
 
-    `on_disk` is the present text of the draft's file. `config` is None when there are errors.
+    `disk` has the files that the draft builds on. `config` is None when there are errors.
     """
 
-    on_disk: str
+    disk: DiskState
     config: Config | None
     problems: Sequence[Problem]
 
@@ -77,26 +77,18 @@ def find_hidden(bus: Bus, file: str, text: str) -> HiddenTexts:
         ) from None
 
 
-async def read_texts(bus: Bus) -> dict[str, str]:
-    """Reads the texts of all configuration files from disk, by file name. Raises DraftOutdated."""
-    try:
-        return await asyncio.to_thread(read_disk_texts, bus.config.file)
-    except (OSError, ConfigError) as error:
-        raise DraftOutdated(f"the files on disk cannot be read: {error}") from error
-
-
 def is_writable(path: Path) -> bool:
     path = path.resolve()
     return os.access(path, os.W_OK) and os.access(path.parent, os.W_OK)
 
 
 async def check_draft(bus: Bus, draft: ConfigDraft) -> CheckedDraft:
-    """Checks a draft: loads the configuration on disk with the draft's text, and opens its steps.
+    """Checks a draft: loads the running configuration with the draft's text, and opens its steps.
 
     Secret values are hidden in the returned problems. Raises DraftOutdated.
     """
-    disk = await read_texts(bus)
-    hidden = await asyncio.to_thread(lambda: [find_hidden(bus, name, text) for name, text in disk.items()])
+    disk = await read_disk_state(bus)
+    hidden = await asyncio.to_thread(lambda: [find_hidden(bus, name, text) for name, text in disk.texts.items()])
     config: Config | None
     try:
         loaded, problems = await asyncio.to_thread(_load, bus, draft, disk)
@@ -124,7 +116,7 @@ async def check_draft(bus: Bus, draft: ConfigDraft) -> CheckedDraft:
         )
         for item in problems
     ]
-    return CheckedDraft(disk.get(draft.file, ""), config, shown)
+    return CheckedDraft(disk, config, shown)
 
 
 def _without_places(text: str, folder: Path) -> str:
@@ -132,7 +124,7 @@ def _without_places(text: str, folder: Path) -> str:
     return _TEMPLATE_PLACE.sub("", text).replace(f"{folder.absolute()}{os.sep}", "")
 
 
-def _load(bus: Bus, draft: ConfigDraft, disk: dict[str, str]) -> tuple[Config, list[Problem]]:
+def _load(bus: Bus, draft: ConfigDraft, disk: DiskState) -> tuple[Config, list[Problem]]:
     """Checks that a draft names nothing forbidden, loads the configuration with it, and returns that with its warnings.
     Raises ConfigError.
     """
@@ -140,34 +132,45 @@ def _load(bus: Bus, draft: ConfigDraft, disk: dict[str, str]) -> tuple[Config, l
     registry = bus.registry
     if not is_unchanged(registry, plugins_folder(file)):
         raise ConfigError(Problem(DraftOutdated.code, "the plugins on disk have changed", "apply them first"))
-    texts = {**disk, draft.file: _build_text(bus, draft, disk)}
-    guard_draft(file, registry, disk, texts)
+    if conflicts := list(_find_conflicts(draft, disk)):
+        raise ConfigError(conflicts)
+    texts = {**disk.texts, draft.file: _build_text(bus, draft)}
+    guard_draft(file, registry, disk.texts, texts)
     if taken := find_taken(bus.config.folder, draft.files):
         raise ConfigError(Problem(DraftOutdated.code, f"{taken[0]} has been created on disk since the draft began"))
     new_lookups = select_lookups(draft.files)
-    config, problems = load_with_problems(file, registry, texts, new_lookups=new_lookups)
+    folder = stage_companions(bus.config, disk)
+    config, problems = load_with_problems(file, registry, texts, folder, new_lookups=new_lookups)
     if config is None or any(item.severity == "error" for item in problems):
-        config = load(
-            file, registry, text_overrides=texts, new_lookups=new_lookups
-        )  # raises, unless only this machine lacks something
+        # This raises, unless only this machine lacks something.
+        config = load(file, registry, text_overrides=texts, snapshot_folder=folder, new_lookups=new_lookups)
     verdict = check_rules(config, bus.clock.now())
     return config, [*problems, *(replace(item, severity="warning") for item in verdict.problems)]
 
 
-def _build_text(bus: Bus, draft: ConfigDraft, disk: dict[str, str]) -> str:
+def _find_conflicts(draft: ConfigDraft, disk: DiskState) -> Iterator[Problem]:
+    """Yields a problem for each change that applying the draft would overwrite, or apply as well."""
+    hint = "an admin must apply it first, or undo it in the file"
+    for name in disk.edited:
+        if name in disk.edited_later:
+            yield Problem(DraftOutdated.code, disk.superseded.describe_later_edit(name), hint)
+        elif draft.template or name != draft.file:
+            yield Problem(DraftOutdated.code, f"a change on disk is not applied yet, in {name}", hint)
+    if not draft.template and draft.file not in disk.edited_later and disk.texts.get(draft.file) != draft.base:
+        if draft.file in disk.edited:
+            yield Problem(DraftOutdated.code, f"{draft.file} has changed on disk, and is not applied", hint)
+        else:
+            yield Problem(DraftOutdated.code, f"{draft.file} has changed since the draft began")
+
+
+def _build_text(bus: Bus, draft: ConfigDraft) -> str:
     """Returns the new text of the draft's file: the edit with its secrets restored, or with the form's route added."""
     if not draft.template:
-        if disk.get(draft.file) != draft.base:
-            raise ConfigError(Problem(DraftOutdated.code, f"{draft.file} has changed on disk since the draft began"))
         return find_hidden(bus, draft.file, draft.base).restore(draft.text)
     if draft.template not in bus.config.templates:
         raise ConfigError(Problem(DraftOutdated.code, f"the template {draft.template} no longer exists"))
-    if disk != bus.config.file_texts:
-        raise ConfigError(
-            Problem(DraftOutdated.code, "a change on disk is not applied yet", "an admin must apply it first")
-        )
     route = write_form_route(bus.config.written, bus.registry, draft.template, draft.route, draft.fields)
-    text = disk[draft.file]
+    text = bus.config.file_texts[draft.file]
     return text.rstrip() + with_line_ends(f"\n\n{route}", text)
 
 

@@ -15,12 +15,13 @@ from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import ProblemJson
-from esb.admin.store.config_history import read_planned_by
+from esb.admin.store.config_history import read_last_change, read_planned_by
 from esb.engine.bus import Bus
 from esb.errors import EsbError
 from esb.features.drafts import queries
 from esb.features.drafts.applied_edits import AppliedEdits, read_applied, read_modified_ns, save_applied
-from esb.features.drafts.checking import find_hidden, read_texts, with_line_ends
+from esb.features.drafts.checking import find_hidden, with_line_ends
+from esb.features.drafts.disk_state import read_disk_state
 from esb.features.drafts.draft import ConfigDraft, read_all, read_draft, save_draft
 from esb.features.drafts.editing import merge_lines
 
@@ -35,13 +36,14 @@ class DeploymentWatch:
 
     def __init__(self, control: ControlBus) -> None:
         self._control = control
-        self._examined = ""
+        self._examined: tuple[float, str] | None = None
         self._lock = asyncio.Lock()
 
     async def examine(self) -> None:
         control = self._control
         async with self._lock:
-            running = control.config.hash
+            changed_at, *_ = await control.query(read_last_change)  # a rollback repeats an earlier hash
+            running = changed_at, control.config.hash
             if running == self._examined or await _is_applying(control):
                 return
             for edits in await control.query(read_applied):
@@ -78,9 +80,12 @@ async def _examine(control: ControlBus, edits: AppliedEdits) -> None:
     config = control.config
     modified_ns = await asyncio.to_thread(read_modified_ns, config, edits.file)
     if modified_ns == edits.modified_ns:
+        running = config.file_texts.get(edits.file, edits.base)
+        if not edits.draft and running != edits.written:  # a rollback has ended edits, which nothing must restore
+            await control.access.commit(partial(save_applied, edits=replace(edits, written=running)))
         return
     has_edits = await asyncio.to_thread(edits.are_in, config)
-    if has_edits and (await read_texts(control.require_bus())) != config.file_texts:  # the files are not applied yet
+    if has_edits and not await _runs_as_on_disk(control):
         return
     if edits.draft:
         if has_edits:
@@ -92,6 +97,11 @@ async def _examine(control: ControlBus, edits: AppliedEdits) -> None:
         await control.access.commit(partial(save_applied, edits=replace(edits, draft=draft.id)))
         log.warning("the deployed %s took back %s", edits.file, edits.title)
     await control.access.commit(partial(queries.delete_draft, id=edits.id, revision=1))
+
+
+async def _runs_as_on_disk(control: ControlBus) -> bool:
+    disk = await read_disk_state(control.require_bus())
+    return not disk.restored and disk.texts == control.config.file_texts
 
 
 def _build_draft(bus: Bus, edits: AppliedEdits) -> ConfigDraft:

@@ -51,10 +51,15 @@ class ConfigDraft(Struct, frozen=True, kw_only=True):
     approver: str = ""
     restores: list[str] = []
     """The people whose edits a deployment has taken back."""
+    number: int = 1
+    """Tells the open edits of the same file and route apart."""
 
     @property
     def title(self) -> str:
-        return f"New route {self.route}" if self.template else f"Edit of {self.file}"
+        if self.template:
+            return f"New route {self.route}"
+        title = f"Edit of route {self.route}" if self.route else f"Edit of {self.file}"
+        return f"{title} ({self.number})" if self.number > 1 else title
 
 
 class ApprovedRoute(Struct, frozen=True, kw_only=True):

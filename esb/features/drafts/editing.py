@@ -15,7 +15,8 @@ from esb.admin.request_types import ActingUser
 from esb.engine.bus import Bus
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, Problem
-from esb.features.drafts.checking import check_draft, find_hidden, read_texts, with_line_ends
+from esb.features.drafts.checking import check_draft, find_hidden, with_line_ends
+from esb.features.drafts.disk_state import read_disk_state
 from esb.features.drafts.draft import (
     ConfigDraft,
     actor_of,
@@ -54,11 +55,14 @@ def merge_lines(base: str, first: str, second: str) -> str:
     return "".join([*parts, *old[end:]])
 
 
-async def begin_draft(control: ControlBus, caller: ActingUser, file: str) -> ConfigDraft:
-    """Returns a new, unsaved draft of a file. Raises BadRequest if the caller has too many drafts."""
-    if sum(item.author == actor_of(caller) for item in await read_all(control)) >= MAX_DRAFTS_OF_PERSON:
+async def begin_draft(control: ControlBus, caller: ActingUser, file: str, route: str = "") -> ConfigDraft:
+    """Returns a new, unsaved draft of a file, or of a route in it. Raises BadRequest if the caller has too many."""
+    others = await read_all(control)
+    if sum(item.author == actor_of(caller) for item in others) >= MAX_DRAFTS_OF_PERSON:
         raise BadRequest(f"you have {MAX_DRAFTS_OF_PERSON} drafts, which is the limit. Discard one first")
-    return ConfigDraft(id=secrets.token_hex(6), author=actor_of(caller), file=file)
+    numbers = (item.number for item in others if (item.file, item.route, item.template) == (file, route, ""))
+    number = max(numbers, default=0) + 1
+    return ConfigDraft(id=secrets.token_hex(6), author=actor_of(caller), file=file, route=route, number=number)
 
 
 async def _record(control: ControlBus, what: str, draft: ConfigDraft, request: FormRequest | RevisionRequest) -> None:
@@ -67,9 +71,9 @@ async def _record(control: ControlBus, what: str, draft: ConfigDraft, request: F
 
 
 async def open_file(control: ControlBus, request: OpenRequest) -> DraftSummary:
-    """Begins a draft with the text of a file on disk."""
+    """Begins a draft with the running text of a file."""
     bus = control.require_bus()
-    texts = await read_texts(bus)
+    texts = bus.config.file_texts
     file = check_name("file", request.get("file") or bus.config.file.name, texts)
     hidden = await asyncio.to_thread(find_hidden, bus, file, texts[file])
     draft = replace(await begin_draft(control, request, file), base=texts[file], text=hidden.hide())
@@ -95,10 +99,13 @@ async def save_text(control: ControlBus, request: SaveRequest) -> DraftSummary:
 
 
 async def merge_disk(control: ControlBus, request: RevisionRequest) -> DraftSummary:
-    """Takes the changes on disk into the draft. Raises DraftOutdated when both have changed the same lines."""
+    """Takes the other changes of its file into the draft. Raises DraftOutdated if both have changed a line."""
     bus = control.require_bus()
     draft = await _read_edit(control, request)
-    merged = await asyncio.to_thread(_merge, bus, draft, (await read_texts(bus)).get(draft.file, ""))
+    disk = await read_disk_state(bus)
+    if draft.file in disk.edited_later:
+        raise DraftOutdated(disk.superseded.describe_later_edit(draft.file))
+    merged = await asyncio.to_thread(_merge, bus, draft, disk.texts.get(draft.file, ""))
     return summarize(control, await save_draft(control, merged), request)
 
 

@@ -9,7 +9,6 @@ from typing import TypedDict, final
 from esb.admin.changes.config_view import mask_of, mask_value
 from esb.admin.changes.plan_main import PlanErrors
 from esb.admin.changes.plan_process import SignedPlan, plan_texts
-from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.playground import PastedExplanation, explain_with
 from esb.admin.request_parsing import DraftOutdated, Forbidden
@@ -19,6 +18,7 @@ from esb.config.toml.writer import format_value
 from esb.engine.bus import Bus
 from esb.errors import with_hint
 from esb.features.drafts.checking import check_draft, find_hidden, is_writable
+from esb.features.drafts.disk_state import read_disk_state
 from esb.features.drafts.draft import (
     ConfigDraft,
     actor_of,
@@ -173,7 +173,9 @@ async def show_draft(control: ControlBus, request: DraftRequest) -> DraftDetails
     bus = control.require_bus()
     draft = await read_draft(control, request)
     checked = await check_draft(bus, draft)
-    own, other = ([], []) if draft.template else await asyncio.to_thread(_compare, bus, draft, checked.on_disk)
+    can_merge = draft.file in checked.disk.texts and draft.file not in checked.disk.edited_later
+    present = checked.disk.texts[draft.file] if can_merge else draft.base
+    own, other = ([], []) if draft.template else await asyncio.to_thread(_compare, bus, draft, present)
     problems: list[DraftProblem] = [
         {
             "code": item.code,
@@ -216,22 +218,25 @@ async def require_approver(control: ControlBus, draft: ConfigDraft, caller: Acti
     """
     if not may_apply(control.config, draft, caller):
         raise Forbidden(f"this needs an admin, or an approver of [template.{draft.template}] other than the author")
-    if not is_admin(caller) and await describe_unapplied(control.require_bus(), delay_s=0):
+    if not is_admin(caller) and (await read_disk_state(control.require_bus())).has_news:
         raise DraftOutdated("a change on disk is not applied yet. An admin must apply it first")
 
 
 async def plan_draft(control: ControlBus, request: DraftPlanRequest) -> DraftPlan | PlanErrors:
-    """The plan that the files on disk would have with this draft."""
+    """The plan of this draft."""
     bus = control.require_bus()
     draft = await read_draft(control, request)
     await require_approver(control, draft, request)
     checked = await check_draft(bus, draft)
     if checked.config is None:
         return {"errors": [str(item) for item in checked.problems]}
-    plan = await plan_texts(bus, request, checked.config.file_texts, select_lookups(draft.files))
+    config = checked.config
+    plan = await plan_texts(bus, request, config.file_texts, select_lookups(draft.files), config.snapshot_folder)
     settings = bus.config.bus
     if "wanted" not in plan:
         return plan
+    if warning := checked.disk.describe_restored():
+        plan["notes"].append({"route": "", "text": warning, "is_serious": True})
     return {
         **plan,
         "draft": summarize(control, draft, request),

@@ -61,7 +61,7 @@ class Suggestion(Struct, frozen=True, kw_only=True):
     @property
     def steps_text(self) -> str:
         """The steps as a value of TOML."""
-        return _format_steps(self.steps)
+        return format_steps(self.steps)
 
 
 def suggest_maps(
@@ -107,7 +107,7 @@ def suggest_maps(
         first, *others = writer.write_root(outline)
         read = make_read_step(source, is_one_row=is_one_row) | ({"shape": shape.contract} if shape else {})
         steps = [read, first | quiet, *others, write]
-        outcome = trial.run(writer.lines, _format_steps(steps))
+        outcome = trial.run(writer.lines, format_steps(steps))
         faults = _find_rules_at_fault(outline, outcome.faults) if outcome.results else outcome.faults
         if not faults and outcome.results:
             maps = "".join(f"{line.text}\n" for line in writer.lines)
@@ -154,7 +154,8 @@ def _find_rules_at_fault(outline: Node, differences: Mapping[Keys, str]) -> dict
     return faults
 
 
-def _format_steps(steps: Sequence[Mapping[str, Any]]) -> str:
+def format_steps(steps: Sequence[Mapping[str, Any]]) -> str:
+    """Writes steps as a value of TOML: on one line if they are short."""
     texts = [format_step(dict(step)) for step in steps]
     if sum(map(len, texts)) <= _STEPS_ON_ONE_LINE:
         return f"[{', '.join(texts)}]"

@@ -7,7 +7,7 @@ Begin with `requests.py` and `responses.py`, then `table.py` and `draft.py`. A c
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -71,6 +71,13 @@ def esb_keep_edits(config: Config) -> dict[str, bytes]:
     from esb.features.tables.open_edits import keep_edits
 
     return keep_edits(config)
+
+
+@hook
+def esb_drop_edits(config: Config, files: Mapping[str, bytes | None]) -> None:
+    from esb.features.tables.open_edits import drop_edits
+
+    drop_edits(config, files)
 
 
 @hook

@@ -23,7 +23,7 @@ from esb.features.tables import history, rights
 from esb.features.tables.aftermath import finish_change
 from esb.features.tables.cell_checks import check_cells
 from esb.features.tables.changes import TableConflict, apply_change, report_trouble
-from esb.features.tables.conflicts import describe_overtaken, find_blocking, read_version
+from esb.features.tables.conflicts import describe_overtaken, find_blocking, is_superseded, read_version
 from esb.features.tables.deployments import notice_deployments
 from esb.features.tables.differences import compare_rows
 from esb.features.tables.draft import DraftRows, TableDraft, draft_json, open_draft, read_rows, save_draft
@@ -155,13 +155,14 @@ def _check_rights(table: Table, draft: TableDraft) -> None:
 def _build_change(table: Table, draft: TableDraft, content: DraftRows, at: float) -> tuple[TableChange, bytes]:
     data = _write_checked(table, draft, content)
     rows = compare_rows(table, content.base, content.rows)[:MAX_RECORDED_ROWS]
+    disk = read_disk(table.config, table.name)
     change = TableChange(
         id=draft.id,
         name=table.name,
         at=at,
         before=table.version,
         after=version_of(data),
-        disk=draft.disk,
+        disk=version_of(disk) if is_superseded(table, disk) else draft.disk,
         authors=draft.authors,
         approver=draft.approver,
         reason=draft.reason,

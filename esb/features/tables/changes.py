@@ -57,7 +57,7 @@ from esb.features.canary.slot import CanarySlot
 from esb.features.drafts import queries
 from esb.features.tables import history
 from esb.features.tables.history import TableChange, unpack_contents
-from esb.features.tables.open_edits import read_all_edits, read_disk, record_change
+from esb.features.tables.open_edits import drop_rolled_back, read_all_edits, read_disk, record_change
 
 _READ_ONLY: Final = (errno.EROFS, errno.EACCES, errno.EPERM, errno.EBUSY)
 """EBUSY is the error of a rename onto a file that is mounted by itself."""
@@ -221,6 +221,8 @@ def write_table(config: Config, change: TableChange, contents: bytes) -> list[st
         is_written = read_disk(config, change.name, keeps_edits=False) == content
         if not is_written and version_of(found) not in (change.before, change.disk, change.after):
             raise TableConflict(f"the file {change.name} was changed on disk meanwhile. Review the draft again")
+        if not is_written and version_of(found) == change.disk != change.before:
+            drop_rolled_back(config, change.name, before)
         replaces = _write_or_store(config, change.name, content)
         # A node that has missed changes begins with an earlier version.
         record_change(config, change, found if version_of(found) == change.before else before, content)

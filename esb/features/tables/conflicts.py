@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from esb.admin.control_bus import ControlBus
+from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 from esb.config.stored_tables import version_of
 from esb.errors import DecodeError
 from esb.features.tables.catalog import read_catalog
@@ -43,13 +44,30 @@ def find_blocking(table: Table, draft: TableDraft, own: DraftRows) -> Iterator[C
         text = f"{table.name} was changed after this draft began"
         yield _describe(table, own, own.base, read_version(table, table.content), text)
     disk = read_disk(table.config, table.name)
-    if version_of(disk) not in (table.version, draft.disk):
-        text = f"the file {table.name} has changes on disk that are not applied"
-        try:
+    text = f"the file {table.name} has changes on disk that are not applied"
+    try:
+        if must_merge(table, draft, disk):
             yield {**_describe(table, own, table.rows, read_version(table, disk), text), "source": "disk"}
-        except TableConflict as error:
-            text = f"{text}; {error}"
-            yield {"source": "disk", "text": text, "draft": "", "blocks": True, "changes": [], "clashes": []}
+    except TableConflict as error:
+        text = f"{text}; {error}"
+        yield {"source": "disk", "text": text, "draft": "", "blocks": True, "changes": [], "clashes": []}
+
+
+def is_superseded(table: Table, disk: bytes) -> bool:
+    """Whether the table's file has rows that a rollback has ended. Applying a draft replaces such a file."""
+    return disk != table.content and table.superseded.has(f"{LOOKUPS_FOLDER}/{table.name}", disk)
+
+
+def must_merge(table: Table, draft: TableDraft, disk: bytes) -> bool:
+    """Whether the table's file has somebody's changes that the draft lacks.
+
+    Raises TableConflict if merging them could bring back a rolled-back change.
+    """
+    if version_of(disk) in (table.version, draft.disk) or is_superseded(table, disk):
+        return False
+    if table.superseded.differ_from(f"{LOOKUPS_FOLDER}/{table.name}", table.content):
+        raise TableConflict(f"{table.superseded.describe_later_edit(table.name)}. An admin must apply or undo the edit")
+    return True
 
 
 async def find_conflicts(control: ControlBus, table: Table, draft: TableDraft, own: DraftRows) -> list[ConflictJson]:

@@ -23,7 +23,7 @@ from esb.features.drafts.draft import actor_of
 from esb.features.tables import history
 from esb.features.tables.cell_checks import check_cells
 from esb.features.tables.changes import TableConflict
-from esb.features.tables.conflicts import read_version
+from esb.features.tables.conflicts import must_merge, read_version
 from esb.features.tables.differences import align_rows, compare_rows, count_changes, find_moved, merge_order, merge_rows
 from esb.features.tables.draft import DraftRows, TableDraft, draft_json, open_draft, read_drafts, read_rows, save_draft
 from esb.features.tables.number_marks import with_marks_of_table
@@ -303,7 +303,7 @@ async def merge_draft(control: ControlBus, request: MergeRequest) -> Edited:
         require_editor(request, table)
         content = await read_rows(control, table, draft)
         disk = await asyncio.to_thread(read_disk, table.config, table.name)
-        for other in [table.content, *([] if version_of(disk) in (table.version, draft.disk) else [disk])]:
+        for other in [table.content, *([disk] if must_merge(table, draft, disk) else [])]:
             content = await asyncio.to_thread(_merge, table, content, other, request.get("prefer"))
         return await save_rows(
             control, request, table, replace(draft, base=table.version, disk=version_of(disk)), content

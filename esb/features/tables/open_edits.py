@@ -5,7 +5,7 @@ The store has a copy for backups."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypeVar
@@ -181,6 +181,33 @@ def read_disk(config: Config, name: str, *, keeps_edits: bool = True) -> bytes:
     if file in stored:
         return stored[file]
     return (config.folder / file).read_bytes() if (config.folder / file).is_file() else b""
+
+
+def drop_edits(config: Config, files: Mapping[str, bytes | None]) -> None:
+    """Gives up the rolled-back edits of each table whose file is about to get its running content from `files`."""
+    for name in list_edited(bus_data_folder(config.data_folder)):
+        running = files.get(f"{LOOKUPS_FOLDER}/{name}")
+        if running is not None:
+            drop_rolled_back(config, name, running)
+
+
+def drop_rolled_back(config: Config, name: str, running: bytes) -> None:
+    """Gives up the open edits that a table's file has and its running rows lack. They would stay in force once the file
+    is replaced.
+    """
+    known = read_all_edits(config).get(name)
+    if known is None:
+        return
+    table = _read_file(config, name, running)
+    ended = {(edit.change, key_of_edit(table, edit)) for edit in known.restore(table).open}
+    with suppress(DecodeError):  # the file has the columns of another configuration
+        on_disk = _read_file(config, name, read_disk(config, name))
+        ended -= {(edit.change, key_of_edit(table, edit)) for edit in known.restore(on_disk).open}
+
+    def keep(edits: list[RowEdit]) -> list[RowEdit]:
+        return [edit for edit in edits if (edit.change, key_of_edit(table, edit)) not in ended]
+
+    save_edits(config, name, replace(known, edits=keep(known.edits), contained=keep(known.contained)))
 
 
 def record_change(config: Config, change: TableChange, before: bytes, after: bytes) -> None:

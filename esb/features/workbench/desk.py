@@ -58,7 +58,7 @@ _CSV_OPTION: Final = re.compile(r"""^\s*csv\s*=\s*["']([^"'\n]+)""", re.MULTILIN
 
 
 class FileText(Struct, frozen=True):
-    """The text of a configuration file in three forms: on disk, in the editor, and in the trial process.
+    """The text of a configuration file in three forms: as it is written, in the editor, and in the trial process.
 
     In a bus, the last two have marks in place of hidden values.
     """
@@ -84,7 +84,7 @@ class Desk:
 
     It opens, tries and prepares the edits for one configuration, with or without a bus. `read_texts` returns the files
     by their names, the main file first. In a bus the rules of drafts hold, and existing tables are edited on their own
-    pages.
+    pages. `snapshot_folder` has the contracts, stylesheets and lookups, unless they are those on disk.
     """
 
     def __init__(
@@ -94,11 +94,13 @@ class Desk:
         read_texts: Callable[[], Awaitable[Mapping[str, FileText]]],
         *,
         is_in_bus: bool,
+        snapshot_folder: Path | None = None,
     ) -> None:
         self._file = file.absolute()
         self._process = process
         self._read_texts = read_texts
         self._is_in_bus = is_in_bus
+        self._snapshot_folder = snapshot_folder
 
     async def open(self, request: OpenRequest) -> OpenedWork:
         """Returns a route's sections, tables and test samples for the editor. A new route has none.
@@ -143,6 +145,7 @@ class Desk:
             "samples": [],
             "folder_tables": self._list_folder_tables(sections),
             "other_lookups": list_lookup_files(outside),
+            "drafts": [],
             "max_sample_bytes": MAX_SAMPLE_BYTES,
         }
 
@@ -224,6 +227,7 @@ class Desk:
             "action": action,
             "main_file": str(self._file),
             "is_guarded": self._is_in_bus,
+            "snapshot_folder": str(self._snapshot_folder or ""),
             "texts": {name: item.tried for name, item in texts.items()},
             "stand_ins": [one for item in texts.values() for one in item.stand_ins],
             "work": {name: request[name] for name in _WORK_FIELDS if name in request},

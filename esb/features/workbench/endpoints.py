@@ -13,8 +13,9 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
 from esb.admin.request_parsing import BadRequest, NotFound
 from esb.engine.bus import Bus
-from esb.features.drafts.checking import check_draft, find_hidden, read_texts
-from esb.features.drafts.draft import ConfigDraft, actor_of, read_draft, save_draft
+from esb.features.drafts.checking import check_draft, find_hidden
+from esb.features.drafts.disk_state import find_companions
+from esb.features.drafts.draft import ConfigDraft, actor_of, read_all, read_draft, save_draft
 from esb.features.drafts.editing import begin_draft
 from esb.features.drafts.requests import RevisionRequest
 from esb.features.workbench.desk import Desk, FileText
@@ -52,7 +53,7 @@ def _hide(bus: Bus, name: str, text: str) -> FileText:
 
 
 async def _read_hidden_texts(control: ControlBus) -> dict[str, FileText]:
-    """Reads the configuration files, with their secrets hidden.
+    """Returns the running texts of the configuration, with their secrets hidden.
 
     The result is cached, because finding the secrets of a large file takes longer than a trial.
     """
@@ -62,41 +63,48 @@ async def _read_hidden_texts(control: ControlBus) -> dict[str, FileText]:
 
     bus = control.require_bus()
     known = await control.remember("texts of the workbench", begin)
-    texts = await read_texts(bus)
+    texts = bus.config.file_texts
     for name, text in texts.items():
         if name not in known or known[name].on_disk != text:
             known[name] = await asyncio.to_thread(_hide, bus, name, text)
     return {name: known[name] for name in texts}
 
 
-def _desk_of(control: ControlBus) -> Desk:
+async def _open_desk(control: ControlBus) -> Desk:
     bus = control.require_bus()
-    return Desk(bus.config.file, bus.parts[TrialProcess], partial(_read_hidden_texts, control), is_in_bus=True)
+    read_texts = partial(_read_hidden_texts, control)
+    folder = await find_companions(bus)
+    return Desk(bus.config.file, bus.parts[TrialProcess], read_texts, is_in_bus=True, snapshot_folder=folder)
 
 
 async def open_work(control: ControlBus, request: OpenRequest) -> OpenedWork:
-    return await _desk_of(control).open(request)
+    desk = await _open_desk(control)
+    return {**await desk.open(request), "drafts": [draft.id for draft in await read_all(control)]}
 
 
 async def try_work(control: ControlBus, request: WorkRequest) -> Tried:
-    return await _desk_of(control).try_work(request)
+    desk = await _open_desk(control)
+    return await desk.try_work(request)
 
 
 async def suggest_text(control: ControlBus, request: SuggestRequest) -> Suggested:
-    return await _desk_of(control).suggest(request)
+    desk = await _open_desk(control)
+    return await desk.suggest(request)
 
 
 async def vary_samples(control: ControlBus, request: WorkRequest) -> Varied:
-    return await _desk_of(control).vary(request)
+    desk = await _open_desk(control)
+    return await desk.vary(request)
 
 
 async def save_work(control: ControlBus, request: SaveRequest) -> Saved:
     """Saves the editor's text, tables and tests as a draft. Raises ConfigError for errors, and DraftOutdated."""
-    change = await _desk_of(control).prepare_change(request)
-    draft = await _find_earlier(control, request) or await begin_draft(control, request, change.file)
+    desk = await _open_desk(control)
+    change = await desk.prepare_change(request)
+    draft = await _find_earlier(control, request) or await begin_draft(control, request, change.file, change.route)
     draft = replace(draft, base=change.base, text=change.text, files=change.files, author=actor_of(request))
     (await check_draft(control.require_bus(), draft)).require_config()
-    tests = await _desk_of(control).run_tests(request)
+    tests = await desk.run_tests(request)
     draft = await save_draft(control, draft)
     files = [change.file, *change.files]
     return {"route": change.route, "files": files, "tests": tests, "draft": draft.id, "revision": draft.revision}

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from esb.admin.access.logins import LoginCheck
 from esb.admin.access.providers import Accounts
@@ -25,6 +25,7 @@ from esb.admin.api.addresses import LOCAL_HOST
 from esb.admin.api.http_api import MAX_BODY_BYTES, Site, add_security_headers, json_response, parse_request
 from esb.admin.api.problem_responses import error_response
 from esb.admin.api.runner import create_runner
+from esb.admin.changes.new_routes import list_folders_to_make
 from esb.admin.changes.trial_components import open_components
 from esb.admin.endpoints import Endpoint
 from esb.admin.request_parsing import DraftOutdated
@@ -39,7 +40,7 @@ from esb.config.stored_tables import version_of
 from esb.config.toml import syntax
 from esb.config.with_plugins import load_config_plugins
 from esb.errors import ConfigError, EsbError
-from esb.features.drafts.new_files import replace_text, select_lookups, write_with_files
+from esb.features.drafts.new_files import make_folders, replace_text, select_lookups, write_with_files
 from esb.features.new_map.project import NEW_PROJECT
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.rendering import STATIC_PATH, render, url
@@ -94,11 +95,13 @@ class FolderWork:
             registry = load_config_plugins(self._file, texts[self._file.name])
             tables = select_lookups(change.files)
             config = load(self._file, registry, text_overrides=texts, new_lookups=tables)
-            require_rules(config, _load_if_valid(self._file, registry), time())
+            before = _load_if_valid(self._file, registry)
+            require_rules(config, before, time())
             if errors := [item for item in await open_components(config, registry) if item.severity == "error"]:
                 raise ConfigError(errors)
             tests = await self._desk.run_tests(request)
             self._write(change)
+            make_folders(list_folders_to_make(before or replace(config, routes={}), config))
         written = {change.file: change.text.encode(), **{Path(name).name: rows for name, rows in tables.items()}}
         return {
             "route": change.route,

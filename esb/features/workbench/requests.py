@@ -79,7 +79,8 @@ class OpenedWork(TypedDict):
     """The response to opening a route: its text, tables and samples.
 
     `files` have sections of the route. `tables` can be edited, and `other_tables` not. `samples` are those of the
-    route's tests. `other_lookups` are declared outside the text, each with its CSV file.
+    route's tests. `other_lookups` are declared outside the text, each with its CSV file. `drafts` are the IDs of
+    the open drafts.
     """
 
     route: str
@@ -94,6 +95,7 @@ class OpenedWork(TypedDict):
     folder_tables: dict[str, FolderTable]
     other_lookups: dict[str, str]
     samples: list[SampleJson]
+    drafts: list[str]
     max_sample_bytes: int
 
 

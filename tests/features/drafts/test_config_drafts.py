@@ -8,12 +8,12 @@ import codecs
 import hashlib
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
 
 import aiohttp
 import msgspec
 import pytest
 from support.command_bus import CommandBus
+from support.draft_api import Api, seen
 from support.draft_config import CONFIG
 from support.page_bus import open_page_bus
 from support.users import bearer, key_of
@@ -35,39 +35,6 @@ SIGNED = CONFIG + '[bus]\napprove = 1\napprovers = "signers"\n[auth.signers]\nap
 KEYS = f"sam, {hashlib.sha256(key_of('sam')[4:].encode()).hexdigest()}, sam\n"
 
 
-class Api:
-    def __init__(self, client: Any) -> None:
-        self.client = client
-
-    async def __call__(self, path: str, user: str = "ada", status: int = 200, **fields: Any) -> Any:
-        reads = path in ("/drafts", "show", "plan", "/history", "/status")
-        response = await self.client.request(
-            "GET" if reads else "POST",
-            path if "/" in path else f"/drafts/{path}",
-            headers=bearer(user),
-            **{"params" if reads else "json": fields},
-        )
-        assert response.status == status, await response.text()
-        return await response.json()
-
-    async def edit(self, old: str = "number =", new: str = "no =") -> dict[str, Any]:
-        draft = seen(await self("open"))
-        text = (await self("show", **draft))["text"]
-        return seen(await self("save", **draft, text=text.replace(old, new, 1)))
-
-    async def submit(self, user: str = "erika", status: int = 200, **more: Any) -> Any:
-        return await self(
-            "submit", user, status, **{"template": "partner", "route": "acme", "fields": {"partner": "acme"}, **more}
-        )
-
-    async def planned(self, draft: dict[str, Any], user: str = "ada") -> dict[str, Any]:
-        return {**draft, "plan": (await self("plan", user, **draft))["hash"]}
-
-
-def seen(draft: dict[str, Any]) -> dict[str, Any]:
-    return {key: draft[key] for key in ("draft", "revision")}
-
-
 @pytest.fixture(autouse=True)
 def plan_without_process(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(plan_process, "_run_process", lambda job: asyncio.to_thread(make_plan, job))
@@ -82,6 +49,7 @@ async def api(tmp_path: Path) -> AsyncIterator[Api]:
 async def test_an_edit_changes_only_its_bytes_and_shows_no_secret(api: Api, tmp_path: Path) -> None:
     file, before = tmp_path / "routes.toml", codecs.BOM_UTF8 + CONFIG.replace("\n", "\r\n").encode()
     file.write_bytes(before)
+    await api("/apply", plan=(await api("/plan"))["hash"])
     draft = await api.edit()
     shown = str(await api("show", **draft))
     assert not [

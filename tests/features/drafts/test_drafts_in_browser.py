@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
 from playwright.async_api import Browser, Page, expect
+from support.draft_api import Api
 from support.draft_config import CONFIG
 from support.page_bus import check_accessibility, open_page_bus, open_tab, take_screenshots
 from support.users import PASSWORD
@@ -70,3 +72,42 @@ async def test_a_form_is_approved_while_an_admin_edits_the_text(browser: Browser
         await press(tab, "Apply", "is running")
         assert "acme" in bus.harness.bus.config.routes
         assert (tmp_path / "routes.toml").read_text().startswith(CONFIG.replace("number =", "order_no ="))
+
+
+async def test_a_rolled_back_map_returns_neither_in_the_workbench_nor_with_a_draft(
+    browser: Browser, tmp_path: Path
+) -> None:
+    canary = '[bus]\ncanary = { config = "next.toml", share = "50%" }\n'
+    async with open_page_bus(tmp_path, CONFIG, {"next.toml": CONFIG}) as bus, open_tab(browser, bus.url) as tab:
+        api = Api(bus.client)
+        editor = tab.get_by_label("Text of the map")
+
+        async def save_map(old: str, new: str) -> None:
+            await editor.fill((await editor.input_value()).replace(old, new))
+            await press(tab, "Save as a draft", "Nothing changes until it is applied")
+
+        await sign_in(tab, "ada")
+        await tab.goto("/ui/workbench?route=orders")
+        await expect(editor).to_have_value(re.compile("number ="))
+        await save_map("body.id", "body.wrong")
+        await press(tab, "Show the plan", "Plan of the draft")
+        await press(tab, "Apply", "is running")
+        await api.roll_back()
+
+        await tab.goto("/ui/workbench?route=orders")
+        await expect(editor).to_have_value(re.compile('number = "body.id"'))
+        await save_map("number =", "mistake =")
+        tab.once("dialog", lambda dialog: dialog.accept())
+        await tab.get_by_role("button", name="Discard changes").click()
+        await expect(editor).to_have_value(re.compile("number ="))
+        assert (await api("/drafts"))["drafts"] == []
+
+        await save_map("number =", "no =")
+        await press(tab, "Show the plan", "The disk still has the rolled-back change", "after-rollback")
+        await press(tab, "Apply", "is running")
+        assert (tmp_path / "routes.toml").read_text() == CONFIG.replace("number =", "no =", 1)
+
+        (tmp_path / "routes.toml").write_text(CONFIG + canary)
+        await tab.goto("/ui/config/plan")
+        await press(tab, "Apply", "The canary next.toml handles 50% of the messages")
+        await press(tab, "Overview", "The canary next.toml handles 50% of the messages", "canary-overview")

@@ -5,6 +5,7 @@ from base64 import b64decode
 from datetime import date, timedelta
 
 import pytest
+from support.draft_api import Api
 from support.table_bus import CONFIG, PLANTS, open_table_bus
 from support.users import bearer
 from support.waiting import until
@@ -34,6 +35,30 @@ async def test_an_undo_takes_a_change_that_was_rolled_back_out_of_the_file(tmp_p
         await tables.act("/apply", draft)
         assert (tmp_path / "lookups/plants.csv").read_bytes() == PLANTS
         assert (rejection_reason(tmp_path / "routes.toml"), tables.bus.parts[ChangeState].files_notice.text) == ("", "")
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+async def test_a_rolled_back_row_returns_neither_with_a_draft_nor_with_a_deployment(tmp_path, is_older):
+    file = tmp_path / "lookups/plants.csv"
+    async with open_table_bus(tmp_path) as tables:
+        await tables.change(code="B", plant="Wrong")
+        draft = await tables.draft(code="C", plant="Hof") if is_older else None
+        await config_versions.roll_back(tables.bus, "", action("rollback"))
+        draft = (await tables.act("/merge", draft))["draft"] if is_older else await tables.draft(code="C", plant="Hof")
+        await tables.act("/apply", draft)
+        assert (tables.plant("C"), b"Wrong" in file.read_bytes()) == ("Hof", False)
+        file.write_bytes(PLANTS)
+        await config_versions.reload(tables.bus)
+        assert (tables.plant("C"), tables.plant("B") == "Wrong") == ("Hof", False)
+
+
+async def test_a_draft_of_the_text_takes_a_rolled_back_row_out_of_its_file(tmp_path):
+    async with open_table_bus(tmp_path) as tables:
+        await tables.change(code="B", plant="Wrong")
+        await config_versions.roll_back(tables.bus, "", action("rollback"))
+        api = Api(tables.client)
+        await api("apply", **await api.planned(await api.edit("[defaults]", "# a remark\n[defaults]")))
+        assert ((tmp_path / "lookups/plants.csv").read_bytes(), tables.plant("B") == "Wrong") == (PLANTS, False)
 
 
 async def test_a_canary_holds_changes_up_and_is_not_revived_by_them(tmp_path):

@@ -230,14 +230,22 @@ async def test_another_order_is_a_difference_with_a_row_of_its_own(wanted: str, 
 
 async def test_a_suggestion_replaces_the_maps_and_keeps_source_target_and_own_steps() -> None:
     own = TEXT.replace("{ write", "{ keep = 'true', reason = 'no' }, { write")
-    for text, has_note in ((TEXT, False), (own, True)):
+    for text in (TEXT, own):
         suggested = await run("suggest", text, samples=[sample(wanted=BOOKING)])
         assert "[map.line]" not in suggested["text"]
         assert all(part in suggested["text"] for part in ('memory = "invoices"', 'file = "out"', "day =")), suggested
-        assert ("# the suggested maps need" in suggested["text"]) == ("keep =" in suggested["text"]) == has_note
+        assert ("keep =" in suggested["text"]) == (text == own)
         tried = await run(text=suggested["text"], samples=[sample(wanted=BOOKING)])
         assert ("GAP", "lines[].unit") in [(fault["code"], fault["place"]) for fault in tried["faults"]]
         assert tried["outputs"][0]["differences"] == 2
+
+
+async def test_a_do_with_a_comment_stays_and_the_named_steps_keep_its_options() -> None:
+    own = TEXT.replace('{ read = "xml" },', '{ read = "xml", arrays = ["Invoice.Position"], bad = "drop" }, # why\n')
+    text = (await run("suggest", own, samples=[sample(wanted=BOOKING)]))["text"]
+    (comment,) = (line for line in text.splitlines() if line.startswith("# the suggested maps need"))
+    assert all(part in comment for part in ('arrays = ["Invoice.Position"]', 'bad = "drop"', "map = ")), comment
+    assert "# why" in text
 
 
 async def test_a_suggestion_uses_the_tables_on_disk_and_in_the_editor() -> None:

@@ -18,6 +18,7 @@ from support.waiting import until
 from support.workbench import CONFIG, INVOICE, UNITS, edited, sample
 
 from esb.admin.changes import plan_process
+from esb.admin.changes.applying import reload
 from esb.admin.changes.plan_main import make_plan
 from esb.errors import Busy
 from esb.features.drafts import applying
@@ -149,6 +150,24 @@ class TestInOneProcess:
         (tmp_path / "tests/a.toml").write_text("[[test")
         assert (await run_tests("number =", "no ="))["problem"].startswith("a.toml: ")
 
+    async def test_drafts_of_one_route_have_different_names(self, bus: PageBus) -> None:
+        await save(bus)
+        await save(bus)
+        titles = [draft["title"] for draft in (await call(bus, "/drafts"))["drafts"]]
+        assert titles == ["Edit of route invoices", "Edit of route invoices (2)"]
+
+    @pytest.mark.slow
+    async def test_after_a_rollback_the_running_map_and_table_are_tried(self, bus: PageBus, tmp_path: Path) -> None:
+        await apply(bus, await save(bus))
+        (tmp_path / "lookups/units.csv").write_text("code,unit\nMTR,Qzwrong\nLTR,Qzwrong\n")
+        file = tmp_path / "routes.toml"
+        file.write_text(file.read_text().replace("number =", "qzwrong ="))
+        await reload(bus.harness.bus)
+        await call(bus, "/rollback", {})
+        opened = await call(bus, "open", {"route": "invoices"})
+        tried = await call(bus, "try", edited(opened, samples=[sample()]))
+        assert tried["outputs"] and "qzwrong" not in str(tried).lower()
+
     async def test_the_tables_of_the_folder_are_offered_without_their_rows(self, bus: PageBus, tmp_path: Path) -> None:
         (tmp_path / "lookups/a.csv").write_bytes(b"\xef\xbb\xbfsep=;\r\ncode;name\r\n1;one\r\n")
         tables = (await call(bus, "open", {"route": "invoices"}))["folder_tables"]
@@ -166,6 +185,7 @@ class TestInOneProcess:
         (tmp_path / "lookups/a.csv").write_text("code,City\nx,Qztown\n")
         file = tmp_path / "routes.toml"
         file.write_text(file.read_text() + DECIDING)
+        await reload(bus.harness.bus)
         opened = await call(bus, "open", {"route": "decides"})
         tried = json.dumps(await call(bus, "try", edited(opened, '"in "', '"at "', samples=[sample()])))
         assert "at ***" in tried and "Qztown" not in tried

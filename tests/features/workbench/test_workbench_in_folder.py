@@ -16,8 +16,10 @@ from typing import Any
 import aiohttp
 import msgspec
 import pytest
+from click.testing import CliRunner
 from support.workbench import BOOKING, CONFIG, UNITS, edited, sample
 
+from esb.cli.authoring.init import init
 from esb.features.drafts.editing import MAX_TEXT_CHARS
 from esb.features.workbench.folder_site import serve_folder
 from esb.features.workbench.process import TrialProcess
@@ -172,3 +174,33 @@ async def test_the_guesses_of_a_sample_are_notes_with_their_line(tmp_path: Path)
         [note] = (await call("try", request))["notes"]
     line = next(at for at, text in enumerate(request["text"].splitlines(), 1) if "size(item.Article)" in text)
     assert note.startswith(f"Line {line}: item.Article: a single value is taken for its characters. Hint: write ")
+
+
+@pytest.mark.slow
+async def test_a_suggestion_works_with_the_cases_and_the_target_of_a_new_project(tmp_path: Path) -> None:
+    folder = tmp_path / "shop"
+    CliRunner().invoke(init, [str(folder)], catch_exceptions=False)
+    wanted = '{"number": "4711", "buyer": "ACME", "lines": [{"sku": "A1"}, {"sku": "B7"}]}'
+    samples = [sample((folder / "sample.xml").read_bytes(), wanted)]
+    async with open_folder(folder) as call:
+        opened = await call("open", {"route": "orders"})
+        text = (await call("suggest", edited(opened, samples=samples)))["text"]
+        assert 'arrays = ["Order.Line[*]"], bad = "reply 422"' in text
+        tried = await call("try", {**edited(opened, samples=samples), "text": text})
+        assert (tried["faults"], tried["outputs"][0]["differences"]) == ([], 0), text
+
+        wrong = text.replace("on = 'local.customer'", "on = 'body.Order.Customer'")
+        (fault,) = (await call("try", {**edited(opened, samples=samples), "text": wrong}))["faults"]
+        assert (fault["code"], "on = " in wrong.splitlines()[fault["line"] - 1]) == ("E216", True)
+
+        saved = await call("save", {**edited(opened, versions=opened["versions"]), "text": text})
+        assert saved["tests"]["failing"] == []
+
+
+@pytest.mark.slow
+async def test_saving_a_new_route_creates_the_folder_that_it_reads(tmp_path: Path) -> None:
+    async with open_folder(tmp_path) as call:
+        opened = await call("open", {"route": "invoices"})
+        text = (await call("suggest", edited(opened, samples=[sample(wanted='{"number": "R-2041"}')])))["text"]
+        await call("save", {**edited(opened, versions=opened["versions"]), "text": text})
+    assert (tmp_path / "in/invoices").is_dir()

@@ -47,6 +47,11 @@ export class Session {
     const [work, samples] = await Promise.all([this.shelf.read("work"), this.shelf.read("samples")]);
     await this.#restoreSamples(samples ?? { list: [], removed: [] });
     if (!work) return true;
+    if (work.draft && !this.opened.drafts.includes(work.draft)) {
+      // The draft was applied or discarded. Its text must not return, as it would after a rollback.
+      if (work.text === work.saved.text && !Object.keys(this.#listChanged(work.tables, work.saved.tables)).length) return true;
+      Object.assign(work, { draft: undefined, revision: undefined, saved: work.base });
+    }
     const { text, tables, versions, sections, file } = this.opened, changed = this.#listChanged(work.tables, work.base.tables);
     const isOnDisk = (name) => tables[name] === changed[name] || (!(name in tables) && this.opened.other_tables.includes(name));
     const isUnchanged = work.text === work.base.text || work.text === work.starter || sameLines(work.text, text);
@@ -142,7 +147,7 @@ export class Session {
     const answer = await response.json().catch(() => ({}));
     if (response.ok) return answer;
     const text = response.status === 401 ? "Your session has ended. Sign in again. Your work stays in this browser." : answer.detail ?? answer.title;
-    throw new Error(text ?? `The server answers with ${response.status}.`);
+    throw new Error(text ?? `The server answers with ${response.status}.`, { cause: response.status });
   }
 
   async takeMessage(message) {
@@ -193,6 +198,19 @@ export class Session {
   takeVariant(document) {
     if (!this.samples.some(({ data }) => data === document.data)) this.samples.push({ ...document, id: randomId(), wanted: {}, isVariant: true });
     return this.samples.find(({ data }) => data === document.data);
+  }
+
+  // Drops the edits, and the draft that has them.
+  async discard() {
+    const { draft, revision } = this.work;
+    if (draft) await this.#request("/drafts/discard", { draft, revision }).catch((error) => {
+      if (error.cause === 404) return;
+      if (error.cause !== 409) throw error;
+      this.work.draft = undefined;
+      throw new Error("The draft was changed elsewhere, so it stays under Drafts. Press the button again to discard only your text.");
+    });
+    this.reset();
+    await this.shelf.write("work", undefined);
   }
 
   async save(tests) {

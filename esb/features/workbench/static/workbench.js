@@ -690,8 +690,9 @@ async function applySuggestion({ text, offers, contract }) {
     editor.replace(0, editor.text.length, old);
   }));
   const replaced = lost.length ? `, in place of ${counted(lost.length, "line")} of yours` : "";
+  const steps = text.includes("# the suggested maps need") ? " The route does not use the maps yet: copy the steps from the comment above its do." : "";
   if (contract) return announce("info", `The target now accepts ${contract}, which is in the folder contracts. ${counted(marks, "field")} to settle: see the list below the map.`, undo);
-  announce("info", `Suggested from ${counted(pairs.length, "pair")} of samples${replaced}. ${marks ? `${counted(marks, "field")} could not be proved: see the list below the map.` : "The samples prove each field."}`, undo);
+  announce("info", `Suggested from ${counted(pairs.length, "pair")} of samples${replaced}. ${marks ? `${counted(marks, "field")} could not be proved: see the list below the map.` : "The samples prove each field."}${steps}`, undo);
 }
 
 // The sentences about the tests that fail with the saved text. The server has not run those that `kept` samples become.
@@ -736,9 +737,8 @@ async function keepAsTest() {
 }
 
 async function discard() {
-  if (!confirm("Discard your changes of the text and its lookups? The samples stay.")) return;
-  session.reset();
-  await session.shelf.write("work", undefined);
+  if (!confirm(`Discard your changes of the text and its lookups${session.work.draft ? ", and their draft" : ""}? The samples stay.`)) return;
+  await session.discard();
   location.reload();
 }
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Final, Literal
 
 from msgspec import Struct
@@ -83,8 +84,8 @@ class Work(Struct, frozen=True, kw_only=True):
 class Job(Struct, frozen=True, kw_only=True):
     """One task for the workbench's child process, such as testing the editor's text on a sample.
 
-    `texts` are the configuration files on disk, without their hidden values. With `is_guarded` the rules of drafts
-    hold.
+    `texts` are the configuration files, without their hidden values. With `is_guarded` the rules of drafts hold.
+    `snapshot_folder` has the running contracts, stylesheets and lookups while those on disk are rolled back.
     """
 
     action: Action
@@ -93,6 +94,11 @@ class Job(Struct, frozen=True, kw_only=True):
     is_guarded: bool
     work: Work
     stand_ins: tuple[StandIn, ...] = ()
+    snapshot_folder: str = ""
+
+    @property
+    def companions(self) -> Path | None:
+        return Path(self.snapshot_folder) if self.snapshot_folder else None
 
 
 class DataLacking(Exception):

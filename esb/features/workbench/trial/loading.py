@@ -264,7 +264,7 @@ class _ExcerptLoader:
             return None, error.problems
         tables = encode_tables(self._job.work.tables)
         config, problems = load_with_problems(
-            self._main, self._registry, texts, new_lookups=tables, include_tests=include_tests
+            self._main, self._registry, texts, self._job.companions, new_lookups=tables, include_tests=include_tests
         )
         if config is not None and self._job.is_guarded:
             plain, config = config, _hide_columns(config)

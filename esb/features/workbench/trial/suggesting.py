@@ -34,6 +34,7 @@ from esb.features.workbench.requests import Offer, Suggested
 from esb.features.workbench.trial.given_schemas import find_shape, open_given_schema, store_schema, with_accepts
 from esb.features.workbench.trial.job import Document, Job
 from esb.features.workbench.trial.loading import load_query_results
+from esb.features.workbench.trial.suggested_steps import with_suggested_steps
 from esb.plugin.registry import Registry
 
 _STARTER: Final = """\
@@ -49,7 +50,6 @@ file = "out/{route}"
 name = "{{message.id}}.{ending}"
 """
 _MAP_USE: Final = re.compile(r"""\bmap\s*=\s*["']([\w-]+)["']""")
-_SUGGESTED_STEPS: Final = frozenset({"read", "map", "write"})
 
 
 def _to_sample(document: Document) -> SampleDocument:
@@ -175,13 +175,14 @@ async def _suggest(job: Job, registry: Registry, schema: TargetSchema | None) ->
         project=_read_project_tables(job, registry, (*others, *remaining)),
     )
     rest = "".join(
-        _with_steps(item.text, route, steps, suggestion)
-        if item.key == f"route.{route}"
-        else with_accepts(item.text, item.name, schema)
-        if schema and item.kind == "target"
-        else item.text
+        with_accepts(item.text, item.name, schema) if schema and item.kind == "target" else item.text
         for item in remaining
     )
+    used_elsewhere = {name for item in others if item.kind in ("route", "target", "template") for name in item.names}
+    try:
+        rest = with_suggested_steps(rest, route, suggestion.steps, targets - used_elsewhere)
+    except ConfigError:
+        raise BadRequest("the text has an error outside its maps. Correct it first") from None
     if schema:
         store_schema(job, schema)
     text = f"{suggestion.maps}\n{rest.lstrip()}"
@@ -210,7 +211,7 @@ def _read_project_tables(job: Job, registry: Registry, sections: Sequence[TomlSe
             lookups[name] = None
     has_query = any(isinstance(options, Mapping) and "sql" in options for options in lookups.values())
     results = load_query_results(job, registry) if has_query else {}
-    return read_tables(Path(job.main_file).parent, lookups, {**results, **job.work.tables})
+    return read_tables(job.companions or Path(job.main_file).parent, lookups, {**results, **job.work.tables})
 
 
 def _find_zone(job: Job) -> str:
@@ -237,20 +238,3 @@ def _read_steps(sections: Sequence[TomlSection], route: str, targets: Sequence[s
         raise BadRequest(f"the target {target} has a map of its own, and a suggestion replaces the maps of the route")
     steps = own.get("do", [])
     return [step for step in steps if isinstance(step, Mapping)] if isinstance(steps, list) else []
-
-
-def _with_steps(text: str, route: str, old: Sequence[Mapping[str, Any]], suggestion: Suggestion) -> str:
-    """Replaces the route's `do` by the suggested steps.
-
-    Steps that do more than read, map and write are a person's work. They stay, and a comment names the suggested steps.
-    """
-    positions = Positions(text)
-    place = ("route", route, "do")
-    if place not in positions:
-        is_header = positions.has_header(place[:2])
-        return f"{text.rstrip()}\ndo = {suggestion.steps_text}\n\n" if is_header else text
-    start, end = positions.span(place)
-    if all(not _SUGGESTED_STEPS.isdisjoint(step) and step.keys().isdisjoint(("if", "bad", "into")) for step in old):
-        return text[:start] + suggestion.steps_text + text[end:]
-    line = text.rfind("\n", 0, start) + 1
-    return f"{text[:line]}# the suggested maps need the steps {format_value(list(suggestion.steps))}\n{text[line:]}"
