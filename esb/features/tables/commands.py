@@ -225,7 +225,7 @@ def upload(table: str, path: BinaryIO, draft: str | None, file: Path | None, as_
 
 def _stop_if_blocked(found: Review) -> None:
     if any(conflict["blocks"] for conflict in found["conflicts"]):
-        _suggest("merge", found["draft"]["id"])
+        _suggest("merge", found["draft"]["id"], "--against", found["against"])
     if not found["can_apply"]:
         raise CommandError("the draft cannot be applied as it is", 1)
 
@@ -319,11 +319,12 @@ def discard(**options: Any) -> None:
 
 @_subcommand("merge DRAFT --prefer draft")
 @click.argument("draft")
-@click.option("--prefer", type=click.Choice(["draft", "other"]), help="The side that wins if both changed a cell.")
+@click.option("--prefer", type=click.Choice(["draft", "other"]), help="The side that wins each clash.")
+@click.option("--against", help="Refuse if the table has changed again since the review that printed this value.")
 @_revision_option
-def merge(draft: str, revision: int | None, prefer: str | None, file: Path | None, as_json: bool) -> None:
+def merge(draft: str, revision: int | None, file: Path | None, as_json: bool, **fields: Any) -> None:
     """Combine a draft with the changes that were applied, or made in the file, since it began."""
-    response: Edited = _call(file, "POST", "/tables/merge", prefer=prefer, **_name_draft(file, draft, revision))
+    response: Edited = _call(file, "POST", "/tables/merge", **fields, **_name_draft(file, draft, revision))
     _report_edit(response, as_json)
 
 

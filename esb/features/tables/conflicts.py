@@ -12,10 +12,12 @@ from esb.config.stored_tables import version_of
 from esb.errors import DecodeError
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.changes import TableConflict
-from esb.features.tables.differences import align_rows, compare_rows, merge_rows
+from esb.features.tables.differences import compare_rows
 from esb.features.tables.draft import DraftRows, TableDraft, read_drafts, read_rows
+from esb.features.tables.merging import merge_rows
 from esb.features.tables.open_edits import read_disk
 from esb.features.tables.responses import ConflictJson
+from esb.features.tables.row_identity import identify_rows
 from esb.features.tables.table import Cells, Row, Table
 
 MAX_SHOWN: Final = 200
@@ -32,9 +34,15 @@ def read_version(table: Table, content: bytes) -> list[Cells]:
     return [record.cells for record in file.rows]
 
 
+def version_of_others(table: Table) -> str:
+    """Identifies the running rows and the file, which a merge adds to a draft. Blocks."""
+    return version_of(table.content + read_disk(table.config, table.name))
+
+
 def _describe(table: Table, own: DraftRows, old: Sequence[Row], new: Sequence[Cells], text: str) -> ConflictJson:
-    changes = compare_rows(table, old, align_rows(table, old, new, len(old) + 1))[:MAX_SHOWN]
-    clashes = merge_rows(table, own.base, own.rows, new)[1][:MAX_SHOWN]
+    rows = identify_rows(table, old, new, len(old) + 1)
+    changes = compare_rows(table, old, rows)[:MAX_SHOWN]
+    clashes = merge_rows(table, own.base, own.rows, rows).clashes[:MAX_SHOWN]
     return {"source": "applied", "text": text, "draft": "", "blocks": True, "changes": changes, "clashes": clashes}
 
 

@@ -16,8 +16,8 @@ from esb.features.replay.again.search import ChangeScope
 from esb.features.replay.handlers import ReplayStarted
 from esb.features.tables.aftermath import OLD_ROWS_UNFIT, dependent_routes, open_for_action
 from esb.features.tables.changes import TableConflict
-from esb.features.tables.editing import read_contents
 from esb.features.tables.history import MAX_CHANGES
+from esb.features.tables.older_versions import read_contents
 from esb.features.tables.replaced_rows import replaced_rows_since
 from esb.features.tables.requests import AfterChangeRequest, ProcessAfterChangeRequest
 from esb.features.tables.rights import open_table

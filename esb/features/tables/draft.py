@@ -23,6 +23,7 @@ from esb.features.tables.history import Decision
 from esb.features.tables.responses import CellProblem, ChangeCounts, DraftJson, DraftState
 from esb.features.tables.rights import may_approve, open_table
 from esb.features.tables.table import Row, Table, search_texts
+from esb.message.caches import SizedCache
 from esb.message.csv.column_names import spell_columns
 
 _OUTDATED: Final = "the draft was changed meanwhile, or its revision was not named. Review it again"
@@ -91,6 +92,8 @@ class DraftRows(Struct, frozen=True, dict=True):
 
 
 _LAST_READ: Final[WeakKeyDictionary[Table, tuple[str, int, DraftRows]]] = WeakKeyDictionary()
+_RECENT_ROWS: Final = SizedCache[tuple[str, str, int], bytes](max_entries=2000, max_bytes=8_000_000)
+"""The encoded rows of recent revisions by table, draft and revision. An open grid may still show one of them."""
 
 
 async def read_drafts(control: ControlBus) -> list[TableDraft]:
@@ -123,9 +126,16 @@ async def read_rows(control: ControlBus, table: Table, draft: TableDraft) -> Dra
     found = await control.query(queries.read_draft, "table", draft.id)
     if found is None or found[0].revision != draft.revision:
         raise TableConflict(_OUTDATED)
+    _RECENT_ROWS.put((draft.table, draft.id, draft.revision), found[1], len(found[1]))
     rows = await asyncio.to_thread(_decode_rows, found[1], table.columns)
     _LAST_READ[table] = draft.id, draft.revision, rows
     return rows
+
+
+def recall_rows(table: Table, id: str, revision: int) -> DraftRows | None:
+    """Returns the rows of an earlier revision of a draft, or None if this process no longer has them. Blocks."""
+    content = _RECENT_ROWS.get((table.name, id, revision))
+    return None if content is None else _decode_rows(content, table.columns)
 
 
 def _decode_rows(content: bytes, columns: list[str]) -> DraftRows:
@@ -157,6 +167,8 @@ async def save_draft(
 
     if not await control.access.commit(save):
         raise TableConflict(_OUTDATED)
+    if content is not None:
+        _RECENT_ROWS.put((draft.table, draft.id, draft.revision), content, len(content))
     return draft
 
 

@@ -100,7 +100,7 @@ async def save_cells(page_request: PageRequest) -> web.Response:
     edits = parse_field(form, "edits", list[dict[str, Any]])
     try:
         edited = await page_request.post(
-            Edited, "/tables/edit", table=table_of(page_request), **_basis_of(form), edits=edits
+            Edited, "/tables/edit", table=table_of(page_request), **_basis_of(form), edits=edits, onto=form.get("onto")
         )
     except Refused as error:
         return web.json_response({"title": str(error)}, status=error.status)
@@ -182,6 +182,10 @@ async def undo(page_request: PageRequest) -> web.Response:
     except Refused as error:
         return page_request.redirect(table_url(page_request, "history"), refusal_notice("Not undone", error))
     notice = ActionNotice("info", "This draft undoes the change. It takes effect when it is applied.")
+    if not any(edited["draft"]["counts"].values()):
+        notice = ActionNotice(
+            "attention", "This draft changes no row, because the running rows lack that change already."
+        )
     return page_request.redirect(table_url(page_request, "review", draft=edited["draft"]["id"]), notice)
 
 
@@ -214,7 +218,7 @@ async def decide(decision: str, page_request: PageRequest) -> web.Response:
     if decision == "apply":
         fields |= {"at": with_offset(form.get("at", ""), page_request.site.zone()) or None, "update": "update" in form}
     elif decision == "merge":
-        fields["prefer"] = form.get("prefer")
+        fields |= {"prefer": form.get("prefer"), "against": form.get("against")}
     try:
         outcome = await page_request.post(TableOutcome, f"/tables/{decision}", **fields)
     except Refused as error:

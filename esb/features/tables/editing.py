@@ -5,13 +5,11 @@ from __future__ import annotations
 import asyncio
 import secrets
 from base64 import b64decode
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
-from functools import cached_property
+from collections.abc import Sequence
+from itertools import count
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.changes.approvals import ChangeState
@@ -23,159 +21,35 @@ from esb.features.drafts.draft import actor_of
 from esb.features.tables import history
 from esb.features.tables.cell_checks import check_cells
 from esb.features.tables.changes import TableConflict
-from esb.features.tables.conflicts import must_merge, read_version
-from esb.features.tables.differences import align_rows, compare_rows, count_changes, find_moved, merge_order, merge_rows
-from esb.features.tables.draft import DraftRows, TableDraft, draft_json, open_draft, read_drafts, read_rows, save_draft
+from esb.features.tables.conflicts import must_merge, read_version, version_of_others
+from esb.features.tables.differences import compare_rows, count_changes
+from esb.features.tables.draft import (
+    DraftRows,
+    TableDraft,
+    Upload,
+    draft_json,
+    open_draft,
+    read_drafts,
+    read_rows,
+    recall_rows,
+    save_draft,
+)
+from esb.features.tables.merging import merge_rows
 from esb.features.tables.number_marks import with_marks_of_table
+from esb.features.tables.older_versions import read_contents, read_older_rows
 from esb.features.tables.open_edits import read_disk
 from esb.features.tables.readings import cells_of_edits, find_warnings, read_cells
 from esb.features.tables.requests import EditRequest, MergeRequest, UndoRequest
-from esb.features.tables.responses import Edited, RowChange
+from esb.features.tables.responses import Edited, RowChange, describe_clash
 from esb.features.tables.rights import open_table, require_editor
+from esb.features.tables.row_editor import edit_rows
+from esb.features.tables.row_identity import identify_rows
 from esb.features.tables.table import Cells, Row, Table
+from esb.features.tables.undoing import keep_only_part, reverse_change
 from esb.features.tables.uploads import MAX_ROWS, open_upload, rows_of_upload, version_of_upload
-from esb.message.csv.column_names import spell_columns
-
-MAX_CELL_CHARACTERS: Final = 32_767
-"""The limit of a cell in a spreadsheet."""
-_END: Final = 0
 
 MAX_DRAFTS: Final = 20
-
-
-class _Edit(Struct, frozen=True, forbid_unknown_fields=True, tag_field="op", tag=str.lower):
-    """One edit of a draft's rows in a request. The field `op` has the name of its class in lower case."""
-
-
-class Set(_Edit, frozen=True):
-    """An edit that sets cells of the row with this ID."""
-
-    row: int
-    cells: dict[str, str]
-
-
-class Insert(_Edit, frozen=True):
-    """An edit that adds a row before the row `before`, or at the end."""
-
-    cells: dict[str, str] = {}
-    before: int | None = None
-
-
-class Put(_Edit, frozen=True):
-    """An edit that sets the cells of the row with the same key, or adds a row if there is none."""
-
-    cells: dict[str, str]
-
-
-class Remove(_Edit, frozen=True):
-    """An edit that removes the row with this ID."""
-
-    row: int
-
-
-class Move(_Edit, frozen=True):
-    """An edit that moves a row before the row `before`, or to the end."""
-
-    row: int
-    before: int | None = None
-
-
-class RowEditor:
-    """Edits rows as a linked list, so that the cost of an edit does not grow with the table."""
-
-    def __init__(self, table: Table, rows: Sequence[Row], next_id: int) -> None:
-        self._table = table
-        self._cells = dict(rows)
-        self._next = dict(zip([_END, *self._cells], [*self._cells, _END], strict=True))
-        self._previous = {after: id for id, after in self._next.items()}
-        self.next_id = next_id
-        self.inserted: list[int] = []
-
-    def rows(self) -> Iterator[Row]:
-        id = _END
-        while (id := self._next[id]) != _END:
-            yield id, self._cells[id]
-
-    def apply(self, edits: Sequence[Mapping[str, object]]) -> None:
-        """Parses the edits of a request, and applies them to the rows in their order. Raises BadRequest."""
-        try:
-            parsed = msgspec.convert(edits, list[Set | Insert | Put | Remove | Move])
-        except msgspec.ValidationError as error:
-            raise BadRequest(f"edits: {error}") from None
-        for edit in parsed:
-            match edit:
-                case Set(row, cells):
-                    self._cells[row] = self._fill(cells, self._cells[self._require(row)])
-                case Insert(cells, before):
-                    self._insert(cells, before)
-                case Put(cells):
-                    self._put(cells)
-                case Remove(row):
-                    self._unlink(row)
-                    del self._cells[row]
-                case Move(row, before) if row != before:
-                    self._unlink(row)
-                    self._link(row, before)
-
-    @cached_property
-    def _by_key(self) -> dict[tuple[str, ...], int]:
-        """Indexes the table's rows: maps each key to the ID of its first row.
-
-        An exact spelling wins over a key with only the same value.
-        """
-        keys = (self._table.key_by_value, self._table.key_of)
-        return {key_of(cells): id for key_of in keys for id, cells in reversed(self._cells.items())}
-
-    def _put(self, cells: Mapping[str, str]) -> None:
-        table = self._table
-        filled = self._fill(cells)
-        key = table.key_of(filled)
-        by_value = table.key_by_value(filled)
-        if missing := [table.columns[at] for at in table.key if table.columns[at] not in self._spelled(cells)]:
-            raise BadRequest(f"the row needs its key: {', '.join(missing)}")
-        id = self._by_key.get(key, self._by_key.get(by_value, _END))
-        if id in self._cells and table.key_by_value(self._cells[id]) == by_value:
-            self._cells[id] = self._fill(cells, self._cells[id])
-        else:
-            self._by_key[key] = self._by_key[by_value] = self._insert(cells, None)
-
-    def _insert(self, cells: Mapping[str, str], before: int | None) -> int:
-        id, self.next_id = self.next_id, self.next_id + 1
-        self._link(id, before)
-        self._cells[id] = self._fill(cells)
-        self.inserted.append(id)
-        return id
-
-    def _spelled(self, cells: Mapping[str, str]) -> dict[str, str]:
-        return dict(zip(spell_columns(list(cells), self._table.columns), cells.values(), strict=True))
-
-    def _fill(self, cells: Mapping[str, str], old: Cells | None = None) -> Cells:
-        columns, cells = self._table.columns, self._spelled(cells)
-        for name, text in cells.items():
-            if name not in columns:
-                raise BadRequest(f"there is no column {name!r:.40}. The columns are {', '.join(columns)}")
-            if len(text) > MAX_CELL_CHARACTERS or "\0" in text:
-                raise BadRequest(f"{name}: a cell has at most {MAX_CELL_CHARACTERS:,} characters, and no NUL")
-        return [cells.get(name, old[at] if old else "") for at, name in enumerate(columns)]
-
-    def _require(self, id: int) -> int:
-        if id not in self._cells:
-            raise BadRequest(f"there is no row {id}")
-        return id
-
-    def _unlink(self, id: int) -> None:
-        above = self._previous[self._require(id)]
-        below = self._next[id]
-        self._next[above] = below
-        self._previous[below] = above
-
-    def _link(self, id: int, before: int | None) -> None:
-        below = self._require(before) if before else _END
-        above = self._previous[below]
-        self._next[above] = id
-        self._next[id] = below
-        self._previous[id] = above
-        self._previous[below] = id
+MAX_NAMED_CLASHES: Final = 5
 
 
 async def edit_table(control: ControlBus, request: EditRequest) -> Edited:
@@ -183,68 +57,107 @@ async def edit_table(control: ControlBus, request: EditRequest) -> Edited:
     async with control.require_bus().parts[ChangeState].files_lock:
         table = await open_table(control, request, request["table"])
         require_editor(request, table)
-        if request.get("draft"):
-            _, draft = await open_draft(control, request, request["draft"], request.get("revision") or 0)
-            if draft.table != table.name:
-                raise BadRequest(f"draft {draft.id} belongs to {draft.table}")
-            content = await read_rows(control, table, draft)
-            draft = replace(draft, decision="")
-        elif request.get("version") not in (None, "", table.version):
-            raise TableConflict(f"{table.name} was changed meanwhile. Load it again, and repeat your edit")
-        else:
-            draft = await new_draft(control, table)
-            content = DraftRows(table.columns, table.rows, table.rows, len(table.rows) + 1)
+        seen = await _recall_outdated(control, request, table)
+        if seen is not None:
+            return await _merge_edits(control, request, table, seen)
+        draft, content = await _open_basis(control, request, table)
         if "upload" in request:
-            draft, content = await _take_upload(control, table, draft, b64decode(request["upload"]))
-        content, inserted = await asyncio.to_thread(_edit_rows, table, content, request)
+            draft, content = await _take_upload(control, table, draft, request)
+        content, inserted = await asyncio.to_thread(edit_rows, table, content, request.get("edits", ()))
         edited = await save_rows(control, request, table, draft, content)
     written = cells_of_edits(table, request.get("edits", ()))
     readings = await asyncio.to_thread(read_cells, table, content.rows, written)
     return {**edited, "inserted": inserted, "readings": readings}
 
 
+async def _open_basis(control: ControlBus, request: EditRequest, table: Table) -> tuple[TableDraft, DraftRows]:
+    """Returns the draft that a request names, or a new draft of the version that it names. Raises TableConflict."""
+    if request.get("draft"):
+        _, draft = await open_draft(control, request, request["draft"], request.get("revision") or 0)
+        if draft.table != table.name:
+            raise BadRequest(f"draft {draft.id} belongs to {draft.table}")
+        return replace(draft, decision=""), await read_rows(control, table, draft)
+    draft = await new_draft(control, table)
+    version = request.get("version") or table.version
+    if version == table.version or "upload" in request:
+        return draft, _unchanged(table, table.rows)
+    older = await read_older_rows(control, table, version)
+    if older is None:
+        raise TableConflict(f"{table.name} was changed meanwhile. Load it again, and repeat your edit")
+    return replace(draft, base=version), _unchanged(table, list(enumerate(older, 1)))
+
+
+def _unchanged(table: Table, rows: list[Row]) -> DraftRows:
+    return DraftRows(table.columns, rows, rows, len(rows) + 1)
+
+
+async def _recall_outdated(control: ControlBus, request: EditRequest, table: Table) -> DraftRows | None:
+    """Returns the rows that the edits of a request were made on, if their draft has changed or ended since."""
+    if not request.get("draft") or not request.get("edits") or "upload" in request:
+        return None
+    named = request["draft"], request.get("revision") or 0
+    if any((draft.id, draft.revision) == named for draft in await read_drafts(control)):
+        return None
+    seen = await asyncio.to_thread(recall_rows, table, *named)
+    if seen is None and request.get("onto"):
+        raise TableConflict("the bus no longer has the rows that you edited. Load them again, and repeat your edit")
+    return seen
+
+
+async def _merge_edits(control: ControlBus, request: EditRequest, table: Table, seen: DraftRows) -> Edited:
+    """Merges the edits of an earlier revision into their draft, or into a new one if that has ended.
+
+    Unless `onto` names the present rows, it raises TableConflict or NotFound with the clashes.
+    """
+    draft = next((item for item in await read_drafts(control) if item.id == request["draft"]), None)
+    content = _unchanged(table, table.rows) if draft is None else await read_rows(control, table, draft)
+    edited, _ = await asyncio.to_thread(edit_rows, table, seen, request["edits"])
+    merged = await asyncio.to_thread(merge_rows, table, seen.rows, edited.rows, content.rows)
+    if request.get("onto") != (table.version if draft is None else str(draft.revision)):
+        clashes = "".join(f"; {describe_clash(clash, 'yours'):.300}" for clash in merged.clashes[:MAX_NAMED_CLASHES])
+        if more := len(merged.clashes[MAX_NAMED_CLASHES:]):
+            clashes += f"; and {more} more"
+        if draft is None:
+            raise NotFound(f"this draft was applied or discarded{clashes}")
+        raise TableConflict(f"this draft was changed meanwhile{clashes}")
+    draft = await new_draft(control, table) if draft is None else replace(draft, decision="")
+    return await save_rows(control, request, table, draft, _with_rows(content, merged.rows))
+
+
+def _with_rows(content: DraftRows, rows: Sequence[Row]) -> DraftRows:
+    """Gives a draft the rows of a merge with it. Those without an ID get a new one."""
+    unused = count(content.next_id)
+    numbered = [(id or next(unused), cells) for id, cells in rows]
+    return DraftRows(content.columns, content.base, numbered, next(unused))
+
+
 async def _take_upload(
-    control: ControlBus, table: Table, draft: TableDraft, data: bytes
+    control: ControlBus, table: Table, draft: TableDraft, request: EditRequest
 ) -> tuple[TableDraft, DraftRows]:
     """Reads an uploaded file into a draft, and merges in the table's changes since that file was downloaded.
 
-    Returns the draft and its rows. Raises DecodeError.
+    A file that does not name its version is taken as an edit of the request's version. Returns the draft and its rows.
+    Raises DecodeError and TableConflict.
     """
-    rows, version = await asyncio.to_thread(_read_upload, table, data)
-    draft = replace(draft, base=table.version, disk="", undoes="")
-    older = None if version in ("", table.version) else await _read_older_rows(control, table, version)
+    rows, noted = await asyncio.to_thread(_read_upload, table, b64decode(request["upload"]))
+    version = noted or request.get("version") or table.version
+    older = None if version == table.version else await read_older_rows(control, table, version)
+    if older is None and request.get("version") not in (None, "", table.version) and noted != table.version:
+        raise TableConflict(f"{table.name} was changed meanwhile. Look at its rows, and upload the file again")
+    age: Upload = "current" if version == table.version else "outdated" if older is None else "merged"
+    draft = replace(draft, base=table.version, disk="", undoes="", upload=age if noted else "unknown")
     if older is None:
-        draft = replace(draft, upload="current" if version == table.version else "outdated" if version else "unknown")
         return draft, await asyncio.to_thread(based_on, table, [cells for _, cells in table.rows], rows)
     content = await asyncio.to_thread(based_on, table, older, rows)
     try:
-        return replace(draft, upload="merged"), await asyncio.to_thread(_merge, table, content, table.content, None)
+        return draft, await asyncio.to_thread(_merge, table, content, table.content, None)
     except TableConflict:
-        return replace(draft, upload="merged", base=version), content
+        return replace(draft, base=version), content
 
 
 def _read_upload(table: Table, data: bytes) -> tuple[list[Cells], str]:
     upload = open_upload(data, table.file)
     return with_marks_of_table(table, upload, rows_of_upload(upload, table.file)), version_of_upload(upload, table.file)
-
-
-async def _read_older_rows(control: ControlBus, table: Table, version: str) -> list[Cells] | None:
-    """Reads the rows of an earlier version of a table from its history.
-
-    Returns None if the history no longer has that version, or has it with other columns.
-    """
-    for change in await control.query(history.read_changes, table.name, history.MAX_CONTENTS):
-        if version in (change.before, change.after):
-            with suppress(NotFound, TableConflict):
-                before, after = await read_contents(control, table, change.id)
-                return await asyncio.to_thread(read_version, table, before if version == change.before else after)
-    return None
-
-
-def _edit_rows(table: Table, content: DraftRows, request: EditRequest) -> tuple[DraftRows, list[int]]:
-    editor = RowEditor(table, content.rows, content.next_id)
-    editor.apply(request.get("edits", ()))
-    return DraftRows(table.columns, content.base, list(editor.rows()), editor.next_id), editor.inserted
 
 
 async def new_draft(control: ControlBus, table: Table) -> TableDraft:
@@ -278,7 +191,7 @@ async def save_rows(
 def based_on(table: Table, base: Sequence[Cells], rows: Sequence[Cells]) -> DraftRows:
     """Builds the content of a draft that changes `base` into `rows`. Matching rows get the same ID."""
     old = list(enumerate(base, 1))
-    return DraftRows(table.columns, old, align_rows(table, old, rows, len(old) + 1), len(old) + len(rows) + 1)
+    return DraftRows(table.columns, old, identify_rows(table, old, rows, len(old) + 1), len(old) + len(rows) + 1)
 
 
 def _merge(table: Table, content: DraftRows, other: bytes, prefer: str | None) -> DraftRows:
@@ -287,13 +200,14 @@ def _merge(table: Table, content: DraftRows, other: bytes, prefer: str | None) -
 
     Raises TableConflict.
     """
-    theirs = read_version(table, other)
-    rows, clashes = merge_rows(table, content.base, content.rows, theirs, prefer_draft=prefer == "draft")
-    if clashes and prefer is None:
-        raise TableConflict(
-            f'the draft and another change have both changed the row "{clashes[0]["key"]:.60}". Say which side wins'
-        )
-    return based_on(table, [cells for _, cells in table.rows], rows)
+    theirs = list(enumerate(read_version(table, other), 1))
+    merged = merge_rows(table, content.base, content.rows, theirs, prefer_draft=prefer != "other")
+    if merged.clashes and prefer is None:
+        key = merged.clashes[0]["key"]
+        raise TableConflict(f'the draft and another change have both changed the row "{key:.60}". Say which side wins')
+    if other == table.content:
+        return _with_rows(_unchanged(table, table.rows), merged.rows)
+    return based_on(table, [cells for _, cells in table.rows], [cells for _, cells in merged.rows])
 
 
 async def merge_draft(control: ControlBus, request: MergeRequest) -> Edited:
@@ -301,6 +215,8 @@ async def merge_draft(control: ControlBus, request: MergeRequest) -> Edited:
     async with control.require_bus().parts[ChangeState].files_lock:
         table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
         require_editor(request, table)
+        if request.get("against") not in (None, "", await asyncio.to_thread(version_of_others, table)):
+            raise TableConflict(f"{table.name} was changed again after this review. Look at the conflict once more")
         content = await read_rows(control, table, draft)
         disk = await asyncio.to_thread(read_disk, table.config, table.name)
         for other in [table.content, *([disk] if must_merge(table, draft, disk) else [])]:
@@ -308,14 +224,6 @@ async def merge_draft(control: ControlBus, request: MergeRequest) -> Edited:
         return await save_rows(
             control, request, table, replace(draft, base=table.version, disk=version_of(disk)), content
         )
-
-
-async def read_contents(control: ControlBus, table: Table, change: str) -> tuple[bytes, bytes]:
-    """The file before and after a change. Raises NotFound."""
-    contents = await control.query(history.read_content, table.name, change)
-    if contents is None:
-        raise NotFound(f"{table.name} has no change {change!r:.40}, or its rows are no longer stored")
-    return await asyncio.to_thread(history.unpack_contents, contents)
 
 
 async def undo_change(control: ControlBus, request: UndoRequest) -> Edited:
@@ -329,14 +237,12 @@ async def undo_change(control: ControlBus, request: UndoRequest) -> Edited:
         draft = replace(await new_draft(control, table), undoes=request["change"])
         if table.content == before and await asyncio.to_thread(read_disk, table.config, table.name) == after:
             draft = replace(draft, disk=version_of(after))  # after a rollback only the file has the change
+        recorded = await _read_recorded(control, table, request["change"])
         content = await asyncio.to_thread(
-            lambda: based_on(table, read_version(table, after), read_version(table, before))
+            lambda: reverse_change(table, read_version(table, before), read_version(table, after), recorded)
         )
-        if table.has_conditions:
-            recorded = await _read_recorded(control, table, request["change"])
-            content = await asyncio.to_thread(_pair_changed, content, recorded)
         if request.get("key") or request.get("column"):
-            content = await asyncio.to_thread(_only_part, table, content, request.get("key"), request.get("column"))
+            content = await asyncio.to_thread(keep_only_part, table, content, request.get("key"), request.get("column"))
         try:
             content = await asyncio.to_thread(_merge, table, content, table.content, None)
         except TableConflict:
@@ -348,45 +254,3 @@ async def _read_recorded(control: ControlBus, table: Table, change: str) -> list
     past = await control.query(history.read_changes, table.name, history.MAX_CONTENTS)
     summaries = [msgspec.json.decode(item.summary) for item in past if item.id == change]
     return [row for _, columns, rows in summaries if columns == table.columns for row in rows]
-
-
-def _pair_changed(content: DraftRows, recorded: Sequence[RowChange]) -> DraftRows:
-    """Makes a draft show a row whose condition was edited as one changed row, and not as a removed and an added one.
-
-    The row gets the same id in the draft and in its base. By their keys they would be two rows.
-    """
-    present = dict(content.rows)
-    removed = {tuple(cells): id for id, cells in content.base if id not in present}
-    ids = {}
-    for item in recorded:
-        cells = tuple(item["cells"])
-        if item["kind"] == "changed" and cells in removed:
-            former = tuple(map(item["before"].get, content.columns, cells))
-            ids[former] = removed.pop(cells)
-    rows = [(ids.pop(tuple(cells), id) if id > len(content.base) else id, cells) for id, cells in content.rows]
-    return replace(content, rows=rows)
-
-
-def _only_part(table: Table, content: DraftRows, key: str | None, column: str | None) -> DraftRows:
-    """Reduces a draft to its changes in the row `key` and in `column`. Either may be None for all.
-
-    Raises BadRequest if no change is left.
-    """
-    base = dict(content.base)
-    labels = {id: {table.label(cells)} for id, cells in content.rows}
-    for id, cells in content.base:
-        labels.setdefault(id, set()).add(table.label(cells))
-    chosen = {id for id, names in labels.items() if not key or key in names}
-    former = dict(content.rows)
-    moved = set() if column else chosen & find_moved(content.base, content.rows)
-    rows: list[Row] = []
-    for id in merge_order(former, base, moved):
-        if id in base and id in former:
-            pairs = zip(table.columns, former[id], base[id], strict=True)
-            rows.append((id, [old if id in chosen and column in (None, "", name) else now for name, old, now in pairs]))
-        else:
-            side = former if id in chosen and not column else base
-            rows += [(id, side[id])] if id in side else []
-    if all(item["kind"] == "moved" for item in compare_rows(table, content.base, rows)):
-        raise BadRequest("that change has no such row or cell")
-    return replace(content, rows=rows)

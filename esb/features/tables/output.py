@@ -9,6 +9,7 @@ from esb.cli.output import print_table
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted
 from esb.features.tables.replaced_rows import replaced_rows_since
+from esb.features.tables.responses import describe_clash
 
 if TYPE_CHECKING:
     from esb.features.tables.responses import (
@@ -125,10 +126,7 @@ def print_review(review: Review) -> None:
     for conflict in review["conflicts"]:
         print_line(f"! {conflict['text']}")
         _print_changes(review["columns"], conflict["changes"])
-        for clash in conflict["clashes"]:
-            print_line(
-                f'  both change {clash["key"]} {clash["column"]}: draft "{clash["draft"]}", other "{clash["other"]}"'
-            )
+        print_lines(map(describe_clash, conflict["clashes"]), prefix="  ")
     for effect in review["effects"]:
         print_line(effect["text"])
         print_lines((_format_messages(effect["messages"]), *effect["details"]), prefix="  ")

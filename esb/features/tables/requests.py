@@ -42,13 +42,17 @@ class DownloadRequest(TableRequest, total=False):
 class EditRequest(TableRequest, total=False):
     """A request to edit a draft of a table.
 
-    Without `draft` a new one is made, of the table's `version` if that is given. `upload` replaces all rows. `edits`
-    are the Structs of `editing.py`. They are applied in their order, all or none.
+    Without `draft` a new one is made, of the table's `version` if that is given, also of an older one. `upload`
+    replaces all rows. `edits` are the Structs of `row_editor.py`. They are applied in their order, all or none.
+
+    Edits of an earlier revision are refused with their clashes. `onto` merges them, and lets them win. It is the
+    draft's present revision, or the table's version if the draft has ended.
     """
 
     draft: str
     revision: int
     version: str
+    onto: str
     upload: Base64
     edits: list[dict[str, object]]
 
@@ -81,9 +85,11 @@ class SubmitRequest(DraftAction, total=False):
 class MergeRequest(DraftAction, total=False):
     """A request to merge other changes of the table into a draft.
 
-    `prefer` decides the cells that both sides have changed.
+    `prefer` decides the cells and places that both sides have changed. With the review's `against`, the merge is
+    refused if the table or its file has changed again.
     """
 
+    against: str
     prefer: Literal["draft", "other"]
 
 

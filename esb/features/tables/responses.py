@@ -226,13 +226,21 @@ class RowChange(TypedDict):
 class Clash(TypedDict):
     """A merge conflict in a table: a cell that both the draft and another version have changed.
 
-    Without a column, one side has removed the row.
+    Without a column, one side has removed the row or may have replaced it. With `is_order` the two sides want the row
+    in different places.
     """
 
     key: str
     column: str
     draft: str
     other: str
+    is_order: NotRequired[bool]
+
+
+def describe_clash(clash: Clash, draft: str = "draft") -> str:
+    """Names a clash with the texts of both sides. `draft` is the word for the first side."""
+    part = "place" if clash.get("is_order") else clash["column"] or "row"
+    return f'both change {clash["key"]} {part}: {draft} "{clash["draft"]}", other "{clash["other"]}"'
 
 
 class ConflictJson(TypedDict):
@@ -282,6 +290,8 @@ class Review(TypedDict):
     errors: list[CellProblem]
     warnings: list[CellProblem]
     conflicts: list[ConflictJson]
+    against: str
+    """Identifies the running rows and the file that `conflicts` describe."""
     summary: list[str]
     effects: list[Effect]
     impact: ImpactJson | None

@@ -27,7 +27,7 @@ from esb.features.tables.aftermath import targets_of
 from esb.features.tables.catalog import with_feeding_routes
 from esb.features.tables.cell_checks import check_cells
 from esb.features.tables.conditions import warn_of_unreachable
-from esb.features.tables.conflicts import find_conflicts
+from esb.features.tables.conflicts import find_conflicts, version_of_others
 from esb.features.tables.differences import compare_rows
 from esb.features.tables.draft import DraftRows, TableDraft, draft_json, open_draft, read_rows
 from esb.features.tables.readings import cells_of_changes, read_cells
@@ -63,6 +63,7 @@ async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
         "readings": await asyncio.to_thread(read_cells, table, content.rows, cells_of_changes(table, shown)),
         "errors": await asyncio.to_thread(check_cells, table, content.rows),
         "warnings": [],
+        "against": await asyncio.to_thread(version_of_others, table),
         "conflicts": await find_conflicts(control, table, draft, content),
         "summary": [],
         "effects": [],

@@ -132,7 +132,7 @@ async def test_no_typed_change_is_lost_or_overwrites_another(browser: Browser, t
         edit["edits"] = [{"op": "set", "row": row, "cells": {"note": "theirs"}} for row in (2, 3)]
         await bus.client.post("/tables/edit", json=edit, headers=bearer("emil"), raise_for_status=True)
         await tab.get_by_label("note, row 2").fill("mine")
-        await expect(tab.locator("#unsaved")).to_contain_text("Row 2, note: you typed “mine”; it is “theirs” now")
+        await expect(tab.locator("#unsaved")).to_contain_text('both change bolt note: yours "mine", other "theirs"')
         await take_screenshots(tab, "table-unsaved")
         await press(tab, "Keep my changes")
         await expect(tab.get_by_label("note, row 3")).to_have_value("theirs")
@@ -143,7 +143,7 @@ async def test_no_typed_change_is_lost_or_overwrites_another(browser: Browser, t
         await expect(tab.locator(".conflict tbody tr").first).to_have_text(re.compile("bolt.*note.*mine.*on disk"))
         await check_accessibility(tab)
         await take_screenshots(tab, "table-conflict")
-        await press(tab, "Combine, with the other cells", "builds on the other change")
+        await press(tab, "Combine, and let the other side win", "builds on the other change")
         await tab.goto(GRID)
         assert await column(bus, tab, 3) == ["offline", "on disk", "theirs"]
 

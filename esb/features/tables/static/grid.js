@@ -44,9 +44,8 @@ class Grid {
     this.isFiltered = found.found < found.total;
     this.body = area.querySelector("tbody");
     this.draft = new Draft(found, area.dataset.address, area.dataset.csrf, () => this.show());
-    const rows = found.rows.map((row) => ({ ...row, saved: this.byName(row.cells) }));
-    this.rows = rows.slice(0, this.size).map((row) => this.draw(row));
-    this.below = this.isFiltered ? undefined : rows[this.size];
+    this.rows = found.rows.slice(0, this.size).map((row) => this.draw(row));
+    this.below = this.isFiltered ? undefined : found.rows[this.size];
     this.unseen = found.total - this.rows.length;
     this.body.append(...this.rows.map((row) => row.line));
     const form = document.getElementById("match");
@@ -111,9 +110,10 @@ class Grid {
   }
 
   show() {
-    const { stored, errors, queue, isRebased } = this.draft;
+    const { stored, errors, isMerged, isLocked } = this.draft;
     if (stored) history.replaceState(null, "", this.withDraft(location.href));
-    if (isRebased && !queue.length) return location.reload();
+    if (isMerged) return location.reload();
+    for (const part of this.area.querySelectorAll("tbody, [role=group]")) part.inert = isLocked;
     const unplaced = new Set(errors);
     this.rows.forEach((row, index) => {
       if (!this.isFiltered) row.number = this.offset + index + 1;
@@ -180,7 +180,8 @@ class Grid {
   showSaving() {
     const { stored, queue, failure } = this.draft;
     const count = stored?.error_count;
-    const settled = count ? `${count} ${count > 1 ? "errors" : "error"} to correct` : stored ? "Draft saved" : "No changes";
+    const isChanged = Object.values(stored?.counts ?? {}).some(Boolean);
+    const settled = count ? `${count} ${count > 1 ? "errors" : "error"} to correct` : isChanged ? "Draft saved" : "No changes";
     const status = document.getElementById("saved");
     const text = failure ? "Not saved" : queue.length ? "Saving…" : settled;
     if (status.textContent !== text) status.textContent = text;
@@ -195,10 +196,10 @@ class Grid {
     const box = document.getElementById("unsaved");
     box.hidden = !failure;
     if (!failure) return;
-    box.querySelector("p").textContent = `Not saved: ${failure.title ?? failure}. Your changes stay in this tab.`;
+    box.querySelector("p").textContent = `Not saved: ${failure.title}. Your changes stay in this tab.`;
     fillList(box.querySelector("ul"), this.draft.describeUnsaved());
-    this.button("keep").hidden = !failure.fresh;
-    this.button("retry").hidden = Boolean(failure.fresh);
+    this.button("keep").hidden = !failure.present;
+    this.button("retry").hidden = Boolean(failure.present);
     document.getElementById("sign-in").hidden = failure.status !== 401;
   }
 
@@ -263,11 +264,17 @@ class Grid {
     const [row] = this.rows.splice(index, 1);
     row.line.remove();
     this.draft.add({ op: "remove", row });
-    this.steps.at(-1).push(() => {
-      this.insert(index, row.cells);
-      if (this.isFiltered) this.remark(`The row is back, as the last one of the table. It was row ${row.number ?? "new"}.`);
-    });
+    this.steps.at(-1).push(() => this.restore(row, index));
     if (this.row === row) this.row = null;
+  }
+
+  // The row keeps its id, so that its removal leaves no change behind.
+  restore(row, index) {
+    const before = this.place(row, index);
+    this.draft.add({ op: "restore", row, cells: this.byName(row.cells) });
+    if (this.isFiltered) this.remark(`The row is back, ${row.is_new ? "as the last one of the table" : "where it was before this draft"}.`);
+    else this.draft.add({ op: "move", row, before });
+    this.focus(row);
   }
 
   move(from, to) {
@@ -376,7 +383,7 @@ class Grid {
       },
       undo: () => this.undo(),
       retry: () => this.draft.save(),
-      keep: () => this.draft.keepMine(),
+      keep: () => this.draft.saveOntoPresent(),
       drop: () => {
         this.draft.queue = [];
         location.reload();

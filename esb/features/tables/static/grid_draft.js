@@ -8,12 +8,7 @@ const RETRY_AFTER_MS = 5000;
 class Draft {
   // `onChange` is called whenever the state of saving changes.
   constructor(found, address, csrf, onChange) {
-    Object.assign(this, { address, csrf, onChange, columns: found.columns, queue: [], sending: 0, failure: null });
-    this.readings = new Map();
-    this.adopt(found);
-  }
-
-  adopt(found) {
+    Object.assign(this, { address, csrf, onChange, queue: [], batch: null, failure: null, readings: new Map() });
     Object.assign(this, { stored: found.draft, version: found.table.version, errors: found.errors, warnings: found.warnings });
     this.learn(found.readings);
   }
@@ -28,7 +23,7 @@ class Draft {
   }
 
   add(edit) {
-    const last = this.queue.length > this.sending && this.queue.at(-1);
+    const last = this.queue.length > (this.batch?.size ?? 0) && this.queue.at(-1);
     if (edit.op === "set" && last.row === edit.row && last.cells) last.cells = { ...last.cells, ...edit.cells };
     else this.queue.push(edit);
     if (this.failure) return;
@@ -57,76 +52,67 @@ class Draft {
 
   async sendAll() {
     try {
-      if (this.failure) await this.checkBasis();
-      while (this.queue.length) await this.sendSome();
+      if (this.failure) await this.readPresent();
+      while (this.queue.length) await this.sendBatch();
       this.failure = null;
     } catch (failure) {
-      Object.assign(this, { failure, sending: 0 });
-      if ([404, 409].includes(failure.status) && !failure.fresh) await this.checkBasis().catch((found) => (this.failure = found));
+      const isOutdated = [404, 409].includes(failure.status);
+      if (isOutdated || failure.status === 400) this.batch = null;
+      const present = isOutdated && this.stored ? await this.readPresent().catch(() => null) : null;
+      this.failure = { ...failure, title: failure.title ?? String(failure), present };
       clearTimeout(this.timer);
-      if (this.failure.status >= 500 || failure.status === 401) this.timer = setTimeout(() => this.save(), RETRY_AFTER_MS);
+      if (failure.status >= 500 || failure.status === 401) this.timer = setTimeout(() => this.save(), RETRY_AFTER_MS);
     }
     return !this.failure;
   }
 
-  async sendSome() {
-    const waits = this.queue.findIndex(({ op, row, before }) => (op !== "insert" && !row.id) || (before && !before.id));
-    const sent = this.queue.slice(0, waits > 0 ? waits : undefined);
-    const edits = sent.map(({ op, row, before, cells }) => ({ op, row: op === "insert" ? undefined : row.id, before: before?.id, cells }));
+  // A batch is sent unchanged until the bus answers it. By the token `once` the bus knows a repeat after a lost reply.
+  packQueue(more = {}) {
+    const added = this.queue.filter(({ op }) => op === "insert").map(({ row }) => row);
+    const idOf = (row) => row && (row.id ?? -1 - added.indexOf(row));
+    const edits = this.queue.map(({ op, row, before, cells }) => ({ op, row: op === "insert" ? undefined : idOf(row), before: idOf(before), cells }));
     const basis = this.stored ? { draft: this.stored.id, revision: this.stored.revision } : { version: this.version };
-    this.sending = sent.length;
-    const edited = await this.request("", new URLSearchParams({ ...basis, csrf: this.csrf, edits: JSON.stringify(edits) }));
-    for (const { op, row, cells } of this.queue.splice(0, sent.length)) {
-      if (op === "insert") row.id = edited.inserted.shift();
-      row.saved = { ...row.saved, ...cells };
-    }
-    Object.assign(this, { stored: edited.draft, errors: edited.errors, warnings: edited.warnings, sending: 0 });
-    this.learn(edited.readings);
+    const once = crypto.getRandomValues(new Uint32Array(4)).join("-");
+    return { size: edits.length, added, fields: { ...basis, ...more, once, edits: JSON.stringify(edits) } };
   }
 
-  // Throws with the `fresh` rows when the draft or the table is no longer the one that the grid shows.
-  async checkBasis() {
+  async sendBatch() {
+    const { size, added, fields } = (this.batch ??= this.packQueue());
+    const edited = await this.request("", new URLSearchParams({ ...fields, csrf: this.csrf }));
+    this.queue.splice(0, size);
+    added.forEach((row, at) => (row.id = edited.inserted[at]));
+    Object.assign(this, { stored: edited.draft, errors: edited.errors, warnings: edited.warnings, batch: null });
+    this.learn(edited.readings);
+    this.isMerged ||= "onto" in fields;
+  }
+
+  // Returns the draft's present revision, or the table's version if the draft has ended. A new sign-in has a new CSRF token.
+  async readPresent() {
     const fresh = await this.read().catch((failure) => (failure.status === 404 ? this.read(undefined, "") : Promise.reject(failure)));
     this.csrf = fresh.csrf;
-    if (this.stored ? fresh.draft?.revision === this.stored.revision : fresh.table.version === this.version) return;
-    const title = fresh.draft ? "this draft was changed in another window" : this.stored ? "this draft was applied or discarded" : "the table has changed";
-    throw { status: 409, title, fresh };
+    return fresh.draft?.revision ?? fresh.table.version;
   }
 
-  // The fresh row with the same key: an upload or an apply gives rows other ids.
-  counterpart(row) {
-    const hasKey = this.columns.some((column) => column.is_key);
-    const same = row?.saved && this.failure?.fresh?.rows.filter((other) =>
-      this.columns.every(({ name, is_key }, at) => (hasKey && !is_key) || other.cells[at] === row.saved[name]));
-    return same?.find((other) => other.id === row.id) ?? same?.[0];
-  }
-
-  // Makes the unsaved edits on the fresh rows. A changed row that is gone there is added again.
-  keepMine() {
-    const added = new Set();
-    const find = (row) => (added.has(row) ? row : this.counterpart(row));
-    this.queue = this.queue.flatMap((edit) => {
-      const [row, before] = [find(edit.row), find(edit.before)];
-      if (row) return edit.op === "move" && edit.before && !before ? [] : [{ ...edit, row, before }];
-      if (!edit.cells) return [];
-      added.add(Object.assign(edit.row, { id: null }));
-      return [{ op: "insert", row: edit.row, before, cells: { ...edit.row.saved, ...edit.cells } }];
-    });
-    this.adopt(this.failure.fresh);
-    Object.assign(this, { failure: null, isRebased: true });
+  // Lets the bus merge the unsaved edits into the present rows.
+  async saveOntoPresent() {
+    const onto = this.failure.present;
+    await this.saving; // leaving a cell for the button has begun a save
+    this.batch ??= this.packQueue({ onto });
+    this.onChange();
     return this.save();
   }
 
-  // A sentence for each unsaved edit, with the value that the other side has now.
+  // A merge gives rows other ids, so the rows of the grid cannot be edited any further.
+  get isLocked() {
+    return Boolean(this.isMerged || this.batch?.fields.onto);
+  }
+
+  // A sentence for each unsaved edit.
   describeUnsaved() {
     return this.queue.flatMap(({ op, row, cells }) => {
       const name = row.number ? `Row ${row.number}` : "A row";
-      if (op !== "set") return [`${name}: ${{ insert: "added", remove: "removed", move: "moved" }[op]}`];
-      return Object.entries(cells).map(([column, text]) => {
-        const other = this.counterpart(row)?.cells[this.columns.findIndex((item) => item.name === column)];
-        const there = other === undefined ? "; the row is no longer here, and would be added" : `; it is “${other}” now`;
-        return `${name}, ${column}: you typed “${text}”${this.failure.fresh && row.id ? there : ""}`;
-      });
+      if (op !== "set") return [`${name}: ${{ insert: "added", remove: "removed", restore: "brought back", move: "moved" }[op]}`];
+      return Object.entries(cells).map(([column, text]) => `${name}, ${column}: you typed “${text}”`);
     });
   }
 }
