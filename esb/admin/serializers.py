@@ -7,14 +7,19 @@ import base64
 from collections.abc import Mapping
 from typing import Annotated, Any, NotRequired, Protocol, TypedDict
 
+from esb.admin.access.withheld_fields import AttemptTexts, StatusText
 from esb.admin.api.merge_rules import Cursors, Earliest, Identity, Latest, Listed
 from esb.admin.api.name_fields import GroupName, PartName, TargetName
+from esb.admin.api.payload_fields import Reason
+from esb.admin.held.group_names import name_group
 from esb.admin.held.titles import make_title
+from esb.admin.held.troubles import Trouble
 from esb.admin.plain_values import BodyJson as BodyJson
 from esb.admin.plain_values import body_bytes as body_bytes
 from esb.admin.plain_values import format_time as format_time
 from esb.admin.plain_values import to_plain as to_plain
 from esb.admin.store import dead_letter_queries
+from esb.admin.store.dead_letter_queries import format_group
 from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.config.tables.database_lookup import UNKNOWN_TIME
 from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
@@ -149,13 +154,15 @@ class ProblemJson(TypedDict):
 
     component: Identity[str]
     state: str
-    reason: Identity[str]
+    reason: Identity[StatusText]
+    trouble: NotRequired[str]
+    """The reason for a user without the right to payloads, where it says more than the `code`."""
     code: NotRequired[str]
     title: NotRequired[str]
     command: NotRequired[str]
     commands: NotRequired[list[str]]
     """The commands that the reason of a notice advises."""
-    summary: NotRequired[str]
+    summary: NotRequired[StatusText]
     """The reason without the advice that has commands."""
     position_key: NotRequired[str]
     """The key of the source's position, if only a reset of it ends the problem."""
@@ -177,10 +184,11 @@ class InformationJson(TypedDict):
 
     component: Identity[str]
     title: str
-    reason: Identity[str]
+    reason: Identity[StatusText]
+    trouble: NotRequired[str]
     command: str
     commands: NotRequired[list[str]]
-    summary: NotRequired[str]
+    summary: NotRequired[StatusText]
 
 
 class Contacts(TypedDict):
@@ -212,12 +220,13 @@ class GroupJson(Contacts, HoldJson):
     group: Identity[GroupName]
     route: Identity[str]
     target: Identity[str]
-    reason: str
+    reason: Reason
+    trouble: str
     first: Earliest[str]
     last: Latest[str]
     example: str
     rule: str
-    title: str
+    title: Reason
     answer: NotRequired[str]
     kind: Identity[str]
     outdated: int
@@ -231,14 +240,15 @@ class HeldItemJson(Contacts, HoldJson):
     route: str
     target: str
     state: str
-    reason: str
+    reason: Reason
+    trouble: str
     attempts: int
     accepted: str
     ended: str | None
     size: int
     group: GroupName
     answer: NotRequired[str]
-    title: NotRequired[str]
+    title: NotRequired[Reason]
     rows: str
     outdated: NotRequired[bool]
 
@@ -251,7 +261,8 @@ class MessageJson(TypedDict):
     id: str
     route: str
     state: str
-    reason: str
+    reason: Reason
+    trouble: str
     cause: str
     made: str
     accepted: str
@@ -273,7 +284,7 @@ AttemptJson = TypedDict(
         "place": PartName,
         "ms": float,
         "node": str,
-        "said": dict[str, str],
+        "said": AttemptTexts,
     },
 )
 
@@ -284,12 +295,13 @@ class DeliveryJson(TypedDict):
     route: str
     target: str
     state: str
-    reason: str
+    reason: Reason
+    trouble: str
     attempts: int
     due: str | None
     accepted: str
     ended: str | None
-    group: str
+    group: GroupName
     node: str | None
     note: str
     history: list[AttemptJson]
@@ -299,10 +311,11 @@ def group_json(item: dead_letter_queries.DeadLetterGroup, redactor: TextRedactor
     return {
         "kind": QUEUE_OF_STATE[item.state],
         "count": item.count,
-        "group": item.fingerprint,
+        "group": name_group(item.fingerprint),
         "route": item.route,
         "target": item.target,
         "reason": redactor.redact_text(item.reason),
+        "trouble": item.trouble.describe(),
         "first": format_time(item.first),
         "last": format_time(item.last),
         "example": item.example,
@@ -320,12 +333,13 @@ def dead_letter_json(item: dead_letter_queries.DeadLetter, redactor: TextRedacto
         "target": item.target,
         "state": item.state,
         "reason": redactor.redact_text(item.reason),
+        "trouble": item.trouble.describe(),
         "attempts": item.attempts,
         "accepted": format_time(item.accepted_at),
         "ended": None if item.ended_at is None else format_time(item.ended_at),
         "size": item.size,
         "edited": item.edited,
-        "group": item.fingerprint,
+        "group": name_group(item.fingerprint),
         "rows": item.part,
         "outdated": item.is_outdated,
     }
@@ -337,6 +351,7 @@ def message_json(row: MessageRow, redactor: TextRedactor) -> MessageJson:
         "route": row.route,
         "state": row.state,
         "reason": redactor.redact_text(row.reason),
+        "trouble": row.reason and Trouble.of_message(row.cause, row.trace).describe(),
         "made": row.made,
         "accepted": format_time(row.accepted_at),
         "closed": None if row.closed_at is None else format_time(row.closed_at),
@@ -357,13 +372,14 @@ def delivery_json(row: DeliveryRow, redactor: TextRedactor) -> DeliveryJson:
         "target": row.target,
         "state": row.state,
         "reason": redactor.redact_text(row.reason),
+        "trouble": row.reason and Trouble(cause=row.cause, code=row.code).describe(),
         "attempts": _count_attempts(row),
         "due": None if row.due is None else format_time(row.due),
         "accepted": format_time(row.accepted_at),
         "ended": None if row.ended_at is None else format_time(row.ended_at),
-        "group": row.fingerprint,
+        "group": row.fingerprint and name_group(format_group(row.route, row.target, row.fingerprint)),
         "node": row.node,
-        "note": redactor.redact_note(row.note) if row.state == "delivered" else row.note,
+        "note": redactor.redact_note(row.note) if row.state == "delivered" else redactor.redact_text(row.note),
         "history": [attempt_json(item, redactor) for item in row.attempt_rows],
     }
 

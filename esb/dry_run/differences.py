@@ -37,6 +37,11 @@ class Destination(Struct, frozen=True):
     targets: str = ""
     state: str = ""
     why: str = ""
+    code: str = ""
+
+    def without_reason(self) -> Destination:
+        """Returns a copy that says why only by its code, because a reason may have a value of the message."""
+        return replace(self, why=self.code)
 
     def __str__(self) -> str:
         return f"to {self.targets}" if self.targets else f"{self.state} {self.why}".strip()
@@ -52,7 +57,8 @@ class PlanDifference(Struct, frozen=True):
     """One difference between the old and the new plan of a message.
 
     `what` is the same text for all messages that differ in the same way. `effect` ends a sentence that begins with "3
-    messages would". `fields` names the fields whose content differs.
+    messages would". `fields` names the fields whose content differs. If `effect` has the reason of a message, `trouble`
+    is the same text without it.
     """
 
     kind: DifferenceKind
@@ -60,6 +66,7 @@ class PlanDifference(Struct, frozen=True):
     effect: str
     details: Callable[[Mask], tuple[str, ...]] = lambda mask: ()
     fields: tuple[str, ...] = ()
+    trouble: str = ""
 
 
 class Sent(Struct, frozen=True):
@@ -375,11 +382,14 @@ def _compare_failures(before: Sequence[ReplanResult], after: ReplanResult, names
     )
     fresh = Counter(key for key, _ in new) - Counter(key for key, _ in old)
     for end, item in {_end_of(item): item for key, item in reversed(new) if key in fresh}.items():
-        yield PlanDifference("fails", str(end), f"fail and {end.describe()}", partial(_describe_failure, item))
+        effect = f"fail and {end.describe()}"
+        trouble = f"fail and {end.without_reason().describe()}"
+        yield PlanDifference("fails", str(end), effect, partial(_describe_failure, item), trouble=trouble)
     if corrected := Counter(key[0] for key, _ in old) - Counter(key[0] for key, _ in new):
         now = _destination(after, names)
         was = next(_end_of(item) for key, item in old if key[0] in corrected)
-        yield PlanDifference("passes", f"{now}, was {was}", f"no longer fail, and {now.describe()}")
+        trouble = f"no longer fail, and {now.without_reason().describe()}"
+        yield PlanDifference("passes", f"{now}, was {was}", f"no longer fail, and {now.describe()}", trouble=trouble)
 
 
 def _failed(result: ReplanResult) -> bool:
@@ -447,7 +457,8 @@ def _moved(kind: DifferenceKind, after: Destination, before: Destination) -> Pla
         effect = f"go {after}, not {before}"
     elif after.targets and after == before:
         effect = f"take another way {after}"
-    return PlanDifference(kind, f"{after}, was {before}", effect)
+    trouble = f"{after.without_reason().describe()} instead of {before.without_reason().describe('going', 'being')}"
+    return PlanDifference(kind, f"{after}, was {before}", effect, trouble=trouble if after.why or before.why else "")
 
 
 def _destination(result: ReplanResult, names: Names) -> Destination:
@@ -459,4 +470,4 @@ def _end_of(result: ReplanResult) -> Destination:
     """Returns the final state of a plan with its code and reason. The reason has no values, so that equal failures have
     equal texts.
     """
-    return Destination(state=result.state, why=f"{result.code} {fingerprint(result.reason)}".strip())
+    return Destination(state=result.state, code=result.code, why=f"{result.code} {fingerprint(result.reason)}".strip())

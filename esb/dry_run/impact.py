@@ -81,6 +81,8 @@ class DifferenceGroup(Struct):
     effect: str = ""
     """As in `PlanDifference`. Empty in the results that an earlier release has saved for a canary."""
     fields: tuple[str, ...] = ()
+    trouble: str = ""
+    """The effect without the reason of a message. It is empty in the same results."""
 
 
 class TargetImpact(Struct):
@@ -288,6 +290,7 @@ class ImpactComparison:
             group = self._groups[key] = DifferenceGroup(
                 row.route, owner, shift.kind, shift.what, details=details, effect=shift.effect
             )
+            group.trouble = shift.trouble or shift.effect
             self.impact.groups.append(group)
         group.count += 1
         group.fields = tuple(dict.fromkeys((*group.fields, *shift.fields)))[:MAX_FIELDS]

@@ -145,7 +145,7 @@ def calculate_decimal(left: Any, right: Any, operator: str) -> Decimal:
     if type(left) not in EXACT_TYPES or type(right) not in EXACT_TYPES:
         left, right = exact_decimals(left, right, operator)
     if not right and operator in "/%":
-        raise ExpressionError(f"{operator} by zero", code="M257")
+        raise ExpressionError("division by zero", code="M257")
     try:
         result = _DECIMAL_FUNCTIONS[operator](left, right)
         return result or result.copy_abs()  # zero has no sign
@@ -239,7 +239,7 @@ def divide(left: Any, right: Any) -> Any:
     other = type(right)
     if kind is other and (kind is int or kind is Uint):
         if right == 0:
-            raise ExpressionError("/ by zero", code="M257")
+            raise ExpressionError("division by zero", code="M257")
         size = abs(int(left)) // abs(int(right))
         return checked_int(size if (left < 0) == (right < 0) else -size) if kind is int else checked_uint(size)
     if kind is Decimal or other is Decimal:
@@ -263,7 +263,7 @@ def modulo(left: Any, right: Any) -> Any:
     other = type(right)
     if kind is other and (kind is int or kind is Uint):
         if right == 0:
-            raise ExpressionError("% by zero", code="M257")
+            raise ExpressionError("division by zero", code="M257")
         value = abs(int(left)) % abs(int(right))
         return kind(-value if left < 0 else value)
     if kind is Decimal or other is Decimal:

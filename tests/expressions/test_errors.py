@@ -43,7 +43,7 @@ from esb.errors import ExpressionError
         ("body.Order.count.map(x, x)", "M254", 0, "body.Order.count is an integer: a loop goes over lists and maps"),
         ("body.Order.Lines.Line['x']", "M254", 22, "body.Order.Lines.Line is a list: it has no field x. Hint: write"
          " body.Order.Lines.Line[*]['x'] for all items, or body.Order.Lines.Line[0]['x'] for the first"),
-        ("1 / (body.Order.count - 5)", "M257", 0, "/ by zero"),
+        ("1 / (body.Order.count - 5)", "M257", 0, "division by zero"),
         ("body.?Order.?zip.value()", "M258", 0, "value() of an optional that has none. Write orValue(x) to get x in that case"),
         ("body.Order.Country.matches(body.Order.Country + '(')", "M259", 0, '"DE(" is no regular expression (RE2): missing )'),
         ("'%d'.format([body.Order.Country])", "M254", 0, "format(): %d takes an integer, not a string"),

@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from esb.admin.access.message_excerpts import list_example_ids
-from esb.admin.access.quoted_values import hide_in_reasons
 from esb.admin.access.refusal_journal import WriteAction
 from esb.admin.access.rights import Principal
 from esb.admin.endpoints import Endpoint
@@ -46,12 +45,12 @@ class PayloadAudit:
     async def record_reasons(
         self, caller: Principal, endpoint: Endpoint, parameters: Mapping[str, Any], response: Any
     ) -> Any:
-        """Records a user's view of the values that reasons quote, in a response without other payloads. Returns the
-        response, and without a record one without these values: a status is needed most when the store fails."""
+        """Records a user's view of reasons, which may have values, in a response without other payloads. Returns the
+        response, and without a record one without the reasons: a status is needed most when the store fails."""
         if not caller.name or has_payloads(endpoint, parameters, response):
             return response
         plain = to_plain(response)
-        if (hidden := hide_in_reasons(plain)) != plain:
+        if (hidden := endpoint.withhold(plain)) != plain:
             try:
                 await self._record(caller, endpoint, VIEW_ACTION, describe_view(endpoint, parameters, plain))
             except Busy:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from esb.admin.access.route_scope import ALL_ROUTES, PAYLOADS_WITHIN, WITHIN, matches
 from esb.admin.endpoints import Endpoint
+from esb.admin.held.group_names import is_stored_group
 from esb.admin.request_parsing import WITHHELD, Forbidden
 from esb.config.specs.access import Grant, Right, Role
 from esb.errors import Unauthorized
@@ -162,6 +163,9 @@ def authorize(principal: Principal, endpoint: Endpoint, parameters: Mapping[str,
     limits = _limit_to_routes(principal, endpoint)
     if (endpoint.payloads == "always" or "unmask" in parameters) and not limits.get(PAYLOADS_WITHIN):
         require_payloads(principal)
+    group = str(parameters.get("group", ""))
+    if is_stored_group(group) and not principal.sees_payloads_of(group.partition("/")[0]):
+        raise Forbidden("a group is found by its reason only with the right to see payloads. Use its name in the list")
     if "unmask" in parameters and not principal.may_unmask:
         raise Unauthorized("over TCP hidden values are shown only for keys of [bus] unmask", code="C710")
     dropped = (WITHIN, PAYLOADS_WITHIN) if principal.is_remote else ()  # a supervisor passes them on over the socket

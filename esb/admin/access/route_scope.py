@@ -9,7 +9,6 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.admin.access.quoted_values import hide_in_reasons
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import ONLY_ROUTES, WITHHELD, Forbidden
 from esb.admin.serializers import to_plain
@@ -97,7 +96,7 @@ class RouteScope(Struct, frozen=True):
             limited["withhold"] = "1"
             limited.pop("unmask", None)
         response = await self.keep(limit, limited, to_plain(await handler(control, limited)))
-        return {**(response if shows else hide_in_reasons(response)), WITHHELD: not shows}
+        return {**response, WITHHELD: not shows}
 
 
 def matches(route: str, patterns: Iterable[str]) -> bool:

@@ -26,7 +26,6 @@ from esb.admin.access.logins import LoginCheck
 from esb.admin.access.message_excerpts import limit_examples
 from esb.admin.access.payload_audit import PayloadAudit
 from esb.admin.access.providers import Accounts, ProviderAnswer, ProviderQuestion, ask_provider, read_accounts
-from esb.admin.access.quoted_values import hide_in_reasons
 from esb.admin.access.refusal_audit import PAGE_REFUSAL, RefusalAudit, socket_actor
 from esb.admin.access.refusal_journal import RefusalJournal
 from esb.admin.access.rights import (
@@ -114,6 +113,8 @@ class Site(Struct, frozen=True, kw_only=True):
     now: Callable[[], float]
     zone: Callable[[], tzinfo]
     environment: str = ""
+    has_unmask_keys: bool = False
+    """Whether `[bus] unmask` is set, so that a person needs a key to see hidden values."""
 
 
 @hook_spec
@@ -140,6 +141,7 @@ class AdminApi:
         self._name = config.bus.name
         self._environment = config.environment
         self._hosts = hosts
+        self._has_unmask_keys = bool(config.bus.unmask)
         self._audit = PayloadAudit(self._record, clock)
         self._refusals = RefusalAudit(RefusalJournal(self._record, clock))
         self._sign_in = None
@@ -174,6 +176,7 @@ class AdminApi:
             now=lambda: control.current_time,
             zone=lambda: bus_time_zone(control.config),
             environment=self._environment,
+            has_unmask_keys=self._has_unmask_keys,
         )
 
     async def _call(self, caller: Principal, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:
@@ -244,7 +247,7 @@ class AdminApi:
             if not caller.has_role("viewer"):
                 response = limit_examples(response, endpoint.example_fields)
             await self._audit.record_examples(caller, endpoint, allowed, response)
-        return status, response if is_shown else hide_in_reasons(to_plain(response))
+        return status, response if is_shown else endpoint.withhold(response)
 
     async def _query(self, endpoint: Endpoint, fields: Mapping[str, Any], scope: str) -> tuple[int, Any]:
         return await self._members.query(endpoint, fields, scope)

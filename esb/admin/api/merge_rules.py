@@ -28,6 +28,7 @@ from typing import (
 from msgspec import Struct
 
 from esb.admin.api.name_fields import NameMark
+from esb.admin.api.payload_fields import PayloadMark
 
 T = TypeVar("T")
 _IDENTITY: Final = "identity"
@@ -74,7 +75,8 @@ def _shape_of(kind: object) -> _Shape:
     origin = get_origin(kind)
     inner = get_args(kind)
     if origin is Annotated:
-        return _Shape(mark=next((mark for mark in inner[1:] if not isinstance(mark, NameMark)), None))
+        marks = [mark for mark in inner[1:] if not isinstance(mark, NameMark | PayloadMark)]
+        return _Shape(mark=marks[0]) if marks else _shape_of(inner[0])
     if origin in (Required, NotRequired):
         return _shape_of(inner[0])
     if origin in (Union, UnionType):

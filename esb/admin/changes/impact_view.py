@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Annotated, TypedDict
 
 from esb.admin.api.merge_rules import Identity
+from esb.admin.api.payload_fields import NO_RIGHT
 from esb.dry_run.differences import DifferenceKind
-from esb.redaction import hide_quoted
 
 
 class ChangeJson(TypedDict):
@@ -31,6 +31,7 @@ class DifferenceGroupJson(TypedDict):
     details: Sequence[str]
     effect: str
     fields: Sequence[str]
+    trouble: str
 
 
 class TargetImpactJson(TypedDict):
@@ -66,9 +67,11 @@ class ImpactJson(TypedDict):
 
 
 def hide_in_impact(impact: ImpactJson) -> ImpactJson:
-    """The impact of a change without the values of its examples."""
-    groups: list[DifferenceGroupJson] = [
-        {**group, "what": hide_quoted(group["what"]), "effect": hide_quoted(group["effect"]), "details": []}
-        for group in impact["groups"]
-    ]
-    return {**impact, "groups": groups}
+    """The impact of a change without the values and the reasons of its examples."""
+    return {**impact, "groups": list(map(_hide_in_group, impact["groups"]))}
+
+
+def _hide_in_group(group: DifferenceGroupJson) -> DifferenceGroupJson:
+    trouble = group["trouble"] or NO_RIGHT
+    what = group["what"] if trouble == group["effect"] else trouble
+    return {**group, "what": what, "effect": trouble, "details": []}

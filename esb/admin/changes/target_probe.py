@@ -113,7 +113,7 @@ async def probe_connection(
     paused = {source.name for source in bus.inbound.sources if source.pause_reason is not None}
     for part in parts:
         if part in healths and healths[part].state != "up" and part not in paused:
-            return False, f"{part}: {healths[part].reason}"
+            return False, f"{part} is {healths[part].state}. esb status has the reason"
     if specs := [spec for name, spec in adapters.items() if name in parts and "folder" in spec.traits]:
         return await _attempt(partial(asyncio.to_thread, _check_folders, bus.config, specs))
     return None, "not tested: it has no source or target with a probe"

@@ -12,8 +12,10 @@ from msgspec.structs import force_setattr
 from esb.admin.access.route_scope import PAYLOADS_WITHIN, WITHIN, RouteScope
 from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.api.name_fields import NameMark, translate_names
+from esb.admin.api.payload_fields import withhold_payloads
 from esb.admin.control_bus import ControlBus
-from esb.admin.request_parsing import BadRequest, NotFound, check_unicode
+from esb.admin.plain_values import to_plain
+from esb.admin.request_parsing import WITHHELD, BadRequest, NotFound, check_unicode
 from esb.admin.request_types import NoParameters
 from esb.config.specs.access import Role
 
@@ -110,8 +112,17 @@ class Endpoint(Struct, frozen=True, kw_only=True):
 
     async def _run_within_routes(self, control: ControlBus, request: Mapping[str, Any]) -> Mapping[str, object]:
         if self.scope is None or WITHIN not in request:
-            return await self.handler(control, request)
-        return await self.scope.run(control, self.handler, request, self.payloads, is_written=self.has_written_names)
+            response = await self.handler(control, request)
+        else:
+            response = await self.scope.run(
+                control, self.handler, request, self.payloads, is_written=self.has_written_names
+            )
+        return self.withhold(response) if request.get("withhold") or response.get(WITHHELD) else response
+
+    def withhold(self, response: object) -> Mapping[str, Any]:
+        """Returns a response of this endpoint as a user without the right to payloads gets it."""
+        shown: Mapping[str, Any] = withhold_payloads(to_plain(response), self.response)
+        return shown
 
     def parse(self, places: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
         """The parameters of a request by name, from path, query and body. Raises BadRequest for a value that does not

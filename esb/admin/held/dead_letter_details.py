@@ -11,6 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor
+from esb.admin.access.withheld_fields import Decisions, Errors
 from esb.admin.held.actions import Circumstances, advise, list_actions, name_hold
 from esb.admin.held.doubt_waivers import list_waivers
 from esb.admin.held.failing_step import FailurePoint
@@ -72,12 +73,12 @@ class FailureJson(ErrorClass):
     step: str
     code: str
     place: str
-    errors: list[dict[str, object]]
+    errors: Errors
     table: str
     headers: dict[str, str]
     source: dict[str, object]
     keys: dict[str, str]
-    decision: dict[str, object]
+    decision: Decisions
     values: dict[str, str]
     history: list[AttemptJson]
     failed_calls: list[FailedCall]

@@ -85,7 +85,7 @@ class StoredResponses(Struct, frozen=True):
         for name, answer in self.answers[step].items():
             record = self.records.get((step, name))
             is_paged = f"{name} 2" in self.answers[step]  # the record is that of the last page
-            if not answer.body:
+            if not answer.body or answer.is_absent:
                 continue
             if record is not None and record.answer and not is_paged:
                 found.append(_Response(name, answer.status, record.answer, answer.media_type, record.answer_size))

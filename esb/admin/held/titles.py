@@ -15,30 +15,24 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.admin.held.actions import name_hold
+from esb.admin.held.troubles import CAUSE_TITLES, capitalize
 from esb.message.causes import Cause
 from esb.message.guesses import GuessExample
+from esb.plugin.remote_steps import NO_ROW
 
-_TITLES: Final[Mapping[Cause, str]] = {
-    "conflict": "An earlier message had the same key, but other content",
-    "corrected": "A later file has corrected this row",
-    "duplicate": "The same content has arrived before",
-    "no-case": "The route has no case for this message",
-    "no-table": "The configuration that has accepted it cannot run any more",
-    "no-target": "The target was removed from the configuration",
-    "order-unknown": "The target may have a newer value than this one",
-    "poison": "esb has crashed several times while it handled this message",
-    "resembled": "A later file may have corrected this one",
-    "returned": "The broker has sent this message again, and it may have arrived before",
-    "seems-corrected": "A later file may have corrected this one",
-    "unstored": "The target may have received it, but esb could not store the outcome",
-}
-"""The causes that say everything. The reason of any other cause has facts that an operator needs."""
 _DOUBT_CODE: Final = "W481"
 _FAULT_CODE: Final = "M290"
 _REQUEST_CODE: Final = "M354"
 _DECODE_CODES: Final = "M21"
 _STATEMENT: Final = re.compile(r"""(?>"(?>[^"\\]|\\.)*+"|\([^()]*+\)|; it is |\.(?! [A-Z])|[^;.])*+""")
 _FIELD_PREFIX: Final = re.compile(r"body\.|map\.[^.]+\.")
+_LACK: Final = re.compile(
+    r"(?:(?P<option>\w+): )?\{?body\.(?P<field>[^\s{}]+)\}? (?P<fault>has no value|is missing.*|is empty)"
+)
+_EFFECTS_OF_LACK: Final = {
+    "once": ", so a repeat of the message could not be recognised",
+    "order_by": ", so the place of the message in the order is not known",
+}
 _VERBS: Final = ("is ", "has ", "does ", "must ")
 
 
@@ -80,10 +74,10 @@ class HeldFault(Struct, frozen=True, kw_only=True):
 def make_title(fault: HeldFault, stored_reason: str, redact: Callable[[str], str]) -> str:
     """Returns the title of a held item. `redact` hides the values that the reader may not see."""
     reason = redact(stored_reason)
-    if fault.cause in _TITLES:
-        return _TITLES[fault.cause]
+    if fault.cause in CAUSE_TITLES:
+        return CAUSE_TITLES[fault.cause]
     if fault.cause == "doubted" or fault.code == _DOUBT_CODE:
-        return _capitalize(_describe_doubt(fault.doubts, reason))
+        return capitalize(_describe_doubt(fault.doubts, reason))
     if fault.delivery_hold:
         return _describe_delivery(fault.delivery_hold, _first_statement(reason))
     if fault.code == _FAULT_CODE:
@@ -93,7 +87,7 @@ def make_title(fault: HeldFault, stored_reason: str, redact: Callable[[str], str
         return _describe_error(fault.code, redact(fault.place), message)
     if fault.missing and fault.missing[0] in reason:
         return f"The field {_name_field(fault.missing[0])} has no value, so the route cannot choose a target"
-    return _capitalize(_first_statement(reason) if fault.code else reason) or "It is held without a reason"
+    return capitalize(_first_statement(reason) if fault.code else reason) or "It is held without a reason"
 
 
 def find_example(examples: Sequence[GuessExample], reason: str, bodies: Sequence[tuple[bytes, str]]) -> str:
@@ -108,7 +102,7 @@ def find_example(examples: Sequence[GuessExample], reason: str, bodies: Sequence
         stored = [len(word.findall(data.decode(errors="replace"))) for data, _ in bodies]
         shown = [len(word.findall(text)) for _, text in bodies]
         if example.meaning in reason and any(shown) and shown == stored:
-            return _capitalize(example.text)
+            return capitalize(example.text)
     return ""
 
 
@@ -122,7 +116,9 @@ def _describe_delivery(hold: str, statement: str) -> str:
         return "The target may have received it, but has not confirmed that"
     if hold == "rejected":
         return f"The target has refused it: {statement}"
-    return f"The delivery has failed: {statement}" if hold in ("failed", "invalid") else _capitalize(statement)
+    if hold in ("failed", "invalid"):
+        return f"The delivery has failed: {statement}"
+    return _describe_lack(statement) or capitalize(statement)
 
 
 def _describe_error(code: str, place: str, message: str) -> str:
@@ -130,14 +126,26 @@ def _describe_error(code: str, place: str, message: str) -> str:
     statement = _first_statement(message.removeprefix(f"{place}: "))
     if code.startswith(_DECODE_CODES):
         return f"The content cannot be read: {_first_statement(message)}"
+    if lack := _describe_lack(statement):
+        return lack
+    if code == _REQUEST_CODE and statement == NO_ROW:
+        return f"{capitalize(NO_ROW)} in {place}"
     if code == _REQUEST_CODE and place:
         return f"The request to {place} has failed: {statement}"
     if not _FIELD_PREFIX.match(place):
-        return _capitalize(_first_statement(message))
+        return capitalize(_first_statement(message))
     statement = statement.removeprefix(f"{place} ")
     if statement.startswith(_VERBS):
         return f"The field {_name_field(place)} {statement}"
     return f"Field {_name_field(place)}: {statement}"
+
+
+def _describe_lack(statement: str) -> str:
+    """Words an error about a field without a value; "" for any other error."""
+    lack = _LACK.fullmatch(statement)
+    if lack is None:
+        return ""
+    return f"The field {lack['field']} {lack['fault']}{_EFFECTS_OF_LACK.get(lack['option'], '')}"
 
 
 def _name_field(path: str) -> str:
@@ -149,9 +157,3 @@ def _first_statement(text: str) -> str:
     """Returns the beginning of a text of esb, which says what is wrong. Its effect and the advice follow it."""
     found = _STATEMENT.match(text)
     return (found[0] if found else "") or text
-
-
-def _capitalize(text: str) -> str:
-    """Begins a sentence with a capital, unless its first word is a name such as `body.total`."""
-    first_word = text.partition(" ")[0]
-    return text[:1].upper() + text[1:] if first_word.isalpha() and first_word != "esb" else text

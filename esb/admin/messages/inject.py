@@ -10,6 +10,7 @@ from typing import Any, TypedDict
 from esb.admin.access.redactor import masking_redactor
 from esb.admin.api.name_fields import TargetName, translate_names
 from esb.admin.control_bus import ControlBus
+from esb.admin.held.troubles import Trouble
 from esb.admin.request_parsing import BadRequest, check_name
 from esb.admin.request_types import InjectRequest, TryRequest
 from esb.admin.serializers import BodyJson, WithNext, body_json
@@ -18,7 +19,6 @@ from esb.config.specs.checks import ScenarioSpec
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError, MessageError, describe, with_hint
 from esb.plugin.sources import Incoming
-from esb.redaction import hide_quoted
 
 
 class InvalidStandIn(EsbError):
@@ -92,7 +92,7 @@ async def inject_message(control: ControlBus, request: InjectRequest) -> Injecte
         accepted = await bus.inbound.inject(route, Incoming(body=body, headers=headers, about=about))
     except MessageError as error:
         if request.get("withhold"):  # it may quote a value that a step has decrypted or looked up
-            error.args = (hide_quoted(str(error)),)
+            error.args = (Trouble(code=error.code, field=error.place).describe(),)
         raise
     reply = accepted.reply
     answer = None if reply is None else body_json(reply.body)

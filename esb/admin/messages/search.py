@@ -13,10 +13,12 @@ from typing import Any, Final, NotRequired, TypedDict, cast, get_args
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.access.redactor import Received, Redactor
+from esb.admin.access.redactor import Received, Redactor, WithholdingRedactor
 from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.api.name_fields import TargetName
+from esb.admin.api.payload_fields import NO_RIGHT
 from esb.admin.control_bus import ControlBus
+from esb.admin.held.troubles import describe_code
 from esb.admin.messages.message_words import MAX_QUERY_CHARS
 from esb.admin.messages.search_terms import (
     find_key_starts,
@@ -318,12 +320,14 @@ async def _describe(
         redactor = await redactor.with_message(received)
     hit: Match = {
         **message_json(row, redactor),
-        "file": redactor.redact_text(name),
+        "file": redactor.redact_file_name(name),
         "position": _format_position(row),
         "exact": search.is_by_name,
         "match": None,
     }
-    hit["reason"] = hit["reason"] or "; ".join(f"{to}: {redactor.redact_text(why)}" for to, why in texts.reasons)
+    if not row.reason:
+        hit["reason"] = "; ".join(f"{to}: {redactor.redact_text(why)}" for to, why in texts.reasons)
+        hit["trouble"] = "; ".join(f"{to}: {trouble.describe() or NO_RIGHT}" for to, trouble in texts.troubles)
     for uid, key in search.once_keys.items():
         is_named_otherwise = search.is_by_name and key in row.keys.values()
         if (uid == row.uid or uid in row.reason) and not is_named_otherwise:
@@ -342,11 +346,16 @@ async def _describe(
 def _with_written_targets(texts: MessageTexts, names: Names) -> MessageTexts:
     reasons = [(names.shown("target", target), reason) for target, reason in texts.reasons]
     attempts = [(names.shown("target", target), code, text, answer) for target, code, text, answer in texts.attempts]
-    return replace(texts, reasons=reasons, attempts=attempts)
+    troubles = [(names.shown("target", target), trouble) for target, trouble in texts.troubles]
+    return replace(texts, reasons=reasons, troubles=troubles, attempts=attempts)
 
 
 def _shown_texts(hit: Match, texts: MessageTexts, redactor: Redactor) -> Iterator[tuple[str, str]]:
     yield "file", hit["file"]
+    if isinstance(redactor, WithholdingRedactor):
+        yield "reason", hit["trouble"]
+        yield from (("attempt", f"{target}: {describe_code(code)}") for target, code, _, _ in texts.attempts)
+        return
     yield "reason", hit["reason"]
     for target, reason in texts.reasons:
         yield "reason", f"{target}: {redactor.redact_text(reason)}"
@@ -354,6 +363,7 @@ def _shown_texts(hit: Match, texts: MessageTexts, redactor: Redactor) -> Iterato
         yield "attempt", f"{target}: {code} {redactor.redact_text(text)}"
         if redactor.knows_hidden_values:
             yield "answer", f"{target}: {redactor.redact_answer(answer)}"
+    yield "reason", hit["trouble"]
 
 
 def merge_searches(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:

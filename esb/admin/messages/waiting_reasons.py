@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TypedDict
+from typing import Final, TypedDict
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from esb.admin.api.payload_fields import NO_RIGHT, Reason
+from esb.admin.held.troubles import Trouble, describe_code
 from esb.admin.messages.next_steps import delivery_next_step
 from esb.admin.serializers import format_time, to_text
 from esb.config.specs.targets import TargetSpec
-from esb.config.tools.error_pages import read_error_page
+from esb.config.tools.error_pages import code_title
 from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
 from esb.engine.store.outbox.facts import Stage, is_slip
 from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES
@@ -18,12 +21,17 @@ from esb.engine.store.records import QUESTION_WAIT_CODE
 from esb.message.causes import Cause
 from esb.message.masking import mask
 from esb.plugin.remote_steps import requested_route
+from esb.redaction import HIDDEN
+
+TARGET_HALTS: Final = ("bus", "probed", "down")
+"""The kinds of halts whose reason is an error of the target, which may have a value of a message."""
 
 
 class WaitJson(TypedDict):
     """A `WaitReason` in a response; `type` is its command."""
 
-    why: str
+    why: Reason
+    trouble: str
     since: str | None
     until: str | None
     do: str
@@ -50,10 +58,11 @@ class WaitReason(Struct, frozen=True):
     command: str = "esb status"
     """The command to begin with."""
 
-    def to_json(self) -> WaitJson:
-        """The reason as a part of a response."""
+    def to_json(self, plain: WaitReason | None = None) -> WaitJson:
+        """The reason as a part of a response. `plain` is the same reason without values, if this one may have any."""
         return {
             "why": self.why,
+            "trouble": (plain or self).why,
             "since": None if self.since is None else format_time(self.since),
             "until": None if self.until is None else format_time(self.until),
             "do": self.do,
@@ -72,6 +81,14 @@ class Halt(Struct, frozen=True):
     stopped: bool = False
     cause: Cause = ""
     connection: str = ""
+    code: str = ""
+
+    def without_values(self) -> Halt:
+        """Returns a copy whose reason has only the cause or the code, if it is an error of the target."""
+        if self.kind not in TARGET_HALTS:
+            return self
+        trouble = describe_code(self.code) if self.code and not self.cause else Trouble(cause=self.cause).describe()
+        return replace(self, reason=trouble or NO_RIGHT)
 
     def fill(self, text: str, target: str) -> str:
         return text.format(name=target, reason=self.reason, connection=self.connection)
@@ -169,9 +186,19 @@ def halt_json(name: str, halt: Halt | None) -> HaltJson | None:
     """A target's halt and what to do about it, as a part of a response; None when it is not halted."""
     if halt is None:
         return None
-    waits = explain_halt(name, halt, 0.0)
+    waits = explain_halt(name, halt, 0.0).to_json(explain_halt(name, halt.without_values(), 0.0))
     since, until = (None if at is None else format_time(at) for at in (halt.since, halt.until))
-    return {"kind": halt.kind, "why": waits.why, "do": waits.do, "type": waits.command, "since": since, "until": until}
+    return {"kind": halt.kind, **waits, "since": since, "until": until}
+
+
+def without_values(row: DeliveryRow) -> DeliveryRow:
+    """Returns a copy of a delivery whose reason, attempts and order key have no value of its message."""
+    return replace(
+        row,
+        reason=row.reason and (Trouble(cause=row.cause, code=row.code).describe() or NO_RIGHT),
+        attempt_rows=tuple(replace(attempt, params={}) for attempt in row.attempt_rows),
+        order_key=row.order_key if is_slip(row.order_key) else row.order_key and HIDDEN,
+    )
 
 
 def explain_delivery(
@@ -332,9 +359,3 @@ def last_error_text(attempt: AttemptRow) -> str:
 def _describe_backlog(spec: TargetSpec | None) -> str:
     limit = "" if spec is None or spec.limit is None else f", limit {spec.limit.per_second:g} per second"
     return f"not sent yet: other deliveries are before it{limit}"
-
-
-def code_title(code: str) -> str:
-    """The title of an error code's page."""
-    page = read_error_page(code)
-    return code if page is None else page.partition("\n")[0].removeprefix(f"# {code} ")

@@ -11,6 +11,7 @@ from typing import Any, Final, TypedDict, TypeVar
 
 from msgspec import Struct
 
+from esb.admin.access.withheld_fields import ActionText
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.journal import list_spellings
 from esb.admin.request_parsing import BadRequest, parse_limit, parse_past_time
@@ -43,9 +44,9 @@ class RecordJson(TypedDict):
     hash: str
     time: str
     digest: str
-    salt: str
+    salt: ActionText
     object: str
-    why: str
+    why: ActionText
 
 
 class StoreRecords(TypedDict):

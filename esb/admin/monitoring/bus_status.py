@@ -6,6 +6,7 @@ from typing import Annotated, NotRequired, TypedDict
 
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.api.name_fields import PartName, RouteName, SubjectName, TargetName
+from esb.admin.api.payload_fields import Reason
 from esb.admin.messages.backlog import OpenGroups
 from esb.admin.monitoring.connections import ConnectionStatus, PoolStatus
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
@@ -30,7 +31,7 @@ class ProbeStatus(TypedDict):
     name: Identity[str]
     ok: bool
     last: Latest[str]
-    failures: list[str]
+    failures: list[Reason]
 
 
 class Connections(TypedDict):

@@ -7,6 +7,7 @@ from typing import Literal, TypedDict
 import msgspec
 from msgspec import Struct
 
+from esb.admin.access.withheld_fields import ActionText
 from esb.admin.api.merge_rules import LastEvents
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, parse_limit, parse_past_time
@@ -22,7 +23,7 @@ class ActionJson(TypedDict):
     actor: str
     what: str
     object: str
-    why: str
+    why: ActionText
 
 
 class Journal(TypedDict):

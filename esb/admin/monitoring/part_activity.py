@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final, TypedDict
 
 from esb.admin.access.redactor import masking_redactor
+from esb.admin.access.withheld_fields import AttemptText
 from esb.admin.api.merge_rules import Earliest, Identity, LastEvents
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import details_reader
@@ -39,7 +40,7 @@ class PauseJson(TypedDict):
 
 
 FailedAttempt = TypedDict(
-    "FailedAttempt", {"id": str, "n": int, "at": str, "class": str, "code": str, "text": str, "ms": float}
+    "FailedAttempt", {"id": str, "n": int, "at": str, "class": str, "code": str, "text": AttemptText, "ms": float}
 )
 
 

@@ -62,6 +62,7 @@ async def private_folder_problems(control: ControlBus) -> list[ProblemJson]:
     return [
         {
             "component": item.component,
+            "trouble": item.reason,
             "state": "degraded",
             "code": "S588",
             "title": f"The files of {_describe_component(config, item.component)} are lost at the next stop",

@@ -26,6 +26,8 @@ from esb.engine.store.outbox import accounting
 from esb.hooks import call_hook
 from esb.message.part_names import Names
 
+_OUTDATED_REASON = "newer values have been delivered, so you can discard them"
+
 
 def _show_in_book(names: Names, name: str, book: str) -> str:
     return names.shown("route" if book == "messages" else "target", name)
@@ -148,7 +150,8 @@ def _add_outdated(status: BusStatus, counts: Iterable[tuple[str, str, str, int]]
             {
                 "component": component,
                 "title": f"{scope.capitalize()} {name} has outdated held items",
-                "reason": "newer values have been delivered, so you can discard them",
+                "reason": _OUTDATED_REASON,
+                "trouble": _OUTDATED_REASON,
                 "command": f"esb held list --{scope} {name}",
             }
         )

@@ -7,9 +7,10 @@ from uuid import uuid4
 
 import msgspec
 
-from esb.admin.access.redactor import NO_RIGHT, Redactor
+from esb.admin.access.redactor import Redactor
 from esb.admin.api.merge_rules import Identity
 from esb.admin.api.name_fields import SourceName, show_source
+from esb.admin.api.payload_fields import NO_RIGHT
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.source_lag import SourceLag, list_source_lags, merge_lags
 from esb.admin.request_parsing import BadRequest, UnknownName, check_name, parse_action

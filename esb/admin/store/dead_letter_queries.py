@@ -10,7 +10,9 @@ from typing import Any, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.held.group_names import name_group
 from esb.admin.held.titles import HeldFault
+from esb.admin.held.troubles import Trouble
 from esb.admin.store.failed_calls import FailedCall, read_failed_calls
 from esb.admin.store.message_keys import read_messages
 from esb.admin.store.message_queries import (
@@ -27,6 +29,7 @@ from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.journeys import (
     DELIVERY_CAUSE,
+    LAST_CODE,
     MESSAGE_CAUSE,
     AttemptRow,
     DeliveryRow,
@@ -90,6 +93,7 @@ class DeadLetterGroup(Struct, frozen=True, kw_only=True):
     rule: str = ""
     outdated: int = 0
     fault: HeldFault = HeldFault()
+    trouble: Trouble = Trouble()
 
 
 class DeadLetter(Struct, frozen=True, kw_only=True):
@@ -115,6 +119,7 @@ class DeadLetter(Struct, frozen=True, kw_only=True):
     part: str = ""
     """The place of a part in the split message, such as `line 5`."""
     is_outdated: bool = False
+    trouble: Trouble = Trouble()
 
     @property
     def is_message(self) -> bool:
@@ -167,7 +172,7 @@ _HELD_MESSAGES = f"WHERE {IS_HELD} AND m.state = :state AND m.{ENDED_IN_PLANNING
 _OF_DELIVERY = Columns(f"""d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error,
 {_NAMES["d"]} AS group_name, m.accepted_at, d.ended_at, d.attempts, d.crashes, d.size,
 d.edited IS NOT NULL AS is_edited, {DELIVERY_CAUSE} AS cause, m.made, m.part, m.trace,
-(SELECT h.is_outdated {_HELD_DELIVERY}) AS is_outdated""")
+(SELECT h.is_outdated {_HELD_DELIVERY}) AS is_outdated, {LAST_CODE} AS code""")
 _DELIVERY = f"SELECT {_OF_DELIVERY}"
 _OF_MESSAGE = Columns(f"""m.id, m.uid, m.route, m.state, m.reason, {_NAMES["m"]} AS group_name, m.accepted_at,
 m.closed_at, coalesce(b.size, 0) AS size, m.edited IS NOT NULL AS is_edited,
@@ -234,8 +239,25 @@ def group_dead_letters(db: sqlite3.Connection, kind: HeldKind, which: Selection 
     """The dead letters of a kind in groups of similar errors, the largest first."""
     read = _read_counted_groups if which.since is None and which.until is None else _count_groups
     with as_of_one_moment(db):  # a group must agree with its example
+        which = _with_stored_group(db, which)
         groups = [group for box in _list_queues(kind) for group in read(db, box, which)]
     return sorted(groups, key=lambda group: (-group.count, group.route, group.target))
+
+
+def _with_stored_group(db: sqlite3.Connection, which: Selection) -> Selection:
+    """Replaces the name of a group in a selection by the group as the store has it."""
+    if which.fingerprint is None:
+        return which
+    route = which.fingerprint.partition("/")[0]
+    rows = db.execute("SELECT target, fingerprint FROM held_group WHERE route = ?", (route,)).fetchall()
+    groups = (format_group(route, target, fingerprint) for target, fingerprint in rows)
+    stored = next((group for group in groups if name_group(group) == which.fingerprint), which.fingerprint)
+    return replace(which, fingerprint=stored)
+
+
+def format_group(route: str, target: str, fingerprint: str) -> str:
+    """A group as the store has it. A group of messages has no `target`."""
+    return f"{route}/{target}/{fingerprint}" if target else f"{route}/{fingerprint}"
 
 
 def _read_counted_groups(db: sqlite3.Connection, box: HeldQueue, which: Selection) -> list[DeadLetterGroup]:
@@ -245,7 +267,7 @@ def _read_counted_groups(db: sqlite3.Connection, box: HeldQueue, which: Selectio
     found: dict[str, DeadLetterGroup] = {}
     groups = db.execute(_COUNTED_GROUPS, (*QUEUE_STATES[box], which.route, which.target)).fetchall()
     for state, route, target, fingerprint, is_outdated, count in groups:
-        name = f"{route}/{target}/{fingerprint}" if target else f"{route}/{fingerprint}"
+        name = format_group(route, target, fingerprint)
         if which.fingerprint in (None, name) and which.has_route(route):
             key = (state, route, target, index_of(db, fingerprint), is_outdated)
             (first, _), (last, row) = (db.execute(_GROUP_END.format(way), key).fetchone() for way in ("ASC", "DESC"))
@@ -308,11 +330,13 @@ def _group(db: sqlite3.Connection, kind: Kind, row: Row) -> DeadLetterGroup:
         attempts = read_attempts(db, newest)
         error_class = attempts[-1].kind if attempts else ""
         fault = HeldFault.of_delivery(cause, state, error_class, maybe_sent=bool(maybe_sent))
+        trouble = Trouble(cause=cause, code=attempts[-1].code if attempts else "")
         rules = []
     else:
         cause, example, trace = db.execute(_EXAMPLE_MESSAGE, (newest,)).fetchone()
         decisions = unpack_values(trace)
         fault = HeldFault.of_message(cause, decisions)
+        trouble = Trouble.of_message(cause, trace)
         rules = broken_rules(decisions)
     return DeadLetterGroup(
         fingerprint=fingerprint,
@@ -328,6 +352,7 @@ def _group(db: sqlite3.Connection, kind: Kind, row: Row) -> DeadLetterGroup:
         rule=rules[0] if rules else "",
         outdated=outdated,
         fault=fault,
+        trouble=trouble,
     )
 
 
@@ -342,6 +367,7 @@ def read_dead_letters(
     """The dead letters of a kind: deliveries, then messages, the oldest first. `after` are the last rows of the page
     before."""
     boxes = _list_queues(kind)
+    which = _with_stored_group(db, which)
     if which.ids:
         found = [item for name in which.ids for item in _read_by_id(db, name)]
         return [item for item in found if any(_is_in_queue(item, box) for box in boxes) and which.covers(item)]
@@ -408,6 +434,7 @@ def _delivery_letter(cells: Row) -> DeadLetter:
         size=row.size,
         edited=bool(row.is_edited),
         cause=row.cause,
+        trouble=Trouble(cause=row.cause, code=row.code),
         is_outdated=bool(row.is_outdated),
         part=name_part(row.part, row.trace) if row.made == "part" else "",
     )
@@ -432,6 +459,7 @@ def _message_letter(cells: Row) -> DeadLetter:
         size=row.size,
         edited=bool(row.is_edited),
         by_delivery=bool(row.by_delivery),
+        trouble=Trouble.of_message(row.cause, row.trace),
         cause=row.cause,
         is_outdated=bool(row.is_outdated),
         part=name_part(row.part, row.trace) if row.made == "part" else "",
@@ -445,6 +473,12 @@ def read_dead_letter(db: sqlite3.Connection, name: str) -> DeadLetter | None:
         return _delivery_letter(db.execute(_ONE_DELIVERY, (number,)).fetchone())
     row = db.execute(_ONE_MESSAGE, (name,)).fetchone()
     return None if row is None else _message_letter(row)
+
+
+def read_troubles(db: sqlite3.Connection, names: Sequence[str]) -> dict[str, str]:
+    """Says without values what is wrong with each of these deliveries or messages; "" for one that is not stored."""
+    items = {name: read_dead_letter(db, name) for name in names}
+    return {name: "" if item is None else item.trouble.describe() for name, item in items.items()}
 
 
 def read_keys(db: sqlite3.Connection, uids: Sequence[str]) -> dict[str, Mapping[str, str]]:

@@ -14,10 +14,11 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from esb.admin.held.troubles import Trouble
 from esb.admin.store.message_queries import IN_ROUTES
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.encryption.statements import any_form, folded_if_sealed, opened
-from esb.engine.store.journeys import MESSAGE, MessageRow, list_routes, message_row
+from esb.engine.store.journeys import DELIVERY_CAUSE, LAST_CODE, MESSAGE, MessageRow, list_routes, message_row
 from esb.engine.store.outbox.file_names import fold_text
 from esb.engine.store.outbox.rows import HELD_STATES, IS_HELD, unpack_texts, unpack_values
 from esb.engine.store.sqlite import body_table
@@ -63,11 +64,15 @@ _WITH_ONCE_KEY = f"""SELECT h.id FROM json_each(:holders) j CROSS JOIN message h
 SELECT m.id FROM message m WHERE {IS_HELD}
 AND EXISTS (SELECT 1 FROM json_each(:holders) j WHERE instr({opened("m.reason")}, j.value))"""
 _FILE_NAME = f"instr({opened('f.name')}, :folded)"
-_MESSAGE_REASON = f"r.reason <> '' AND {opened('r.reason')} LIKE :pattern ESCAPE '\\'"
+_MESSAGE_REASON = f"""r.reason <> '' AND ({opened("r.reason")} LIKE :pattern ESCAPE '\\'
+OR instr(lower({opened("r.trace")}), :ascii))"""
+"""The decision log has the code, the field and the rule."""
 _DELIVERY_REASON = f"d.error <> '' AND {opened('d.error')} LIKE :pattern ESCAPE '\\'"
 _ATTEMPT = f"(instr(lower({opened('a.params')}), :ascii) OR a.code = upper(:folded))"
 _TEXTS = """SELECT d.target, d.error, a.code, a.params FROM delivery d LEFT JOIN attempt a ON a.delivery = d.id
 WHERE d.message = ? ORDER BY d.id, a.n DESC"""
+_TROUBLES = f"""SELECT d.target, {DELIVERY_CAUSE}, {LAST_CODE} FROM delivery d
+WHERE d.message = ? AND d.error <> '' ORDER BY d.id"""
 _DELIVERIES = "SELECT * FROM delivery WHERE message IN (SELECT value FROM json_each(?))"
 _ORIGIN = f"""SELECT {inherited.SOURCE}, {body_table.content()}, b.media, {inherited.HEADERS} FROM message m
 LEFT JOIN body b ON b.id = m.body WHERE m.id = ?"""
@@ -138,6 +143,8 @@ class MessageTexts(Struct, frozen=True):
     body_file: str | None
     media: str
     headers: Mapping[str, str]
+    troubles: Sequence[tuple[str, Trouble]]
+    """The facts behind each reason, with its target."""
 
 
 class Criterion(Struct, frozen=True):
@@ -371,8 +378,16 @@ def read_texts(db: sqlite3.Connection, messages: Sequence[int]) -> dict[int, Mes
                 (target, code, *_failure_texts(params)) for target, _, code, params in rows if code
             )
             source, data, file, media, headers = origin
+            facts = dict.fromkeys(db.execute(_TROUBLES, (message,)).fetchall()) if reasons else ()
             found[message] = MessageTexts(
-                unpack_values(source), list(reasons), list(attempts), data, file, media or "", unpack_texts(headers)
+                source=unpack_values(source),
+                reasons=list(reasons),
+                attempts=list(attempts),
+                body=data,
+                body_file=file,
+                media=media or "",
+                headers=unpack_texts(headers),
+                troubles=[(target, Trouble(cause=cause, code=code)) for target, cause, code in facts],
             )
     return found
 

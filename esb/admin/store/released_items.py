@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import Iterator, Sequence
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from msgspec import Struct
 
+from esb.admin.api.payload_fields import Reason
 from esb.admin.store.dead_letter_queries import DeadLetter, read_by_row
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, IS_TO_RECIPIENT
@@ -57,7 +58,8 @@ class DroppedItem(TypedDict):
 
     id: str
     state: str
-    reason: str
+    reason: Reason
+    trouble: NotRequired[str]
 
 
 def begin_watch(db: sqlite3.Connection) -> Watched:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from pathlib import Path
 
 _PACKAGE = Path(__file__).parents[2]
@@ -16,3 +17,10 @@ def read_error_page(code: str) -> str | None:
         return None
     page = MANUAL / "reference" / "errors" / f"{code}.md"
     return page.read_text("utf-8") if page.is_file() else None
+
+
+@lru_cache
+def code_title(code: str) -> str:
+    """The title of an error code's page; the code itself if it has no page."""
+    page = read_error_page(code)
+    return code if page is None else page.partition("\n")[0].removeprefix(f"# {code} ")

@@ -38,6 +38,8 @@ class MessageRow(Struct, frozen=True, kw_only=True):
     cause: Cause = ""
     place: str = ""
     """Of a part: `line 5`, or `50 rows from line 2`."""
+    trace: bytes = b""
+    """The decision log of a message that has a reason."""
 
 
 class AttemptRow(Struct, frozen=True, kw_only=True):
@@ -78,6 +80,8 @@ class DeliveryRow(Struct, frozen=True, kw_only=True):
     cause: Cause = ""
     nr: int = 1
     node: str = ""
+    code: str = ""
+    """The error code of its last failed attempt."""
     attempt_rows: tuple[AttemptRow, ...] = ()
 
 
@@ -107,6 +111,7 @@ class Journey(Struct, frozen=True, kw_only=True):
 MESSAGE_CAUSE = "(SELECT f.cause FROM message_facts f WHERE f.id = m.id)"
 DELIVERY_CAUSE = "(SELECT f.cause FROM delivery_facts f WHERE f.id = d.id)"
 """For the queries of commands: a store that is not migrated yet has no column `cause`, but has these views."""
+LAST_CODE = "coalesce((SELECT a.code FROM attempt a WHERE a.delivery = d.id ORDER BY a.n DESC LIMIT 1), '')"
 _OF_MESSAGE = Columns(f"""m.id, m.uid, m.made, m.route, m.state, m.reason, m.accepted_at, m.closed_at,
 coalesce(b.size, 0) AS size, m.keys, m.part, m.stage, m.open, {MESSAGE_CAUSE} AS cause, m.trace""")
 MESSAGE = f"""SELECT {_OF_MESSAGE} FROM message m LEFT JOIN body b ON b.id = m.body"""
@@ -119,7 +124,7 @@ FROM message m LEFT JOIN body b ON b.id = m.body LEFT JOIN message p ON p.id = m
 LEFT JOIN message r ON r.id = m.root WHERE m.id = ?"""
 _OF_DELIVERY = Columns(f"""d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error, d.note, d.attempts,
 d.crashes, d.due, d.order_key, m.accepted_at, d.ended_at, d.size, d.edited, d.fingerprint, d.holder,
-{DELIVERY_CAUSE} AS cause""")
+{DELIVERY_CAUSE} AS cause, {LAST_CODE} AS code""")
 _DELIVERY = f"""SELECT {_OF_DELIVERY} FROM delivery d
 JOIN message m ON m.id = d.message"""
 _ATTEMPTS = "SELECT n, at, node, class, code, place, params, ms FROM attempt WHERE delivery = ? ORDER BY n"
@@ -150,6 +155,7 @@ def message_row(cells: Row) -> MessageRow:
         part=row.part,
         stage=row.stage,
         open=row.open,
+        trace=row.trace if row.reason and row.trace else b"",
         cause=row.cause,
     )
 
@@ -243,6 +249,7 @@ def delivery_row(db: sqlite3.Connection, cells: Row, *, with_attempts: bool = Fa
         edited=row.edited is not None,
         fingerprint=row.fingerprint or "",
         cause=row.cause,
+        code=row.code,
         node="" if is_queue_name(row.holder) else row.holder,
         attempt_rows=read_attempts(db, row.id) if with_attempts else (),
     )

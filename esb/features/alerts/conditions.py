@@ -12,7 +12,6 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.messages.waiting_reasons import code_title
 from esb.admin.monitoring.bus_status import BusStatus, HeldCounts
 from esb.admin.monitoring.incidents import (
     Incident,
@@ -29,6 +28,7 @@ from esb.config.model import Config
 from esb.config.policies.alerts import Alert, AlertSpec
 from esb.config.policies.opening_hours import OpeningHours
 from esb.config.route_graph import RouteGraph
+from esb.config.tools.error_pages import code_title
 from esb.config.ways import targets_of
 from esb.config.writes import ONWARD_EDGES
 from esb.engine.store.outbox.accounting import HOUR_S

@@ -13,11 +13,11 @@ from msgspec import UNSET, Struct, UnsetType, convert, to_builtins
 
 from esb.admin.api.addresses import page_address
 from esb.admin.api.name_fields import show_subject
-from esb.admin.messages.waiting_reasons import code_title
 from esb.admin.serializers import format_time
 from esb.admin.store.held_causes import MAX_CAUSES
 from esb.config.model import Config
 from esb.config.person_names import without_provider
+from esb.config.tools.error_pages import code_title
 from esb.features.alerts.causes import HeldCause
 from esb.features.alerts.records import AlertFinding, AlertIncident, Event, PendingNotification, list_other_titles
 from esb.redaction import one_line

@@ -3,6 +3,7 @@
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from typing import Final, NotRequired, TypedDict
 
+from esb.admin.api.payload_fields import Reason
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action, parse_limit
@@ -35,7 +36,7 @@ class AwaitedJson(TypedDict):
     sent: str
     due: str | None
     state: str
-    reason: str
+    reason: Reason
 
 
 class AwaitedList(WithNext):

@@ -13,10 +13,12 @@ from msgspec.structs import asdict, replace
 
 from esb.admin.access.redactor import Redactor, masking_redactor
 from esb.admin.api.merge_rules import Earliest, Identity, Latest, OldestFirst
+from esb.admin.api.payload_fields import NO_RIGHT, PayloadMark, Reason
 from esb.admin.changes.seen_config import require_seen_config
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES
 from esb.admin.held.failed_deliveries import DeliveryTrial, try_items
+from esb.admin.held.group_names import name_group
 from esb.admin.held.outdated_items import list_warnings, read_outdated, read_warnings
 from esb.admin.held.resent_files import read_letters, warn_of_repeats
 from esb.admin.held.running_release import keeps_newer
@@ -39,6 +41,7 @@ from esb.admin.request_parsing import (
 )
 from esb.admin.request_types import Named, NoParameters, Withholding
 from esb.admin.serializers import WithLater, WithNext, WithSeen, format_time
+from esb.admin.store.dead_letter_queries import read_troubles
 from esb.admin.store.held_marks import keep_seen, read_seen
 from esb.admin.store.replay import Selected
 from esb.engine.bus import Bus
@@ -77,6 +80,8 @@ _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9-]{0,63}")
 class TrialDetails(TrialJson):
     """The dry run of one item, with the outputs that it would send."""
 
+    failure: Reason
+    trouble: str
     sent: bool
     lacks_reply: bool
     outputs: list[OutputJson]
@@ -130,7 +135,8 @@ class FailedItem(TypedDict):
     """An item that has failed again in a replay."""
 
     id: str
-    reason: str
+    reason: Reason
+    trouble: str
 
 
 class OpenItem(TypedDict):
@@ -155,7 +161,8 @@ class ReplayJson(TypedDict):
     last: Latest[str]
     selected: int
     phase: Annotated[records.Phase, partial(min, key=get_args(records.Phase).index)]
-    note: str
+    note: Annotated[str, PayloadMark(lambda note, run: NO_RIGHT if run["phase"] == "halted" else note)]
+    """Of a halted replay it may have the error of a target."""
     replayed: int
     succeeded: int
     had: int
@@ -266,6 +273,7 @@ async def describe_trial(
     return {
         **trial_json(trial),
         "failure": redactor.redact_text(trial.failure),
+        "trouble": (await control.query(read_troubles, [trial.id]))[trial.id],
         "details": [] if request.get("withhold") else [redactor.redact_text(line) for line in trial.details],
         "sent": trial.is_sent,
         "lacks_reply": trial.lacks_reply,
@@ -399,6 +407,9 @@ async def _find_run(control: ControlBus, request: Named) -> ReplayRun:
 
 async def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> ReplayJson:
     is_orphan = run.phase == "running" and (control.bus is None or control.bus.started != run.bus_started)
+    if group := run.selection.get("group"):
+        run = replace(run, selection={**run.selection, "group": name_group(str(group))})
+    troubles = await control.query(read_troubles, [item.id for item in run.failed])
     selection = {name: value for name, value in run.selection.items() if name not in (ONLY_ROUTES, "row_key_at")}
     recorded = {name: value for name, value in asdict(run).items() if name in ReplayJson.__annotations__}
     return {
@@ -408,7 +419,10 @@ async def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> 
         "last": format_time(run.last),
         "phase": "interrupted" if is_orphan else run.phase,
         "note": redactor.redact_text(run.note),
-        "failed": [{"id": item.id, "reason": redactor.redact_text(item.reason)} for item in run.failed],
+        "failed": [
+            {"id": item.id, "reason": redactor.redact_text(item.reason), "trouble": troubles[item.id]}
+            for item in run.failed
+        ],
         "open": [{"id": item.id, "target": item.target} for item in run.open],
         "left": run.left,
         "unfinished": await is_unfinished(control, run),

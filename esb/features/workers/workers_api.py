@@ -243,6 +243,7 @@ class WorkersApi(AdminApi):
             now=SystemClock().now,
             zone=lambda: self._zone,
             environment=self._environment,
+            has_unmask_keys=self._has_unmask_keys,
         )
 
     async def _query(self, endpoint: Endpoint, fields: Mapping[str, Any], scope: str) -> tuple[int, Any]:

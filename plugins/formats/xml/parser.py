@@ -45,6 +45,14 @@ _PROLOG: Final = re.compile(rb"(?:\xef\xbb\xbf|[ \t\r\n]+|<\?.*?\?>|<!--.*?-->)*
 _ROOT: Final = re.compile(rb"<(?:[^\s<>/:]+:)?([^\s<>/:]+)[\s/>]")
 _SKIPPED_SECTIONS: Final = re.compile(rb"<!--.*?-->|<!\[CDATA\[.*?\]\]>|<\?.*?\?>", re.DOTALL)
 _BAD_CHARACTER_ERRORS: Final = frozenset({9, 81})
+_BARE_AMPERSAND: Final = 'an "&" in a text must be written as "&amp;"'
+_PLAIN_MESSAGES: Final = {
+    "xmlParseEntityRef: no name": _BARE_AMPERSAND,
+    "EntityRef: expecting ';'": _BARE_AMPERSAND,
+    "StartTag: invalid element name": 'a "<" begins no element. In a text it must be written as "&lt;"',
+    "AttValue: \" or ' expected": "the value of an attribute has no quotes",
+}
+"""Words for the messages of libxml2 that name its own functions."""
 _LIMIT_ERROR: Final = 114
 
 
@@ -312,6 +320,7 @@ def syntax_error(error: etree.XMLSyntaxError) -> DecodeError:
         message = re.sub(r",? (try|use) XML_PARSE_HUGE.*", "", message)
         return DecodeError(f"the XML is over a limit: {message} (line {line})", code=code, line=line)
     column = error.position[1] if error.position else 0
+    message = _PLAIN_MESSAGES.get(message) or re.sub(r"^xml[A-Z]\w+ ?: ", "", message)
     return DecodeError(f"not XML: {message} (line {line} column {column})", code=code, line=line)
 
 

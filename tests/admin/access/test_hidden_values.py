@@ -17,7 +17,8 @@ from click.testing import CliRunner, Result
 from support.page_client import read_page
 
 from esb import Reply
-from esb.admin.access.redactor import NO_RIGHT, Redactor
+from esb.admin.access.redactor import Redactor
+from esb.admin.api.payload_fields import NO_RIGHT
 from esb.admin.changes import applying as config_versions
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import list_endpoints

@@ -192,7 +192,7 @@ async def test_payloads_are_shown_and_recorded_for_their_route_only(bus: PageBus
     own, other = (await ids_of(bus, "shop"))[1], (await ids_of(bus, "payroll"))[1]
     for path in (f"/messages/{other}?body=1&payloads_within=*&within=*", "/held/dead/show?body=1", f"/trace/{other}"):
         assert OTHER not in str(await call(bus, user, path)), path
-    assert (await call(bus, "ada", "/actions?what=view+payloads"))[1]["actions"] == []
+    assert (await call(bus, "ada", f"/actions?what=view+payloads&who={user}"))[1]["actions"] == []
     for path in (f"/messages/{own}?body=1", "/held/dead/show?route=shop", f"/explain/{own}?steps=1", "/trace/shop-1"):
         assert (OWN in str(await call(bus, user, path))) == (user != "see"), path
     views = (await call(bus, "ada", f"/actions?what=view+payloads&who={user}"))[1]["actions"]

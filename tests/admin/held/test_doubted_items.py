@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from support.doubtful_messages import EXAMPLES, JSON, SPLIT, TOTALS, WRITE, Example
 
 from esb.admin.control_bus import create_control_bus
+from esb.admin.endpoints import find_endpoint
 from esb.admin.held.dead_letter_commands import release_held, show_held
 from esb.redaction import hide_quoted
 from esb.testing.harness import open_harness
@@ -58,8 +59,9 @@ async def test_a_reader_without_the_right_to_values_gets_the_whole_hint():
         control = create_control_bus(harness.bus)
         await send(harness, "a;b\nMeier;7.250\n")
         [again] = (await release_held(control, ALL))["held_again"]
-        [shown] = (await show_held(control, {**ALL, "withhold": "1"}))["letters"]
-    assert all(MARKS_HINT in text for text in (again["reason"], shown["reason"], shown["errors"][0]["hint"]))
+        [shown] = (await find_endpoint("GET", "/held/{kind}/show").run(control, {**ALL, "withhold": "1"}))["letters"]
+    assert MARKS_HINT in shown["errors"][0]["hint"]
+    assert "W481" in shown["reason"] == again["trouble"]
     assert "Meier" not in str(shown) and "7.250" not in str(shown)
 
 

@@ -11,12 +11,13 @@ import pytest
 from support.http_peer import Peer, answer, peer
 from support.message_outcomes import balanced, fate
 
-from esb.admin.access.quoted_values import hide_in_reasons
+from esb.admin.api.payload_fields import withhold_payloads
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import list_held, release_held, show_held
 from esb.admin.messages.message_words import describe_failed_call
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.status import read_status
-from esb.admin.serializers import to_plain
+from esb.admin.serializers import GroupJson, HeldItemJson, to_plain
 from esb.engine.routing.reply_correlation import failed_reply
 from esb.errors import Rejected
 from esb.message.refusal_words import plain_text
@@ -128,11 +129,11 @@ async def test_a_refusal_is_one_item_with_the_words_and_its_release_ends_it(
         bracket = ")" if way == "ask" else ""
         assert group["reason"].endswith(f'is false; it said "error: UserError, {CREDIT}"{bracket}')
         assert CREDIT not in caplog.text and "answered 200 (D443 at target erp" in caplog.text
-        assert CREDIT not in str(hide_in_reasons(group))
+        assert CREDIT not in str(withhold_payloads(group, GroupJson))
         (item,) = (await show_held(control, {"kind": kind, "ids": [uid]}))["letters"]
-        assert CREDIT not in str(hide_in_reasons(to_plain(await read_status(control, {}))))
+        assert CREDIT not in str(withhold_payloads(to_plain(await read_status(control, {})), BusStatus))
         assert item["step"] != ""
-        assert CREDIT not in hide_in_reasons(item)["title"]
+        assert CREDIT not in withhold_payloads(item, HeldItemJson)["title"]
         assert [describe_failed_call(call).partition(" (")[0] for call in item["failed_calls"]] == calls
         await release_held(control, {"kind": kind, "ids": [uid]})
         await bus.settled()

@@ -29,6 +29,11 @@ from = { memory = "some" }
 do = [{ read = "json" }, { keep = "body.n > 1", reason = "too few" }]
 to = ["erp"]
 """
+SHARE = """[route.share]
+from = { memory = "share" }
+do = [{ read = "json" }, { set = { "body.share" = "100 / int(body.n)" } }]
+to = ["erp"]
+"""
 OTHER_LENGTH = "The value for postcode has a different number of digits than the table expects, but fits a range"
 OLD_MEANING = "a string matches a range of codes of another length, such as 1067 in 01000-09999"
 OLD_REASON = (
@@ -103,6 +108,24 @@ async def test_no_title_has_a_hidden_value(tmp_path: Path, route: str, body: obj
     assert "four" not in json.dumps(titles)
 
 
+async def test_a_title_has_plain_words_for_the_errors_of_expressions_parsers_and_databases(tmp_path: Path) -> None:
+    cases = [
+        ("share", {"n": 0}, "Division by zero"),
+        ("share", {"n": None}, "The field n has no value"),
+        ("once", {}, "The field no is missing, so a repeat of the message could not be recognised"),
+        ("xml", "<a>B & B</a>", 'The content cannot be read: not XML: an "&" in a text must be written as "&amp;"'),
+        ("xml", "<a>B&B</a>", 'The content cannot be read: not XML: an "&" in a text must be written as "&amp;"'),
+        ("found", {"ean": 1, "n": 1}, "No row was found in articles"),
+    ]
+    async with open_causes(tmp_path, SHARE) as bus:
+        bus.harness.targets["articles"].answer(reply(None, 404))
+        for route, body, _ in cases:
+            await send(bus, "invoices" if route == "once" else route, body)
+        items = await list_held(bus)
+    assert sorted(item["title"].partition(" (line")[0] for item in items) == sorted(title for _, _, title in cases)
+    assert not any(item["responses"] for item in items)
+
+
 async def test_no_title_has_a_value_for_a_user_who_may_not_see_payloads(tmp_path: Path) -> None:
     async with open_causes(tmp_path, USERS) as bus:
         await send(bus, "zip", {"zip": "1067"})
@@ -110,7 +133,10 @@ async def test_no_title_has_a_value_for_a_user_who_may_not_see_payloads(tmp_path
         items = await list_held(bus, headers=bearer("vera"))
         listed = await (await bus.client.get("/held/held?answers=1", headers=bearer("vera"))).json()
     titles = {entry["title"] for entry in (*items, *listed["groups"], *listed["messages"])}
-    assert titles == {OTHER_LENGTH, "*** is not an integer"}
+    assert titles == {
+        "A message needed a guess (W481): number-or-code, at route.zip",
+        "A string with another form (M259), in the step set",
+    }
 
 
 async def test_a_reason_of_an_earlier_release_has_a_title_and_stays_whole(tmp_path: Path) -> None:

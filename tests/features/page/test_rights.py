@@ -22,13 +22,13 @@ from support.users import USERS, bearer, sign_in, user_section
 
 from esb import Reply
 from esb.admin.access.payload_audit import describe_view
-from esb.admin.access.quoted_values import hide_quoted
 from esb.admin.access.rights import ROLES, Principal
 from esb.admin.api.http_api import Site
 from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.errors import DeliveryError, Rejected, StoreError, Unavailable
 from esb.features.page.live import LivePages
 from esb.features.page.page_part import list_pages
+from esb.redaction import hide_quoted
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -171,7 +171,7 @@ async def test_no_endpoint_and_no_page_gives_payloads_without_the_right_or_witho
 
 async def test_a_user_without_the_right_still_sees_what_happened(bus: PageBus) -> None:
     (letter,) = (await read(bus, "vera", "/held/quarantine/show"))["letters"]
-    assert letter["reason"].startswith("breaks contract order@1: body.qty: is not of type")
+    assert letter["reason"] == "Field body.qty: breaks its contract (JSON Schema) (M231)"
     assert letter["original"]["withheld"]
     (journey,) = (await read(bus, "vera", "/trace/order-1"))["journeys"]
     assert journey["deliveries"][0]["state"] == "dead"
@@ -195,7 +195,7 @@ async def test_a_view_is_recorded_once_and_is_refused_when_it_cannot_be(
     with monkeypatch.context() as patch:
         patch.setattr("esb.admin.control_bus.ControlBus.record_action", fail)
         assert (await read(bus, "paula", f"{path}?body=1"))["status"] == 503
-    for address in (path, f"{path}?body=1", "/status"):
+    for address in (path, f"{path}?body=1", "/summary"):
         await read(bus, "paula", address)
     assert await list_views(bus, "paula") == [path]
     await read(bus, "paula", "/held/dead")

@@ -114,7 +114,7 @@ def test_a_group_is_shown_with_what_a_plan_makes_of_it_then_released_with_new_id
         (name, ['currency: "EUR"']) for name in names
     ]
     assert "422" in shown["deliveries"][0]["failure"]
-    assert shown["next"] == f"esb held replay --kind dead --group '{group['group']}' --through {plan}"
+    assert shown["next"] == f"esb held replay --kind dead --group {group['group']} --through {plan}"
     assert (shop.held(), shop.erp.taken) == (set(names), []), "to look sends nothing"
     output = shop.call("held", "replay", "--kind", "dead", group["group"], "--through", plan)
     assert (output.exit_code, "3 replayed" in output.output) == (0, True), output.output

@@ -8,6 +8,7 @@ from typing import Annotated, Final, TypedDict
 
 from esb.admin.api.merge_rules import Cursors, Identity, Latest, OldestFirst, merge_values
 from esb.admin.api.name_fields import TargetName
+from esb.admin.api.payload_fields import Reason
 from esb.admin.repair.kinds import Kind
 from esb.message.csv.csv_formulas import write_list
 
@@ -62,7 +63,8 @@ class Halt(TypedDict):
     """A target that accepts nothing now, with the reason."""
 
     name: Identity[str]
-    why: str
+    why: Reason
+    trouble: str
 
 
 class AgainPreview(TypedDict):

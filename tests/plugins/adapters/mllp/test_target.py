@@ -16,7 +16,7 @@ from support.ports import free_port
 from support.waiting import until, until_tasks_wait
 
 from esb import Delivery, MaybeSent, Rejected, Unavailable, quoted
-from esb.admin.access.quoted_values import hide_quoted
+from esb.redaction import hide_quoted
 
 
 class Lab:
