@@ -31,7 +31,7 @@ async def list_held(bus: PageBus) -> list[str]:
 
 async def reject(bus: PageBus, body: bytes | str = json.dumps({"qty": 0})) -> str:
     """Lets the target reject an order, and returns the ID of the dead letter."""
-    bus.harness.targets["erp"].fail("permanent")
+    bus.harness.targets["erp"].answer("422")
     accepted = await bus.harness.send("orders", body)
     await bus.harness.advance(1)
     return next(name for name in await list_held(bus) if name.startswith(accepted.id))

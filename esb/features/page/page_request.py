@@ -128,7 +128,8 @@ class PageRequest:
             return str(error)[:1].upper() + str(error)[1:]
         return ""
 
-    def require_bound(self, path: str, hidden: Mapping[str, object]) -> Mapping[str, object]:
+    @staticmethod
+    def require_bound(path: str, hidden: Mapping[str, object]) -> Mapping[str, object]:
         """Returns the hidden fields of a form for a POST endpoint. Raises TypeError if they lack its field `seen`."""
         name = find_endpoint("POST", path).seen
         if name != NO_PREVIEW and name not in hidden:

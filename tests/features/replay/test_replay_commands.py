@@ -115,6 +115,9 @@ def test_a_group_is_shown_with_what_a_plan_makes_of_it_then_released_with_new_id
     ]
     assert "422" in shown["deliveries"][0]["failure"]
     assert shown["next"] == f"esb held replay --kind dead --group {group['group']} --through {plan}"
+
+    seen = shop.json("held", "list")["seen"]
+    assert shown["next"] == f"esb held replay --kind dead --group '{group['group']}' --through {plan} --seen {seen}"
     assert (shop.held(), shop.erp.taken) == (set(names), []), "to look sends nothing"
     output = shop.call("held", "replay", "--kind", "dead", group["group"], "--through", plan)
     assert (output.exit_code, "3 replayed" in output.output) == (0, True), output.output
@@ -256,3 +259,17 @@ def test_a_waiting_delivery_goes_out_as_planned_unless_it_is_replanned_r11(shop:
     assert sorted(shop.erp.taken)[-3:] == [(order, name, None) for order, name in zip((31, 32, 33), names, strict=True)]
     assert shop.held().isdisjoint(names)
     assert shop.json("account")["balanced"]
+
+
+def test_a_command_with_the_mark_of_a_list_leaves_a_later_item_alone(shop: Shop, tmp_path: Path) -> None:
+    shop.erp.dislikes.add(99)
+    seen = shop.json("held", "list")["seen"]
+    (name,) = shop.dead(99)
+    for words in (["release"], ["replay", "--through", "now"], ["discard", "--why", "a test"]):
+        output = shop.call("held", *words, name, "--seen", seen)
+        assert (output.exit_code, "1 item was left alone" in output.output) == (1, True), output.output
+    (tmp_path / "body").write_text("{}")
+    assert "C409" in shop.call("held", "edit", name, str(tmp_path / "body"), "--seen", seen).output
+    assert "S570" in shop.call("rollback", "--running", "0" * 12).output
+    seen = shop.json("held", "list")["seen"]
+    assert shop.json("held", "discard", name, "--why", "a test", "--seen", seen)["discarded"] == 1

@@ -120,6 +120,21 @@ async def test_a_file_without_an_edit_is_a_problem_until_one_decision(tmp_path, 
         assert bool(await deploy(tables, PLANTS)) == (decision == "restore")
 
 
+async def test_a_decision_is_refused_for_a_file_that_its_caller_has_not_seen(tmp_path):
+    async def read_deployment():
+        return (await tables.get("/history", table="plants"))["table"]["deployment"]
+
+    async with open_table_bus(tmp_path) as tables:
+        await tables.change(code="B", plant="Ulm")
+        await deploy(tables, NEWER)
+        seen = await read_deployment()
+        await deploy(tables, NEWER.replace(b"Bonn", b"Jena"))
+        for decision in ("/restore", "/accept"):
+            await tables.post(decision, status=409, table="plants", deployment=seen)
+        await tables.post("/accept", table="plants", deployment=await read_deployment())
+        assert tables.plant() == "Jena"
+
+
 @pytest.mark.parametrize("newline", [b"\r\n", b"\n"])
 async def test_a_row_may_change_again_after_a_deployed_file_had_its_edit(tmp_path, newline):
     async with open_table_bus(tmp_path) as tables:

@@ -183,7 +183,10 @@ async def test_an_editor_updates_what_waits_and_replays_only_what_the_change_alt
     assert (await tables.post("/update", **change))["count"] == 1 - at_once
     assert (await tables.post("/replay", **change))["count"] == 0
     await tables.client.post("/resume", raise_for_status=True, **operate)
-    assert (await tables.post("/replay", **change))["count"] == 1
+    assert (await tables.post("/replay", **change, seen="another.1:0"))["later"] == 1
+    await tables.post("/update", status=409, **change, configuration="0" * 12)
+    bound = {name: affected[name] for name in ("seen", "configuration")}
+    assert (await tables.post("/replay", **change, **bound))["count"] == 1
     await until(lambda: len(tables.sent()) == 2)
     assert tables.sent() == ["Ulm", "Ulm"]
 
