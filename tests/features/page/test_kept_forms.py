@@ -128,7 +128,7 @@ async def test_two_operators_and_an_ended_session_in_a_browser(browser: Browser,
         await expect(paula.locator("#kept textarea")).to_have_value('{"qty": 5}')
         await check_accessibility(paula)
         await take_screenshots(paula, "kept-form")
-        await paula.locator("#kept button").click()
+        await paula.locator("#kept").get_by_role("button", name="Try again").click()
         await expect(paula.get_by_role("heading", name="Try again")).to_be_visible()
 
         await ada.get_by_role("button", name="Discard all 2").dblclick()

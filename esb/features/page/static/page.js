@@ -26,6 +26,15 @@ document.addEventListener("submit", ({ target }) => {
   if (target.matches('[action="/logout"]')) indexedDB.deleteDatabase("esb-workbench");
 });
 
+// A form can have several buttons. A page that offers it again names the one that was pressed.
+document.addEventListener("submit", ({ target, submitter }) => {
+  const field = target.querySelector("input[name=origin]");
+  if (!field || !submitter) return;
+  const origin = new URLSearchParams(field.value);
+  origin.set("label", submitter.textContent.trim());
+  field.value = origin;
+});
+
 // A typed correction: the buttons that send post the form in which it was typed, and leaving without it asks first.
 
 const corrected = new Set();
