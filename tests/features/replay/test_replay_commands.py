@@ -114,10 +114,8 @@ def test_a_group_is_shown_with_what_a_plan_makes_of_it_then_released_with_new_id
         (name, ['currency: "EUR"']) for name in names
     ]
     assert "422" in shown["deliveries"][0]["failure"]
-    assert shown["next"] == f"esb held replay --kind dead --group {group['group']} --through {plan}"
-
     seen = shop.json("held", "list")["seen"]
-    assert shown["next"] == f"esb held replay --kind dead --group '{group['group']}' --through {plan} --seen {seen}"
+    assert shown["next"] == f"esb held replay --kind dead --group {group['group']} --through {plan} --seen {seen}"
     assert (shop.held(), shop.erp.taken) == (set(names), []), "to look sends nothing"
     output = shop.call("held", "replay", "--kind", "dead", group["group"], "--through", plan)
     assert (output.exit_code, "3 replayed" in output.output) == (0, True), output.output
