@@ -105,17 +105,11 @@ def test_a_target_that_paused_itself_is_shown_so_by_every_command(shop: Shop) ->
             "! nothing is sent while the target is paused by the bus: 3 messages rejected in a row: "
         )
         assert output[-1] == f"next: esb held list --target erp {shop.option}"
-    ended = shop.call("held", "replay", "--kind", "dead", "--target", "erp", "--through", "now")
-    assert (ended.exit_code, ended.stdout) == (1, "")
-    assert ended.stderr.startswith("erp accepts nothing now, paused by the bus: 3 messages rejected in a row: ")
-    assert ended.stderr.endswith(f": nothing was sent\nnext: esb resume target erp {shop.option}\n")
-    assert {item["id"] for item in shop.json("held", "list", "--kind", "dead")["deliveries"]} == set(dead), (
-        "they stay as they are"
-    )
+    assert {item["id"] for item in shop.json("held", "list", "--kind", "dead")["deliveries"]} == set(dead)
     for name in ("a", "b", "c"):
         (shop.folder / "erp" / name).unlink()
-    assert shop.follow(ended.stderr.splitlines())[0] == "resumed target erp"
-    assert shop.json("held", "replay", "--kind", "dead", "--target", "erp", "--through", "now")["replayed"] == 3
+    output = shop.output_lines("held", "replay", "--kind", "dead", "--target", "erp", "--through", "now")
+    assert {"target erp was paused after rejections, and is resumed", "3 arrived, 0 waiting, 0 held again"} < {*output}
 
 
 def test_json_that_came_as_a_form_goes_out_and_is_shown_as_json(shop: Shop) -> None:

@@ -212,7 +212,7 @@ async def in_resumed(limit: Limit, request: Fields, response: Fields) -> Fields:
     too.
     """
     is_mixed = response["outdated"] and await has_other_backlog(limit, request["name"])
-    return {**_only(response, "resumed", "next"), "outdated": None if is_mixed else response["outdated"]}
+    return {**_only(response, "resumed", "dead", "next"), "outdated": None if is_mixed else response["outdated"]}
 
 
 async def in_message(limit: Limit, request: Fields, response: Fields) -> Fields:

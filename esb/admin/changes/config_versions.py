@@ -18,7 +18,7 @@ from esb.admin.changes.seen_config import require_seen_config
 from esb.admin.changes.stopped_approval import sign_stopped
 from esb.admin.changes.unplanned_messages import list_unplanned
 from esb.admin.control_bus import ControlBus
-from esb.admin.held.dead_letter_commands import Resent, parse_outputs, write_outputs
+from esb.admin.held.planned_outputs import Resent, parse_outputs, write_outputs
 from esb.admin.messages.message_words import release_command
 from esb.admin.request_parsing import BadRequest, parse_action, parse_limit
 from esb.admin.request_types import (

@@ -159,7 +159,7 @@ class DeadLetterDetails(Struct, frozen=True):
         """The details of one item. Each body is cut after `cut` bytes; None shows it whole."""
         record = await self.access.query(dead_letter_queries.read_details, item.id)
         assert record is not None, item.id
-        edit = None if record.edited is None else await self._read_last_edit(item)
+        edit = await self._read_last_edit(item) if item.edited else None
         is_edit_untried = _is_untried(edit, record)
         untried = await self._read_body(record.edited) if is_edit_untried else None
         tried = None if untried is None else await self.try_edit(record, untried)

@@ -6,8 +6,9 @@ import logging
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from functools import partial
+from typing import NotRequired
 
-from esb.admin.api.name_fields import show_scoped, translate_names
+from esb.admin.api.name_fields import TargetName, show_scoped, translate_names
 from esb.admin.changes.waiting_report import UpdateReport, describe_total
 from esb.admin.changes.waiting_update import compare_waiting
 from esb.admin.control_bus import ControlBus
@@ -15,6 +16,7 @@ from esb.admin.monitoring.connections import read_connections
 from esb.admin.request_parsing import BadRequest, NotFound, check_name, parse_action, parse_time
 from esb.admin.request_types import Action, PauseRequest, ResumeRequest
 from esb.admin.serializers import WithNext
+from esb.admin.store import message_queries
 from esb.config.specs.routes import RouteSpec
 from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
@@ -30,8 +32,11 @@ class Paused(WithNext):
 
 
 class Resumed(WithNext):
+    """The response to a resume. `dead` counts the dead letters of each resumed target, which stay held."""
+
     resumed: str
     outdated: UpdateReport | None
+    dead: NotRequired[dict[TargetName, int]]
 
 
 class Drained(WithNext):
@@ -67,10 +72,10 @@ async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
         hint = "It resumes when the window opens. To send sooner, change the window, then run esb plan"
         raise BadRequest(f"{shown} is {pause.reason}. {hint}")
     outdated = await _warn_of_outdated(control, name) if scope == "target" else None
+    targets = _list_targets(control, scope, name)
     if scope == "connection":
-        for place in map(control.names.stored_place, control.config.connections[name].uses):
-            if place[0] == "target" and place[1] in control.config.targets:
-                await _warn_of_outdated(control, str(place[1]))
+        for target in targets:
+            await _warn_of_outdated(control, target)
     await bus.pauses.resume(scope, name, by=request.get("actor", ""))
     if scope == "connection":
         connections = {item["name"]: item for item in await read_connections(control)}
@@ -78,7 +83,19 @@ async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
     if connection := bus.pauses.find_paused_connection(scope, name):
         resumed = f"{shown}, but its connection {connection} is still paused"
         return {"resumed": resumed, "outdated": outdated, "next": f"esb resume connection {connection}"}
-    return {"resumed": shown.rstrip(), "outdated": outdated, "next": "esb status"}
+    response: Resumed = {"resumed": shown.rstrip(), "outdated": outdated, "next": "esb status"}
+    figures = await control.query(message_queries.targets) if targets else []
+    if dead := {item.target: item.dead for item in figures if item.target in targets and item.dead}:
+        response["dead"] = dead
+    return response
+
+
+def _list_targets(control: ControlBus, scope: str, name: str) -> list[str]:
+    """Returns the targets that the pause of a target or connection concerns."""
+    if scope != "connection":
+        return [name] if scope == "target" else []
+    places = map(control.names.stored_place, control.config.connections[name].uses)
+    return [str(place[1]) for place in places if place[0] == "target" and place[1] in control.config.targets]
 
 
 async def _acknowledge(control: ControlBus, request: ResumeRequest) -> Resumed:

@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal, cast
+from collections.abc import Sequence
+from typing import Any, Literal
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.held.dead_letter_commands import Discarded, HeldList, Released, Waived
-from esb.admin.held.running_release import FailedItems, HeldAgain
-from esb.admin.messages.message_words import summarize_dropped
 from esb.admin.request_parsing import BadRequest
-from esb.admin.serializers import GroupJson
+from esb.admin.serializers import GroupJson, WithLater
 from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.features.page.formats import format_count
 from esb.features.page.held_offers import MAX_SHOWN, make_offer, offer_causes, offer_items
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
+from esb.features.page.outcome_notice import report_outcomes
 from esb.features.page.page_part import list_parts
 from esb.features.page.page_request import ActionNotice, PageRequest
 from esb.features.page.rendering import url
@@ -74,23 +75,9 @@ async def release_selection(page_request: PageRequest, selection: HeldSelection)
     choice = form.get("choice") or None
     fields = {**_change(selection), "choice": choice, "writes": writes, "keep_newer": not form.get("overwrite")}
     found = await page_request.post(Released, "/held/{kind}/release", **fields, reason=form.get("reason", "").strip())
-    dropped = _describe_dropped(found)
-    if outdated := found.get("outdated"):
-        text = f"{found['released']} sent, {len(outdated)} not: they would overwrite a newer value.{dropped}"
-        return page_request.redirect(
-            url("/ui/held", selection.kind, "item", outdated[0]), ActionNotice("attention", text)
-        )
-    if undecided := found.get("undecided"):
-        text = f"{found['released']} sent, {len(undecided)} not: a request that has gone out would be different."
-        text += dropped
-        return page_request.redirect(
-            url("/ui/held", selection.kind, "item", undecided[0]["id"]), ActionNotice("attention", text)
-        )
-    if again := found.get("held_again"):
-        text = f"{len(again)} failed again, {found['released']} went on.{dropped}"
-        return _show_held_again(page_request, again, text)
     command = selection.command("release") + (f" --{choice}" if choice else "")
-    return _report(page_request, found, found["released"], "sent on", command)
+    undecided = [item["id"] for item in found.get("undecided", ())]
+    return _report_release(page_request, selection, found, undecided, command)
 
 
 async def discard(page_request: PageRequest) -> web.Response:
@@ -98,7 +85,9 @@ async def discard(page_request: PageRequest) -> web.Response:
     selection = await read_selection(page_request)
     reason = (await page_request.form()).get("reason", "").strip()
     found = await page_request.post(Discarded, "/held/{kind}/discard", **_change(selection), reason=reason)
-    return _report(page_request, found, found["discarded"], "discarded")
+    done = ActionNotice("ok", f"{format_count(found['discarded'], 'item')} discarded.")
+    notice = done if found["discarded"] else _describe_none("discarded", found)
+    return page_request.redirect("/ui/held", _with_gaps(notice, found))
 
 
 async def send_anyway(page_request: PageRequest) -> web.Response:
@@ -123,29 +112,33 @@ async def send_selection_anyway(page_request: PageRequest, selection: HeldSelect
         keep_newer=not form.get("overwrite"),
         reason=form.get("reason", "").strip(),
     )
-    dropped = _describe_dropped(found)
+    return _report_release(page_request, selection, found)
+
+
+def _report_release(
+    page_request: PageRequest,
+    selection: HeldSelection,
+    found: Released | Waived,
+    undecided: Sequence[str] = (),
+    command: str = "",
+) -> web.Response:
+    """Leads to the first item that is still held, or else to the list, with a notice about the outcomes."""
+    notice = report_outcomes(found, command)
+    address = "/ui/held"
     if outdated := found.get("outdated"):
-        text = f"{found['waived']} sent, {len(outdated)} not: they would overwrite a newer value.{dropped}"
-        return page_request.redirect(
-            url("/ui/held", selection.kind, "item", outdated[0]), ActionNotice("attention", text)
-        )
-    if again := found.get("held_again"):
-        return _show_held_again(
-            page_request, again, f"{found['waived']} passed the rule, {len(again)} held again.{dropped}"
-        )
-    return _report(page_request, found, found["waived"], "sent on")
-
-
-def _describe_dropped(found: FailedItems) -> str:
-    """A further sentence for a notice, if items have ended unsent."""
-    return "".join(f" {warning}." for warning in summarize_dropped(found.get("dropped", ())))
-
-
-def _show_held_again(page_request: PageRequest, again: list[HeldAgain], text: str) -> web.Response:
-    """Leads to the page of the first item that is held again, which shows its new reason."""
-    return page_request.redirect(
-        url("/ui/held", again[0]["kind"], "item", again[0]["id"]), ActionNotice("attention", text)
-    )
+        notice = _with_warning(notice, f"{len(outdated)} not sent: they would overwrite a newer value.")
+        address = url("/ui/held", selection.kind, "item", outdated[0])
+    elif undecided:
+        notice = _with_warning(notice, f"{len(undecided)} not sent: a request that has gone out would be different.")
+        address = url("/ui/held", selection.kind, "item", undecided[0])
+    elif again := found.get("held_again"):
+        address = url("/ui/held", again[0]["kind"], "item", again[0]["id"])
+    else:
+        if not (found["arrived"] or found["waiting"] or found.get("dropped")):
+            notice = _describe_none("sent", found)
+        for warning in found.get("warnings", ()):
+            notice = _with_warning(notice, f"Warning: {warning}.")
+    return page_request.redirect(address, _with_gaps(notice, found))
 
 
 def _change(selection: HeldSelection) -> dict[str, Any]:
@@ -157,23 +150,18 @@ def _change(selection: HeldSelection) -> dict[str, Any]:
     return {**selection.parameters, "seen": selection.seen, "all": True}
 
 
-def _report(
-    page_request: PageRequest, found: Released | Discarded | Waived, count: int, done: str, command: str = ""
-) -> web.Response:
-    """Goes back to the list, with a notice about the result of an action."""
-    dropped = _describe_dropped(cast(FailedItems, found))
-    if dropped:
-        notice = ActionNotice("attention", f"{count} {done}.{dropped}")
-    elif count:
-        notice = ActionNotice("ok", f"{format_count(count, 'item')} {done}.", command)
-    elif found.get("later"):
-        notice = ActionNotice("attention", f"Nothing was {done}.")
-    else:
-        notice = ActionNotice(
-            "info", f"Nothing was {done}: these items are not held any more, or are held for another cause."
-        )
-    if warnings := cast("list[str]", found.get("warnings")):
-        notice = ActionNotice("attention", f"{notice.text} Warning: {'. Warning: '.join(warnings)}.")
-    if missing := ", ".join(member["name"] for member in gaps_of(found).get("absent", ())):
-        notice = ActionNotice("attention", f"{notice.text} No answer from {missing}: items there may be unchanged.")
-    return page_request.redirect("/ui/held", notice)
+def _describe_none(done: str, found: WithLater) -> ActionNotice:
+    if found.get("later"):
+        return ActionNotice("attention", f"Nothing was {done}.")
+    return ActionNotice(
+        "info", f"Nothing was {done}: these items are not held any more, or are held for another cause."
+    )
+
+
+def _with_warning(notice: ActionNotice, sentence: str) -> ActionNotice:
+    return replace(notice, tone="attention", text=f"{notice.text} {sentence}")
+
+
+def _with_gaps(notice: ActionNotice, found: Released | Discarded | Waived) -> ActionNotice:
+    missing = ", ".join(member["name"] for member in gaps_of(found).get("absent", ()))
+    return _with_warning(notice, f"No answer from {missing}: items there may be unchanged.") if missing else notice

@@ -49,6 +49,8 @@ class ActionNotice(Struct, frozen=True):
     text: str
     command: str = ""
     detail: str = ""
+    link: tuple[str, str] | None = None
+    """The label and the address of the next step."""
 
 
 class PageRequest:

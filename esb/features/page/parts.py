@@ -9,6 +9,7 @@ from typing import Any, Final, Literal
 from uuid import uuid4
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.changes.config_view import RouteConfig, TargetConfig
@@ -21,7 +22,7 @@ from esb.admin.request_parsing import BadRequest, check_name
 from esb.admin.typed_times import place_in_zone
 from esb.errors import EsbError
 from esb.features.page.answers import with_answers
-from esb.features.page.formats import format_moment
+from esb.features.page.formats import format_count, format_moment
 from esb.features.page.overview import read_overview
 from esb.features.page.page_part import list_parts
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused, RenderedSection
@@ -163,7 +164,17 @@ async def resume_part(page_request: PageRequest, scope: Scope) -> web.Response:
     response = await page_request.post(Resumed, "/resume", scope=scope, name=name)
     remark = response["resumed"].removeprefix(f"{scope} {name}")
     notice = done(response, f"{scope.title()} {name} is resumed{remark}.", command("resume", scope, name))
-    return page_request.redirect(part_url(scope, name), notice)
+    return page_request.redirect(part_url(scope, name), with_dead_letters(notice, response))
+
+
+def with_dead_letters(notice: ActionNotice, response: Resumed) -> ActionNotice:
+    """Adds to the notice of a resume the offer to send the dead letters too, because it sends only what waits."""
+    dead = response.get("dead")
+    if not dead:
+        return notice
+    count = format_count(sum(dead.values()), "dead letter stays", "dead letters stay")
+    address = url("/ui/held/dead/replay", target=next(iter(dead))) if len(dead) == 1 else "/ui/held/dead"
+    return replace(notice, text=f"{notice.text} {count} held.", link=("Try again", address))
 
 
 async def probe_part(page_request: PageRequest, scope: Scope) -> web.Response:

@@ -15,7 +15,7 @@ from esb.admin.operation.pauses import Resumed
 from esb.admin.serializers import TargetWaiting
 from esb.features.page.formats import format_moment
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
-from esb.features.page.parts import done, part_url
+from esb.features.page.parts import done, part_url, with_dead_letters
 from esb.features.page.rendering import command
 
 
@@ -129,6 +129,6 @@ async def resume(page_request: PageRequest) -> web.Response:
             )
     response = await page_request.post(Resumed, "/resume", scope="target", name=name)
     line = command("resume", "target", name, {"yes": "--update", "no": "--no-update"}.get(choice or ""))
-    notice = done(response, f"Target {name} is resumed.", line)
+    notice = with_dead_letters(done(response, f"Target {name} is resumed.", line), response)
     report = report or response["outdated"]
     return page_request.redirect(part_url("target", name), _with_report(notice, report) if report else notice)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, cast
 import click
 
 from esb.admin.api.merge_rules import gaps_of
+from esb.admin.held.outcome_words import describe_counts, describe_resumed, describe_targets
 from esb.cli.client import call_api
 from esb.cli.connection import BusConfig
 from esb.cli.message_names import read_names, typed_file
@@ -83,13 +84,11 @@ def close_interrupted(file: Path | None, fields: Mapping[str, object]) -> None:
 
 
 def follow_replay(config: BusConfig, name: str) -> ReplayJson:
-    """Reports the progress until the replay ends. Ctrl-C stops it, and so does a failure in any worker."""
+    """Reports the progress until the replay ends. Ctrl-C stops it."""
     next_report = time.monotonic() + REPORT_S
     try:
         while (run := _read(config, name))["phase"] == "running":
-            if run["failed"] or run["open"]:
-                _stop(config, name)
-            elif time.monotonic() >= next_report:
+            if time.monotonic() >= next_report:
                 next_report = time.monotonic() + REPORT_S
                 print_line(
                     f"{run['replayed']} of {run['selected']} sent. To stop: Ctrl-C or esb replays stop {name}", err=True
@@ -122,13 +121,16 @@ def _print_list(response: ReplayList) -> None:
 def _print_replay(run: ReplayJson) -> None:
     rate = "" if "lookup" in run["selection"] else f" --rate {run['rate']}"
     print_line(f"{run['name']}  {run['phase']}  {printable(run['command'])}{rate}")
-    print_line(f"{run['selected']} selected, {run['succeeded']} arrived, {run['left']} left")
+    print_line(f"{run['selected']} selected, {run['left']} left")
     print_progress(run)
 
 
 def print_progress(run: ReplayJson) -> None:
     """Prints the progress of a replay and its failures."""
     print_line(f"{run['replayed']} replayed")
+    print_lines(map(describe_resumed, run.get("resumed", ())))
+    if run.get("arrived") or run.get("waiting") or run.get("held"):
+        print_lines([describe_counts(run), *describe_targets(run)])
     if run["had"]:
         print_line(f"{run['had']} not sent: the target already has them, or they were released or discarded")
     if run.get("replaced"):

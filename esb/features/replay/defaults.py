@@ -11,6 +11,8 @@ from msgspec import Struct
 
 DEFAULT_RATE = "50/s"
 DEFAULT_WAIT = "30s"
+MAX_HELD_IN_A_ROW = 3
+"""A replay stops when so many items in a row are held again."""
 NO_IDS = ["none"]
 """Selects no item, as an empty list would select all."""
 MISSING_HINT = "--process-again sends what a target is missing"

@@ -13,12 +13,15 @@ from msgspec.structs import asdict, replace
 
 from esb.admin.access.redactor import Redactor, masking_redactor
 from esb.admin.api.merge_rules import Earliest, Identity, Latest, OldestFirst
+from esb.admin.api.name_fields import TargetName
 from esb.admin.api.payload_fields import NO_RIGHT, PayloadMark, Reason
 from esb.admin.changes.seen_config import require_seen_config
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES
 from esb.admin.held.failed_deliveries import DeliveryTrial, try_items
 from esb.admin.held.group_names import name_group
+from esb.admin.held.halted_targets import RejectionPauses, TargetHalt, find_halts, find_resumable, is_operator
+from esb.admin.held.outcome_counts import OutcomeCounts
 from esb.admin.held.outdated_items import list_warnings, read_outdated, read_warnings
 from esb.admin.held.resent_files import read_letters, warn_of_repeats
 from esb.admin.held.running_release import keeps_newer
@@ -50,7 +53,7 @@ from esb.engine.store.outbox.newer_values import NewerValues, Outdated
 from esb.engine.store.records import NewBody, NewDelivery
 from esb.features.replay import records
 from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT
-from esb.features.replay.job import BATCH_ITEMS, ReplayJob, Resending, TargetHalt, find_halts, open_planning
+from esb.features.replay.job import BATCH_ITEMS, ReplayJob, Resending, open_planning
 from esb.features.replay.records import MAX_RECORDED_IDS, ReplayRun
 from esb.features.replay.requests import PreviewRequest, StartReplayRequest, StopReplayRequest
 from esb.features.replay.trials import (
@@ -91,7 +94,7 @@ class ReplayPreview(WithNext, WithSeen):
     """The dry run of a replay of held items.
 
     `unpaired` counts the items that equal no corrected row or document, and stay held for that. `unsure` counts the
-    items on which `pair_by` decides.
+    items on which `pair_by` decides. An operator's replay resumes the `resumable` targets among the `halts`.
     """
 
     selected: int
@@ -109,6 +112,7 @@ class ReplayPreview(WithNext, WithSeen):
     counts: dict[str, int]
     deliveries: OldestFirst[TrialDetails]
     halts: list[TargetHalt]
+    resumable: list[TargetName]
     configuration: str
 
 
@@ -132,11 +136,12 @@ class ReplayStarted(WithNext, WithLater, _Risks):
 
 
 class FailedItem(TypedDict):
-    """An item that has failed again in a replay."""
+    """An item that has failed again in a replay. It is held again, unless it `is_retried`."""
 
     id: str
     reason: Reason
     trouble: str
+    is_retried: bool
 
 
 class OpenItem(TypedDict):
@@ -146,7 +151,7 @@ class OpenItem(TypedDict):
     target: str
 
 
-class ReplayJson(TypedDict):
+class ReplayJson(OutcomeCounts):
     """The selection and progress of a replay in a response. `ReplayRun` explains the fields."""
 
     name: Identity[str]
@@ -165,6 +170,7 @@ class ReplayJson(TypedDict):
     """Of a halted replay it may have the error of a target."""
     replayed: int
     succeeded: int
+    resumed: list[TargetName]
     had: int
     skipped: int
     replaced: int
@@ -228,6 +234,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
         "counts": count_verdicts(trials),
         "deliveries": shown,
         "halts": await find_halts(control, targets_of(ready)),
+        "resumable": sorted(await find_resumable(control) & targets_of(ready)),
         "configuration": control.config.hash,
         "seen": seen,
         "next": f"{command} --through {through}" if ready else "esb status",
@@ -281,9 +288,10 @@ async def describe_trial(
     }
 
 
-async def start_replay(control: ControlBus, request: StartReplayRequest) -> ReplayStarted:
+async def start_replay(control: ControlBus, request: StartReplayRequest, *, may_resume: bool = True) -> ReplayStarted:
     """Starts a replay and returns at once. A second request with the same name starts nothing. A held item stays
-    held if it would overwrite a newer value, unless `keep_newer` is false. Such a delivered item is left out too."""
+    held if it would overwrite a newer value, unless `keep_newer` is false. Such a delivered item is left out too.
+    An operator's replay of held items resumes a target that esb has paused for rejections."""
     parse_required_selection(request)
     through = parse_through(request)
     known = await control.query(records.read_run, request["name"])
@@ -293,7 +301,9 @@ async def start_replay(control: ControlBus, request: StartReplayRequest) -> Repl
         selected = await control.query(select_items, request, MAX_ROWS)
     items = await control.query(keep_seen, selected, request.get("seen"))
     configuration = control.config.hash
-    job = Resending(control, {**request, "through": through, "keep_newer": keeps_newer(request)}, items)
+    resumes = may_resume and is_operator(request) and request["kind"] != "delivered"
+    pauses = RejectionPauses(control, await find_resumable(control) if resumes else (), request.get("actor", ""))
+    job = Resending(control, {**request, "through": through, "keep_newer": keeps_newer(request)}, items, pauses)
     warnings = await control.query(read_warnings, control.config, items)
     repeats = await _list_repeats(control, items)
     unguarded = await warn_of_ways(control, items)
@@ -419,8 +429,16 @@ async def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> 
         "last": format_time(run.last),
         "phase": "interrupted" if is_orphan else run.phase,
         "note": redactor.redact_text(run.note),
+        "arrived": run.succeeded,
+        "by_target": list(run.by_target),
+        "resumed": list(run.resumed),
         "failed": [
-            {"id": item.id, "reason": redactor.redact_text(item.reason), "trouble": troubles[item.id]}
+            {
+                "id": item.id,
+                "reason": redactor.redact_text(item.reason),
+                "trouble": troubles[item.id],
+                "is_retried": item.is_retried,
+            }
             for item in run.failed
         ],
         "open": [{"id": item.id, "target": item.target} for item in run.open],

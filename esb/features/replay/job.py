@@ -8,7 +8,7 @@ import math
 import sqlite3
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from itertools import chain
@@ -17,34 +17,32 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from esb.admin.api.members import Members
-from esb.admin.api.merge_rules import Identity
 from esb.admin.changes.applying import PlanOutdated, load_planned
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import find_endpoint
-from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
+from esb.admin.held.halted_targets import RejectionPauses, find_halts
 from esb.admin.held.outdated_items import read_outdated
+from esb.admin.held.planned_outputs import write_outputs
 from esb.admin.messages.message_words import describe_later
-from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
 from esb.admin.repair.commands import REPLAY, command_of
-from esb.admin.store import config_history, message_queries
+from esb.admin.store import config_history
 from esb.admin.store.dead_letters import read_maybe_sent
 from esb.admin.store.held_marks import keep_seen
-from esb.admin.store.released_items import Watched, read_dropped
+from esb.admin.store.released_items import Watched, begin_watch
 from esb.admin.store.replay import Selected, read_routes, resend_outputs
 from esb.engine.store.journal_chain import OperatorAction
-from esb.engine.store.journeys import DeliveryRow, list_deliveries, read_journey
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.reentry import PlanAgain, ReplacementContent, reenter
-from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.uid_index import find_row
 from esb.errors import EsbError, describe
 from esb.features.replay import records
 from esb.features.replay.changed_rules import ChangeWatch
 from esb.features.replay.defaults import describe_unsure
-from esb.features.replay.records import FailedReplayItem, Phase
-from esb.features.replay.trials import RepeatFilter, count_marks, parse_through, targets_of
+from esb.features.replay.records import Phase
+from esb.features.replay.step_outcomes import POLL_S, StepOutcomes
+from esb.features.replay.trials import RepeatFilter, count_marks, parse_through, read_reached, targets_of
 from esb.features.replay.turns import Turns
 from esb.groups import batched, group_by
 
@@ -52,7 +50,6 @@ log = logging.getLogger("esb.admin")
 
 BATCH_ITEMS: Final = 50
 """Items that are planned and committed together."""
-POLL_S: Final = 0.1
 ASK_OTHERS_S: Final = 2.0
 SAVE_RETRY_S: Final = 5.0
 
@@ -100,15 +97,12 @@ class ReplayJob(ABC):
         self._name: str = request["name"]
         self._wait_s: float
         self._turns = Turns(control, self._name)
-        self._dropped: list[str] = []
+        self._outcomes = StepOutcomes(control)
+        self._pauses = RejectionPauses(control)
+        self._reached: tuple[float, int, bool] | None = None
         self._changes = ChangeWatch(self._bus)
         self._routes: set[str] = set()
         """The routes of the selected items. `_open` fills it."""
-        self._outdated: set[tuple[str, str]] = set()
-        """Released messages, each with a target at which the preview has skipped it. Being held there is no failure."""
-        self._looking_up: set[str] = set()
-        """Released messages whose lookup may miss again. That fails the replay, but only after the other items."""
-        self._misses: list[FailedReplayItem] = []
 
     @abstractmethod
     def _open(self) -> AbstractAsyncContextManager[Groups]:
@@ -137,8 +131,8 @@ class ReplayJob(ABC):
             log.warning("replay %s: %s", self._name, describe(error), exc_info=not isinstance(error, EsbError))
             end = Ended("halted", describe(error))
         end.note = end.note or self._describe_end()
-        if self._dropped:
-            note = f"{len(self._dropped)} not sent but dropped or expired: esb trace {self._dropped[0]}"
+        if dropped := self._outcomes.dropped:
+            note = f"{len(dropped)} not sent but dropped or expired: esb trace {dropped[0]}"
             end.note = f"{end.note}; {note}" if end.note else note
         save_end = partial(records.end_run, name=self._name, phase=end.phase, note=end.note)
         while True:
@@ -154,14 +148,12 @@ class ReplayJob(ABC):
             while groups:
                 await self._wait_for_turn(next_step)
                 began = self._bus.clock.now()
-                step = _take(groups, size)
+                step = _take(groups, self._outcomes.limit_step(size))
                 sent = await self._send_in_turns(step)
                 if sent:
                     next_step = began + max(1.0, sent / per_second)
-                    size = max(1, min(size * 2, math.floor(per_second)))
-        if self._misses:
-            count = partial(records.count_outcomes, name=self._name, succeeded=0, failed=self._misses, late=())
-            await self._control.access.commit(count)
+                    size = max(1, min(self._outcomes.limit_step(size * 2), math.floor(per_second)))
+        if self._outcomes.has_failures:
             raise Ended("failed")
 
     async def _wait_for_turn(self, moment: float) -> None:
@@ -195,23 +187,27 @@ class ReplayJob(ABC):
     async def _send_step(self, groups: Groups) -> int:
         """Sends the items and counts their outcomes. Returns how many were sent."""
         sent: list[str] = []
+        start = await self._control.query(begin_watch)
         try:
             while groups:
                 await self._check_running()
                 if change := await self._changes.find_change(self._routes):
                     raise Ended("halted", change)
-                sent += await self._send_batch(list(chain(*_take(groups, BATCH_ITEMS))))
+                batch = _take(groups, BATCH_ITEMS)
+                sent += await self._send_batch(list(chain(*batch)))
+                self._reached = batch[-1][0].position
         except Ended:
-            await self._await_outcomes(sent)
+            await self._await_outcomes(start, sent)
             raise
-        await self._await_outcomes(sent)
+        await self._await_outcomes(start, sent)
         return len(sent)
 
     async def _check_running(self) -> None:
         if not self._bus.accepting or not await self._control.query(records.read_running, self._name):
             raise Ended("interrupted")
 
-    async def _check_halts(self, targets: Iterable[str]) -> None:
+    async def _check_halts(self, targets: Collection[str]) -> None:
+        await self._pauses.resume(targets)
         for halt in await find_halts(self._control, targets):
             raise Ended("halted", f"{halt['name']} accepts nothing now, {halt['why']}")
 
@@ -223,39 +219,27 @@ class ReplayJob(ABC):
         self._bus.outbound.wake()
         return sent
 
-    async def _await_outcomes(self, sent: Sequence[str]) -> None:
-        """Waits until each item has arrived or failed, or the time is over. Raises Ended unless all have arrived,
-        or have only missed in a lookup."""
-        clock = self._bus.clock
-        pending = list(sent)
-        deadline = clock.now() + self._wait_s
-        failed: dict[str, FailedReplayItem] = {}
-        late: dict[str, FailedReplayItem] = {}
-        while pending:
-            is_over = clock.now() > deadline
-            troubles = await self._control.query(_read_troubles, pending, self._outdated)
-            failed |= {name: item for name, item in troubles.items() if item.reason}
-            late = {name: item for name, item in troubles.items() if not item.reason}
-            pending = [] if is_over else list(late)
-            await clock.sleep(POLL_S if pending else 0)
-        if sent:
-            ended = [name for name in sent if name not in failed and name not in late]
-            dropped = await self._control.query(_find_dropped, ended)
-            self._dropped += dropped
-            missed = [name for name, item in failed.items() if name in self._looking_up and not item.target]
-            self._misses += [failed.pop(name) for name in missed]
-            failed_items = [*failed.values(), *self._misses] if failed else []
-            count = partial(records.count_outcomes, name=self._name, failed=failed_items, late=late.values())
-            await self._control.access.commit(partial(count, succeeded=len(ended) - len(dropped)))
-        if failed or late:
-            raise Ended("failed" if failed else "slow")
+    async def _await_outcomes(self, start: Watched, sent: Sequence[str]) -> None:
+        """Waits for the outcomes of a step, and records them. Raises Ended if they end the replay."""
+        step = await self._outcomes.wait(start, sent, self._wait_s, self._pauses)
+
+        def save(transaction: Transaction) -> None:
+            records.add_outcomes(transaction, self._name, step.counts, step.failed, step.late)
+            records.note_progress(transaction, self._name, self._reached, self._pauses.resumed)
+
+        await self._control.access.commit(save)
+        if step.end:
+            raise Ended(step.end)
 
 
 class Resending(ReplayJob):
     """Sends stored deliveries again, and releases held messages."""
 
-    def __init__(self, control: ControlBus, request: Mapping[str, Any], items: Sequence[Selected]) -> None:
+    def __init__(
+        self, control: ControlBus, request: Mapping[str, Any], items: Sequence[Selected], pauses: RejectionPauses
+    ) -> None:
         super().__init__(control, request)
+        self._pauses = pauses
         self._items = items
         self._kind = request["kind"]
         self._planning: Planning
@@ -270,6 +254,7 @@ class Resending(ReplayJob):
     async def _open(self) -> AsyncIterator[Groups]:
         groups = await self._control.query(_group_by_batch, self._items)
         self._routes = await self._control.query(read_routes, self._items)
+        self._reached = await self._control.query(read_reached, self._request)
         async with open_planning(self._control, self._request) as self._planning:
             await self._prepare_filter()
             yield groups
@@ -323,7 +308,7 @@ class Resending(ReplayJob):
             ready = [item for item in ready if item.id not in needless]
         ready = await control.query(self._repeats.check, ready)
         await self._check_halts(targets_of(ready))
-        self._looking_up.update(item.id for item in ready if item.only_looks_up)
+        self._outcomes.looking_up.update(item.id for item in ready if item.only_looks_up)
         stored = {
             item.id: await write_outputs(control, () if item.is_as_stored else item.outputs)
             for item in ready
@@ -380,69 +365,8 @@ def _take(groups: Groups, items: int) -> Groups:
     return taken
 
 
-class TargetHalt(HaltJson):
-    """A target that accepts nothing now, with its name and the reason."""
-
-    name: Identity[str]
-
-
-async def find_halts(control: ControlBus, targets: Iterable[str]) -> list[TargetHalt]:
-    """The targets among these that accept nothing now, by written name. Their deliveries would have no outcome."""
-    halts = await control.backlog.read_halts()
-    shown = {control.names.shown("target", name): halts.get(name) for name in targets}
-    return [{"name": name, **halt} for name in sorted(shown) if (halt := halt_json(name, shown[name]))]
-
-
-def _read_troubles(
-    db: sqlite3.Connection, sent: Sequence[str], outdated: set[tuple[str, str]]
-) -> dict[str, FailedReplayItem]:
-    """Returns the replayed items that have not reached their targets, each with its failure.
-
-    An item is the id of a message, or the ids of deliveries with spaces between them.
-    """
-    found = {}
-    for item in sent:
-        own = [one for name in item.split() for one in _troubles_of(db, name) if (name, one.target) not in outdated]
-        if own:
-            found[item] = max(own, key=lambda one: bool(one.reason))
-    return found
-
-
-def _find_dropped(db: sqlite3.Connection, sent: Sequence[str]) -> list[str]:
-    """Returns the replayed messages among `sent` that have ended without a delivery to any target."""
-    dropped = []
-    for name in sent:
-        row = find_row(db, name)
-        if row is not None:
-            _, count = read_dropped(db, Watched(last_message=0, last_delivery=0, messages=[row]))
-            dropped += [name] if count else []
-    return dropped
-
-
-def _troubles_of(db: sqlite3.Connection, name: str) -> list[FailedReplayItem]:
-    number = message_queries.find_delivery(db, name)
-    if number is not None:
-        rows = list_deliveries(db, after=number - 1, limit=1, with_attempts=True)
-        return [_delivery_trouble(row) for row in rows if row.state != "delivered"]
-    journey = read_journey(db, name)
-    if journey is None:  # it has arrived, and was pruned
-        return []
-    if journey.message.state in HELD_STATES and journey.message.reason:
-        return [FailedReplayItem(name, "", journey.message.reason)]
-    troubles = [_delivery_trouble(row) for row in journey.deliveries if row.state not in ("delivered", "superseded")]
-    return troubles or ([FailedReplayItem(name, "")] if journey.message.state == "open" else [])
-
-
-def _delivery_trouble(row: DeliveryRow) -> FailedReplayItem:
-    if row.state in ("due", "forwarded") and not row.attempts:
-        return FailedReplayItem(row.id, row.target)
-    last_error = last_error_text(row.attempt_rows[-1]) if row.attempt_rows else ""
-    reason = last_error if row.state == "due" else row.reason  # the row of a retry has only the code
-    return FailedReplayItem(row.id, row.target, reason or last_error or row.state)
-
-
 async def has_failed_elsewhere(control: ControlBus, name: str) -> bool:
-    """Whether an item of this replay has failed again in another store, or had no outcome in time. A member that cannot
-    be asked counts as one without a failure."""
+    """Whether failures or missing outcomes have ended this replay early in another store. A member that cannot be asked
+    counts as one without a failure."""
     replies = await Members(control).ask(find_endpoint("GET", "/replays/{name}"), {"name": name})
-    return any(run["phase"] in ("failed", "slow") for run in replies.answers.values())
+    return any(records.stops_others(run["phase"], run["left"]) for run in replies.answers.values())

@@ -7,11 +7,13 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.repair.commands import KEEPING_EDITS
 from esb.features.page.held_offers import needs_consent
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
+from esb.features.page.outcome_notice import report_outcomes
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.page_request import ActionNotice, MenuEntry, PageRequest, Refused, RenderedSection
 from esb.features.page.rendering import command, url
@@ -39,17 +41,14 @@ async def send_again(page_request: PageRequest) -> web.Response:
             raise
         return page_request.redirect(address, ActionNotice("failing", f"Nothing was sent: {error}."))
     trial = response["trial"]
-    halts = response["halts"]
     text = "The running configuration processes the message again."
     if trial["target"]:
         content = "the same" if trial["verdict"] == "same" else "new"
         text = f"The message is sent to {trial['target']} again, with {content} content."
-    text += "".join(f" It waits, because {halt['name']} accepts nothing now, {halt['why']}." for halt in halts)
-    text += "".join(f" Warning: {warning}." for warning in response["warnings"])
+    notice = report_outcomes(response)
+    text += f" {notice.text}" + "".join(f" Warning: {warning}." for warning in response["warnings"])
     line = command("messages", "replay", name, "--through", through, reason and "--why", reason)
-    return page_request.redirect(
-        address, ActionNotice("attention" if halts else "ok", text, line, "\n".join(trial["details"]))
-    )
+    return page_request.redirect(address, replace(notice, text=text, command=line, detail="\n".join(trial["details"])))
 
 
 async def show_dry_run(page_request: PageRequest) -> web.Response:
@@ -65,12 +64,15 @@ async def _render_dry_run(
     """
     through = given.get("through") or KEEPING_EDITS
     pair_by = given.get("pair_by") or "nothing"
-    found = await page_request.get(
-        ReplayPreview, "/held/{kind}/preview", **selection.parameters, through=through, pair_by=pair_by, limit=MAX_SHOWN
-    )
+    rest_of = given.get("rest_of", "")
+    fields = {**selection.parameters, "through": through, "pair_by": pair_by, "rest_of": rest_of}
+    found = await page_request.get(ReplayPreview, "/held/{kind}/preview", **fields, limit=MAX_SHOWN)
     has_only_stored = found["counts"].keys() == {"untried"} and not found.get("unpaired")
     if not given.get("through") and has_only_stored:  # such as a whole list, or a tap's copy
         return await _render_dry_run(page_request, selection, {**given, "through": "sent"}, refusal)
+    resumable = found["resumable"] if page_request.principal.has_role("operator") else []
+    outdated = {item["name"]: await read_outdated(page_request, item["name"]) for item in found["halts"]}
+    halts = [item for item in found["halts"] if item["name"] not in resumable or outdated[item["name"]]]
     page_request.routes = selection.list_routes(
         item["route"] for item in found["deliveries"] if "ids" in selection.fields
     )
@@ -81,9 +83,12 @@ async def _render_dry_run(
         seen=selection.as_seen(found),
         through=through,
         pair_by=pair_by,
-        needs_consent=await needs_consent(page_request, selection, as_stored=through == "sent" or bool(found["halts"])),
+        needs_consent=await needs_consent(page_request, selection, as_stored=through == "sent" or bool(halts)),
         found=found,
-        outdated={item["name"]: await read_outdated(page_request, item["name"]) for item in found["halts"]},
+        rest_of=rest_of or None,
+        halts=halts,
+        resumed=[item for item in found["halts"] if item not in halts],
+        outdated=outdated,
         name=secrets.token_hex(6),
         typed={"rate": given.get("rate") or PAGE_RATE, "wait": given.get("wait") or DEFAULT_WAIT},
         reason=given.get("reason", ""),
@@ -98,6 +103,7 @@ async def start(page_request: PageRequest) -> web.Response:
     is_anyway = form.get("overwrite") or await needs_consent(
         page_request, selection, as_stored=form.get("through") == "sent"
     )
+    fields["rest_of"] = form.get("rest_of") or None
     fields["pair_by"] = form.get("pair_by") or "nothing"
     if (is_anyway or fields["pair_by"] != "nothing") and not form.get("reason", "").strip():
         return await _render_dry_run(

@@ -63,7 +63,7 @@ from esb.message.part_names import Names
 from esb.redaction import printable
 
 if TYPE_CHECKING:
-    from esb.admin.held.dead_letter_commands import Resent
+    from esb.admin.held.planned_outputs import Resent
     from esb.admin.monitoring.bus_status import BusStatus
     from esb.admin.monitoring.part_status import TargetStatus
     from esb.admin.serializers import WithLater
@@ -138,20 +138,26 @@ def run_replay(
         "warnings": warnings + warn_of_kept_ids(ready),
     }
     if options.diff:
+        rest = f" --rest-of {request['rest_of']}" if request.get("rest_of") else ""
         record_view(load_reachable_config(file)[0], f"{command} --diff", [item.id for item in trials])
         response["warnings"] = list(dict.fromkeys([*response["warnings"], *_ask_for_risks(file, request)]))
         edits = count_replaced_edits(ready)
-        outcome = {"replaces_edits": edits, "next": _next_after_diff(command, options.through, request, trials, ready)}
+        outcome = {
+            "replaces_edits": edits,
+            "next": _next_after_diff(command + rest, options.through, request, trials, ready),
+        }
         print_with_next({**response, **outcome}, as_json, lambda _: _print_trials(file, response, edits))
     elif request["kind"] == "waiting":
         _update(file, request["target"], trials, response, options, as_json)
     else:
-        _check_halts(file, {names.shown("target", name) for name in targets_of(ready)})
+        _check_halts(file, request, {names.shown("target", name) for name in targets_of(ready)})
         if ready and request["kind"] != "delivered" and not (as_json or options.overwrite):
             options = replace(options, overwrite=_confirm_overwriting(warnings))
         run, later = _send(file, request, ready, options)
         more = " --first-time" if request["kind"] == "delivered" and not (only_changed or request["first_time"]) else ""
         more += "" if options.rate == DEFAULT_RATE else f" --rate {shlex.quote(options.rate)}"
+        if request["kind"] != "delivered" and run["failed"]:
+            more += f" --rest-of {run['name']}"
         hint = f"{command} --through {options.through}{more}" if run["left"] or has_more else "esb status"
         if run["open"] and run["open"][0]["target"]:
             hint = f"esb waiting --target {run['open'][0]['target']}"
@@ -169,16 +175,19 @@ def _ask_for_risks(file: Path | None, request: Mapping[str, Any]) -> list[str]:
     """
     if request["kind"] in ("waiting", "delivered"):
         return []
-    given = {name: value for name, value in request.items() if value and name not in ("all", "seen")}
-    fields = {name: "1" if value is True else value for name, value in given.items()}
     try:
-        preview: ReplayPreview = call_api(
-            file, "GET", "/held/{kind}/preview", {**fields, "limit": 1, "withhold": "1"}, local=False
-        )
+        preview = _ask_for_preview(file, request)
     except CommandError as error:
         print_line(f"! not checked for corrected files and all newer values: {error}", err=True)
         return []
     return _list_risks(preview)
+
+
+def _ask_for_preview(file: Path | None, request: Mapping[str, Any]) -> ReplayPreview:
+    given = {name: value for name, value in request.items() if value and name not in ("all", "seen")}
+    fields = {name: "1" if value is True else value for name, value in given.items()}
+    fields |= {"limit": 1, "withhold": "1"}
+    return cast("ReplayPreview", call_api(file, "GET", "/held/{kind}/preview", fields, local=False))
 
 
 def _list_risks(response: ReplayPreview | ReplayStarted) -> list[str]:
@@ -220,7 +229,8 @@ def _next_after_diff(
 
 def _check_outcome(response: ReplayJson) -> None:
     if response.get("failed"):
-        raise CommandError("the replay stopped at the first delivery that failed again", 1)
+        rest = f", and the replay stopped with {response['left']} left" if response["left"] else ""
+        raise CommandError(f"not everything has arrived{rest}", 1)
     if response.get("open"):
         raise CommandError("the replay stopped because outcomes are missing. What was sent is still delivered", 1)
     if response.get("phase", "done") != "done":
@@ -229,13 +239,16 @@ def _check_outcome(response: ReplayJson) -> None:
         raise CommandError("the replay has left outdated items alone", 1)
 
 
-def _check_halts(file: Path | None, selection: set[str]) -> None:
-    """Ends with 1 before anything is sent when a target is halted, because its deliveries would never have an
-    outcome."""
+def _check_halts(file: Path | None, request: Mapping[str, Any], selection: set[str]) -> None:
+    """Ends with 1 before anything is sent when a target is halted, because its deliveries would never have an outcome.
+    That does not apply to a target which the replay resumes."""
     if not selection:
         return
-    for row in cast("BusStatus", call_api(file, "GET", "/status", local=False))["targets"]:
-        if row["name"] in selection and row["halt"] is not None:
+    targets = cast("BusStatus", call_api(file, "GET", "/status", local=False))["targets"]
+    halted = [row for row in targets if row["name"] in selection and row["halt"] is not None]
+    resumable = _ask_for_preview(file, request)["resumable"] if halted and request["kind"] != "delivered" else []
+    for row in halted:
+        if row["name"] not in resumable and row["halt"] is not None:
             text = f"{row['name']} accepts nothing now, {printable(row['halt']['why'])}: nothing was sent"
             raise CommandError(f"{text}\n{format_next(_resume_command(row))}", 1)
 

@@ -14,6 +14,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.api.merge_rules import merge_values
+from esb.admin.held.outcome_counts import OutcomeCounts, TargetCounts
 from esb.admin.store.message_queries import find_delivery
 from esb.admin.store.replay import IS_LAST_ROUND
 from esb.engine.store.journal_chain import OperatorAction, log_action
@@ -21,9 +23,10 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
 
 Phase = Literal["running", "failed", "slow", "halted", "interrupted", "stopped", "done"]
-"""failed: an item failed again. slow: outcomes did not come in time. halted: a target is paused, or the configuration
-has changed. interrupted: the bus stopped. stopped: a person stopped it, or it failed in another store. Of several
-stores the first one wins."""
+"""failed: an item failed again, whether or not that stopped the replay.
+slow: outcomes did not come in time. halted: a target is paused, or the configuration has changed.
+interrupted: the bus stopped. stopped: a person stopped it, or it failed in another store. Of several stores the first
+one wins."""
 
 MAX_RECORDS: Final = 100
 """Replays that a store remembers."""
@@ -43,13 +46,16 @@ class FailedReplayItem(Struct, frozen=True):
     id: str
     target: str
     reason: str = ""
+    is_retried: bool = False
+    """It waits for its next attempt, and is not held."""
 
 
 class ReplayRun(Struct, frozen=True, kw_only=True):
     """The record of one replay in one store, with its selection and progress.
 
-    Of the `selected` items, `replayed` were sent, and `succeeded` of these have arrived. `had` were changed by another
-    action, and `skipped` would not have been sent. `bus_started` identifies the process that runs it.
+    Of the `selected` items, `replayed` were sent, and `succeeded` of these have arrived. The others were `waiting` or
+    `held` again at the end of their step. `had` were changed by another action, and `skipped` would not have been sent.
+    `bus_started` identifies the process that runs it.
     """
 
     name: str
@@ -67,6 +73,13 @@ class ReplayRun(Struct, frozen=True, kw_only=True):
     note: str = ""
     replayed: int = 0
     succeeded: int = 0
+    waiting: int = 0
+    held: int = 0
+    by_target: tuple[TargetCounts, ...] = ()
+    reached: tuple[float, int, bool] | None = None
+    """The position of the last held item that it has handled. The rest of the replay begins behind it."""
+    resumed: tuple[str, ...] = ()
+    """The targets that it has resumed, which esb had paused for rejections."""
     had: int = 0
     skipped: int = 0
     replaced: int = 0
@@ -159,6 +172,11 @@ class NextItems(Struct, frozen=True):
 _decode = msgspec.msgpack.Decoder(ReplayRun).decode
 
 
+def stops_others(phase: Phase, left: int) -> bool:
+    """Whether a replay has ended early in one store for a reason that concerns the other stores too."""
+    return phase == "slow" or (phase == "failed" and left > 0)
+
+
 def read_run(db: sqlite3.Connection, name: str) -> ReplayRun | None:
     """One replay; None when this store has no part in it."""
     found = cursor_table.read(db, _OWNER, name)
@@ -241,21 +259,35 @@ def add_counts(transaction: Transaction, name: str, **counts: int) -> None:
         _save(transaction, replace(run, **{field: getattr(run, field) + count for field, count in counts.items()}))
 
 
-def count_outcomes(
+def add_outcomes(
     transaction: Transaction,
     name: str,
-    succeeded: int,
+    counts: OutcomeCounts,
     failed: Collection[FailedReplayItem],
     late: Collection[FailedReplayItem],
 ) -> None:
-    """Records which items of a replay's step have succeeded, failed or have no outcome yet.
+    """Records which items of a replay's step have arrived, failed or have no outcome yet."""
+    run = read_run(transaction.db, name)
+    if run is not None:
+        counted = replace(
+            run,
+            succeeded=run.succeeded + counts["arrived"],
+            waiting=run.waiting + counts["waiting"],
+            held=run.held + counts["held"],
+            by_target=tuple(merge_values([list(run.by_target), counts["by_target"]], list[TargetCounts])),
+            failed=(*run.failed, *failed)[-MAX_SETBACKS:],
+            open=tuple(late)[:MAX_SETBACKS],
+        )
+        _save(transaction, counted)
 
-    A failure or a missing outcome ends the replay.
-    """
-    if (run := read_run(transaction.db, name)) is not None:
-        phase: Phase = "failed" if failed else "slow" if late and run.phase == "running" else run.phase
-        outcomes = replace(run, failed=tuple(failed)[:MAX_SETBACKS], open=tuple(late)[:MAX_SETBACKS])
-        _save(transaction, replace(outcomes, phase=phase, succeeded=run.succeeded + succeeded))
+
+def note_progress(
+    transaction: Transaction, name: str, reached: tuple[float, int, bool] | None, resumed: Collection[str]
+) -> None:
+    """Records how far a replay has come, and which targets it has resumed."""
+    run = read_run(transaction.db, name)
+    if run is not None:
+        _save(transaction, replace(run, reached=reached, resumed=tuple(resumed)))
 
 
 def end_run(transaction: Transaction, name: str, phase: Phase, note: str = "") -> None:
@@ -271,7 +303,7 @@ def stop_run(transaction: Transaction, name: str, act: OperatorAction) -> bool:
     run = read_run(transaction.db, name)
     if run is None or not (run.phase == "running" or run.is_interrupted(bus_started=None)):
         return False
-    phase = run.phase if run.failed or run.open else "stopped"
+    phase = run.phase if run.phase in ("failed", "slow") else "stopped"
     _save(transaction, replace(run, phase=phase, is_owed=False, note=f"stopped by {act.actor}" if act.actor else ""))
     cursor_table.delete(transaction.db, _OWNER_OF_NEXT, name)
     log_action(transaction, act, f"replay {name}")

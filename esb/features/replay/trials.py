@@ -23,6 +23,7 @@ from esb.admin.store.replay import Selected, read_delivered, read_unsent
 from esb.admin.store.route_figures import read_unsaved_count
 from esb.config.model import Config
 from esb.errors import counted
+from esb.features.replay.records import read_run
 from esb.message.part_names import NO_NAMES, Names
 
 VERDICT_WORDS: Final = {
@@ -70,9 +71,19 @@ def select_items(db: sqlite3.Connection, request: Mapping[str, Any], limit: int)
             Selected(row)
             for row in read_delivered(db, selection, limit, first_time=first_time, config_hash=request.get("table"))
         ]
-    letters = dead_letter_queries.read_dead_letters(db, parse_kind(request), selection, limit=limit)
-    unique = {(item.accepted_at, item.row, item.kind == "message") for item in letters}
-    return [Selected(row, is_message, accepted_at) for accepted_at, row, is_message in sorted(unique)]
+    reached = read_reached(db, request)
+    most = limit if reached is None else MAX_ROWS
+    letters = dead_letter_queries.read_dead_letters(db, parse_kind(request), selection, limit=most)
+    items = {Selected(item.row, item.kind == "message", item.accepted_at) for item in letters}
+    if reached is not None:
+        items = {item for item in items if item.position > reached}
+    return sorted(items, key=lambda item: item.position)[:limit]
+
+
+def read_reached(db: sqlite3.Connection, request: Mapping[str, Any]) -> tuple[float, int, bool] | None:
+    """Returns how far the replay has come in this store whose rest a request selects."""
+    earlier = read_run(db, request["rest_of"]) if request.get("rest_of") else None
+    return None if earlier is None else earlier.reached
 
 
 def _select_rows(db: sqlite3.Connection, request: Mapping[str, Any]) -> list[int]:

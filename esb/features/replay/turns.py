@@ -119,6 +119,6 @@ class Turns:
         run = records.read_run(db, self._name)
         if run is None:
             return NextItems(self._began) if self._clock.now() < self._began + START_S else None
-        if run.phase in ("running", "failed", "slow"):  # a failure is about to stop this store too
+        if run.phase == "running" or records.stops_others(run.phase, run.left):  # that is about to stop this store too
             return records.read_next(db, self._name) or NextItems(run.last)
         return None

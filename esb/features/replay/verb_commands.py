@@ -12,13 +12,22 @@ import click
 from click.core import ParameterSource
 from msgspec.structs import replace
 
+from esb.admin.held.outcome_words import describe_halts
+from esb.admin.messages.message_words import summarize_dropped
 from esb.cli.bus_config import find_bus
 from esb.cli.client import call_api
 from esb.cli.connection import BusConfig
 from esb.cli.local_time import with_local_times
 from esb.cli.options import combine_options, config_option, json_option
 from esb.cli.output import CommandError, print_with_next
-from esb.cli.repair.release import choice_options, overwrite_option, run_release, take_choice
+from esb.cli.repair.release import (
+    check_failed_items,
+    choice_options,
+    overwrite_option,
+    print_outcomes,
+    run_release,
+    take_choice,
+)
 from esb.cli.repair.selection import (
     change_fields,
     kind_option,
@@ -29,7 +38,6 @@ from esb.cli.repair.selection import (
 )
 from esb.cli.terminal import print_line, print_lines
 from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT, MISSING_HINT, ReplayOptions, list_repeatable
-from esb.redaction import printable
 
 if TYPE_CHECKING:
     from esb.admin.held.dead_letter_commands import HeldList
@@ -50,6 +58,7 @@ def send_again(file: Path | None, name: str, which: Mapping[str, Any], options: 
     if options.diff and response["trial"]["sent"]:
         response["next"] = f"esb messages replay {chosen} --through {options.through}"
     print_with_next(response, as_json, _print_result)
+    check_failed_items(response.get("held_again", ()), ())
 
 
 def _choose(config: BusConfig, name: str, route: str | None, target: str | None) -> str:
@@ -88,8 +97,11 @@ def _print_result(response: SentAgain) -> None:
     is_same = response["trial"]["verdict"] == "same"
     print_lines(["same content as before"] if is_same else response["trial"]["details"], prefix="    ")
     print_lines(response["warnings"], prefix="! ")
-    for halt in response["halts"]:
-        print_line(f"! it waits, because {halt['name']} accepts nothing now, {printable(halt['why'])}")
+    print_outcomes(response)
+    print_lines((f"{item['id']}: {item['reason']}" for item in response.get("held_again", ())), prefix="! ")
+    print_lines(summarize_dropped(response.get("dropped", ())), prefix="! ")
+    if not response["sent"]:
+        print_lines(describe_halts(response), prefix="! ")
 
 
 why_option = click.option("--why", "--reason", "why", default="", help="The reason, which the audit log records.")
@@ -154,8 +166,9 @@ def replay_messages(
     file: Path | None, as_json: bool, name: str | None, process_again: bool, wrong_list: Path | None, **which: Any
 ) -> None:
     """Send delivered messages to a target again, the oldest first, marked as a replay. They are reprocessed by the
-    running configuration, or sent as before. The replay stops at the first failure. Select them with --route and
-    --target, or name one message by its ID or key; that may also be a message that its route has dropped."""
+    running configuration, or sent as before. The replay stops when three in a row are held again. Select them with
+    --route and --target, or name one message by its ID or key; that may also be a message that its route has
+    dropped."""
     options = ReplayOptions.take(which)
     if process_again:
         from esb.features.replay.again.command import run_again
@@ -219,6 +232,7 @@ def replan_waiting(target: str, through: str, diff: bool, why: str, file: Path |
 @seen_option
 @kind_option
 @click.option("--delivered", is_flag=True, help="Also send delivered items again, with a new number added to the ID.")
+@click.option("--rest-of", metavar="REPLAY", help="Leave out the items that this replay has tried already.")
 @choice_options
 @overwrite_option
 @replay_options
@@ -226,14 +240,20 @@ def replan_waiting(target: str, through: str, diff: bool, why: str, file: Path |
 @config_option
 @json_option
 def replay_held(
-    file: Path | None, as_json: bool, delivered: bool, kind: str, seen: str | None, **selection: Any
+    file: Path | None,
+    as_json: bool,
+    delivered: bool,
+    kind: str,
+    seen: str | None,
+    rest_of: str | None,
+    **selection: Any,
 ) -> None:
     """Try again, optionally with a preview and a corrected configuration.
 
     If you pass --through now, esb processes the messages again, and --diff shows the new results without sending
-    them. With --through or --rate, it starts slowly and stops when an item fails again. A target that already
-    has the message does not receive it again, unless you pass --delivered."""
-    plans_again = bool(selection["through"] or selection["diff"])
+    them. With --through or --rate, it starts slowly and stops when three items in a row are held again. A target
+    that already has the message does not receive it again, unless you pass --delivered."""
+    plans_again = bool(selection["through"] or selection["diff"] or rest_of)
     options = ReplayOptions.take(selection)
     has_rate = click.get_current_context().get_parameter_source("rate") is not ParameterSource.DEFAULT
     choice = take_choice(selection)
@@ -250,7 +270,7 @@ def replay_held(
         from esb.features.replay.planned_commands import run_replay
 
         require_selection(selection)
-        request = {"kind": kind, **selection_fields(**selection)}
+        request = {"kind": kind, **selection_fields(**selection), "rest_of": rest_of}
         options = options if plans_again else replace(options, through="sent")
         command = selection_command(request, "replay")
         run_replay(file, {**request, "seen": seen or _read_seen(file)}, options, as_json, command)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, Literal
 from urllib.parse import quote
 
 from aiohttp import web
@@ -241,8 +241,9 @@ async def finish_change(page_request: PageRequest) -> web.Response:
             reason=form.get("reason"),
             **{name: form[name] for name in bound if name in form},
         )
+        tone: Literal["info", "ok"] = "info" if "replay" in form else "ok"  # a replay has only begun
         notice = ActionNotice(
-            "ok" if done["count"] else "attention", as_sentences(done["notes"]) or "Nothing was left."
+            tone if done["count"] else "attention", as_sentences(done["notes"]) or "Nothing was left."
         )
     except Refused as error:
         notice = refusal_notice("Nothing was done", error)

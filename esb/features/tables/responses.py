@@ -4,6 +4,7 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 from esb.admin.api.merge_rules import Identity
 from esb.admin.changes.impact_view import ImpactJson
+from esb.admin.held.outcome_counts import Counts
 from esb.admin.serializers import TargetWaiting, WithLater, WithSeen
 
 DraftState = Literal["open", "submitted", "scheduled"]
@@ -349,9 +350,11 @@ class Affected(WithSeen):
     outdated: int
     held: int
     replayed: int
+    replay_outcomes: Counts
     replays_running: int
     replays_stopped: int
     resent: int
+    resend_outcomes: Counts
     resends_running: int
     resends_stopped: int
     examples: list[NamedMessage]

@@ -70,7 +70,7 @@ async def test_the_api_and_the_command_name_an_item_that_ends_unsent(end, monkey
     monkeypatch.setattr(release, "call_api", lambda *request: response)
     result = CliRunner().invoke(esb, ["held", "release", item["id"]])
     assert result.exit_code == 0
-    assert re.match(f"{released} released\n! {item['id']} is not sent but .*{word}", result.output)
+    assert re.match(f"{released} released\n(.* arrived.*\n)?! {item['id']} is not sent but .*{word}", result.output)
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,7 @@ async def test_the_page_names_an_item_that_ends_unsent(tmp_path):
         await hold_and_mend(bus.harness, CONFIG + KEEP + TO)
         form = dict(re.findall(r'name="(csrf\w*)" value="([^"]*)"', await bus.text("/ui/held/quarantine")))
         response = await bus.client.post("/ui/held/quarantine/release", data={**form, "route": "r"})
-        assert re.search("0 sent on. .* is not sent but dropped: unwanted", await response.text())
+        assert re.search("0 held again. .* is not sent but dropped: unwanted", await response.text())
 
 
 async def test_a_waiver_names_an_item_that_ends_unsent():

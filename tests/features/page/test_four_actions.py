@@ -76,7 +76,7 @@ async def type_and_send(tab: Page, text: str, button: str) -> None:
     await expect(tab.locator("input:focus, textarea:focus")).to_be_visible()
     await tab.keyboard.insert_text(text)
     await tab.get_by_role("button", name=button).click()
-    await expect(tab.locator("#notice")).to_contain_text("1 item sent on")
+    await expect(tab.locator("#notice")).to_contain_text("1 item has arrived")
 
 
 async def test_correct_opens_the_wrong_value_or_the_table(browser: Browser, tmp_path: Path) -> None:
@@ -173,7 +173,7 @@ async def test_a_message_that_its_cases_park_cannot_be_sent_anyway(tmp_path: Pat
     async with open_page_bus(tmp_path, config, {**FILES, "lookups/ways.csv": "key,to\nHH,erp\n"}) as bus:
         form = {"ids": await send(bus, "ways", "report"), "reason": "urgent"}
         page = await (await bus.client.post("/ui/held/parked/send-anyway", data=form)).text()
-        assert "1 failed again" in page
+        assert "1 held again" in page
         assert "Send anyway" not in page
 
 

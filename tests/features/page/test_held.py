@@ -166,7 +166,7 @@ async def test_a_fix_changes_only_what_was_typed_and_hidden_values_stay(browser:
         await expect(tab.get_by_role("alert")).to_contain_text("line 4 has 'Ł'")
         await tab.locator("textarea").fill((await tab.locator("textarea").input_value()).replace("Ł", "Söhne"))
         await press(tab, "Save and send")
-        await expect(tab.locator("#notice")).to_contain_text("1 item sent on")
+        await expect(tab.locator("#notice")).to_contain_text("1 item has arrived")
         await bus.harness.settled()
         assert bus.harness.targets["archive"].bodies == [body.replace(b" x", " Söhne".encode("cp1252"))]
 
@@ -181,7 +181,7 @@ async def test_items_are_waived_and_discarded_without_javascript(browser: Browse
         await press(tab, "Send anyway")
         await tab.get_by_label("Reason to send").fill("agreed by phone")
         await press(tab, "Send it")
-        await expect(tab.locator("#notice")).to_contain_text("1 item sent on")
+        await expect(tab.locator("#notice")).to_contain_text("1 item has arrived")
         await bus.harness.settled()
         assert bus.harness.targets["erp"].bodies == [b'{"order":1,"total":5000}'], "not the one that came later"
         await tab.goto("/ui/held/parked")
@@ -316,7 +316,7 @@ async def test_the_buttons_that_release_send_what_is_typed(browser: Browser, tmp
         price, notice = tab.locator('[name="cell"]').last, tab.locator("#notice")
         await price.fill("y")
         await press(tab, "Save and send")
-        await expect(notice).to_contain_text("1 failed again, 0 went on")
+        await expect(notice).to_contain_text("0 arrived, 0 waiting, 1 held again")
         await expect(price).to_have_value("y")
 
         await tab.get_by_text("Edit it as text").click()
@@ -329,6 +329,6 @@ async def test_the_buttons_that_release_send_what_is_typed(browser: Browser, tmp
         await press(tab, "Send anyway")
         await tab.get_by_label("Reason to send").fill("the later price was wrong")
         await press(tab, "Send it")
-        await expect(notice).to_contain_text("sent on")
+        await expect(notice).to_contain_text("has arrived")
         await bus.harness.settled()
         assert [json.loads(body)["n"] for body in bus.harness.targets["erp"].bodies] == [14, 11]

@@ -203,7 +203,7 @@ async def test_a_row_is_corrected_in_fields_on_a_phone(browser: Browser, tmp_pat
         await check_accessibility(tab)
         await tab.go_back()
         await tab.get_by_role("button", name="Save and send").click()
-        await expect(tab.locator("#notice")).to_contain_text("sent on")
+        await expect(tab.locator("#notice")).to_contain_text("has arrived")
         await own.harness.settled()
         assert own.harness.targets["review"].bodies == ['{"Order No":"A-1","Article":"Dübel","Qty":12}'.encode()]
 

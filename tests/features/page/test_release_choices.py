@@ -43,7 +43,7 @@ async def test_a_release_on_the_page_asks_for_a_changed_write(tmp_path: Path, ch
         assert f'name="writes" value="{create.received[0].id}"' in page
         form = {**dict(re.findall(r'name="(csrf\w*)" value="([^"]*)"', page)), "ids": uid}
         refused = await (await bus.client.post("/ui/held/quarantine/release", data=form)).text()
-        assert "0 sent, 1 not" in refused
+        assert "1 not sent" in refused
         await bus.client.post(
             "/ui/held/quarantine/send-anyway",
             data={**form, "reason": "agreed", "choice": choice, "writes": create.received[0].id},
@@ -65,11 +65,11 @@ async def test_a_release_of_many_leaves_an_outdated_dead_letter_to_its_own_page(
         form = dict(re.findall(r'name="(csrf\w*)" value="([^"]*)"', await bus.text("/ui/held/dead")))
         page = await (await bus.client.post("/ui/held/dead/release", data={**form, "target": "out"})).text()
         await bus.harness.settled()
-        assert "0 sent, 1 not: they would overwrite a newer value" in page
+        assert "1 not sent: they would overwrite a newer value" in page
         assert out.bodies == [b"new"]
         form["ids"] = out.received[0].id
         page = await (await bus.client.post("/ui/held/dead/release", data=form)).text()
-        assert "0 sent, 1 not" in page, "a list of one item has no warning"
+        assert "1 not sent" in page, "a list of one item has no warning"
         assert 'name="overwrite" value="1"' in page
         await bus.client.post("/ui/held/dead/release", data={**form, "overwrite": "1"})
         await bus.harness.settled()
@@ -82,7 +82,7 @@ async def test_sending_saves_the_typed_correction_first(tmp_path: Path) -> None:
         await bus.harness.send("r", "1")
         await bus.harness.settled()
         address = f"/ui/held/dead/item/{bus.harness.targets['out'].received[0].id}"
-        for text, notice in (("2", "1 failed again, 0 went on"), ("3", "1 item sent on")):
+        for text, notice in (("2", "0 arrived, 0 waiting, 1 held again"), ("3", "1 item has arrived")):
             page = await bus.text(address)
             assert 'id="fix-text"' in page
             assert 'name="release" value="1"' in page

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.server
 import json
+import re
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -134,16 +135,21 @@ def test_a_comparison_warns_that_a_correction_would_be_replaced(shop: Shop, tmp_
     assert shop.json("held", "replay", name, "--through", "sent")["replayed"] == 1
 
 
-def test_the_first_new_failure_ends_a_replay_and_the_others_stay(shop: Shop) -> None:
+def test_three_new_failures_in_a_row_end_a_replay_and_its_rest_omits_them(shop: Shop) -> None:
     names = shop.dead(11, 12, 13, 14, 15)
     plan = shop.mend()
-    shop.erp.dislikes = {11}
+    shop.erp.dislikes = {11, 12, 13}
     output = shop.call("held", "replay", "--kind", "dead", "--all", "--through", plan, "--rate", "5/s")
     assert (output.exit_code, f"! {names[0]} failed again" in output.output) == (1, True), output.output
-    assert f"next: esb held replay --kind dead --all --through {plan} --rate 5/s" in output.output
+    assert "0 arrived, 0 waiting, 3 held again" in output.output
     assert shop.held() == set(names)
+    rest = re.search(
+        f"next: esb (held replay --kind dead --all --through {plan} --rate 5/s --rest-of \\w+)", output.output
+    )
+    assert rest, output.output
+    assert shop.json(*rest[1].split())["arrived"] == 2
     shop.erp.dislikes = set()
-    assert shop.json("held", "replay", "--kind", "dead", "--all", "--through", plan, "--rate", "100/s")["replayed"] == 5
+    assert shop.json("held", "replay", "--kind", "dead", "--all", "--through", plan, "--rate", "100/s")["replayed"] == 3
     assert shop.json("account")["balanced"]
 
 

@@ -79,7 +79,7 @@ async def test_a_replay_of_the_page_is_stopped_by_a_command_that_then_sends_the_
 
 
 async def test_a_failure_in_one_worker_ends_the_replay_in_all(tmp_path: Path) -> None:
-    async with peer(*[answer(422)] * 5) as erp:
+    async with peer(*[answer(422)] * 4, answer(503)) as erp:
         bus = CommandBus(tmp_path, CONFIG.format(erp=erp.url()))
         workers = WorkersClient({str(n): worker_folder(tmp_path / "var", n) / "admin.sock" for n in (1, 2)})
 

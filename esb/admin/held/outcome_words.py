@@ -1,0 +1,29 @@
+"""Words for the outcomes of a release or replay. Commands and pages share them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from esb.admin.held.outcome_counts import Counts, OutcomeCounts
+    from esb.admin.held.outcome_watch import Outcomes
+
+
+def describe_counts(counts: Counts) -> str:
+    return f"{counts['arrived']} arrived, {counts['waiting']} waiting, {counts['held']} held again"
+
+
+def describe_targets(counts: OutcomeCounts) -> list[str]:
+    """One line for each target, unless the total says the same."""
+    by_target = counts["by_target"]
+    is_plain = len(by_target) < 2 or not (counts["waiting"] or counts["held"])
+    return [] if is_plain else [f"at {item['target']}: {describe_counts(item)}" for item in by_target]
+
+
+def describe_resumed(target: str) -> str:
+    return f"target {target} was paused after rejections, and is resumed"
+
+
+def describe_halts(outcomes: Outcomes) -> list[str]:
+    """Says why released items wait, for each target that accepts nothing."""
+    return [f"{halt['name']} accepts nothing now, {halt['why']}" for halt in outcomes["halts"]]
