@@ -27,9 +27,10 @@ from esb.features.tables.aftermath import targets_of
 from esb.features.tables.catalog import with_feeding_routes
 from esb.features.tables.cell_checks import check_cells
 from esb.features.tables.conditions import warn_of_unreachable
-from esb.features.tables.conflicts import find_conflicts, version_of_others
+from esb.features.tables.conflicts import find_conflicts, is_superseded, version_of_others
 from esb.features.tables.differences import compare_rows
 from esb.features.tables.draft import DraftRows, TableDraft, draft_json, open_draft, read_rows
+from esb.features.tables.open_edits import read_disk
 from esb.features.tables.readings import cells_of_changes, read_cells
 from esb.features.tables.requests import ReviewRequest
 from esb.features.tables.responses import CellProblem, Review, RowChange
@@ -74,7 +75,10 @@ async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
     if 2 * (removed := draft.counts["removed"]) > len(content.base):
         review["warnings"].append(_of_table(table, f"{removed:,} of {len(content.base):,} rows are removed"))
     review["warnings"] += await _find_unmeant(control, table, draft, content, changes)
-    if not changes and draft.replaces_file and not draft.decision:
+    if is_superseded(table, await asyncio.to_thread(read_disk, table.config, table.name)):
+        text = f"the file still has the rows from before the {table.superseded.cause}. This draft replaces them"
+        review["warnings"].append(_of_table(table, text))
+    elif not changes and draft.replaces_file and not draft.decision:
         review["warnings"].append(_of_table(table, "the running rows stay, and replace the other rows in the file"))
     if not (changes or draft.replaces_file) or review["errors"] or any(item["blocks"] for item in review["conflicts"]):
         return review

@@ -45,6 +45,7 @@ async def test_a_rolled_back_row_returns_neither_with_a_draft_nor_with_a_deploym
         draft = await tables.draft(code="C", plant="Hof") if is_older else None
         await config_versions.roll_back(tables.bus, "", action("rollback"))
         draft = (await tables.act("/merge", draft))["draft"] if is_older else await tables.draft(code="C", plant="Hof")
+        assert "before the rollback" in str((await tables.get("/review", draft=draft["id"]))["warnings"])
         await tables.act("/apply", draft)
         assert (tables.plant("C"), b"Wrong" in file.read_bytes()) == ("Hof", False)
         file.write_bytes(PLANTS)
