@@ -15,8 +15,10 @@ from support.table_bus import TableBus
 from support.users import bearer
 
 from esb.admin.api.payload_fields import PayloadMark
+from esb.admin.changes.impact_view import hide_in_impact
 from esb.admin.endpoints import list_endpoints
 from esb.admin.store import message_queries
+from esb.dry_run.differences import Destination, _moved
 
 TEXT_FIELDS = {"reason", "why", "failing", "failure", "failures", "fault", "said", "error", "errors", "summary"}
 NOT_ABOUT_A_MESSAGE = {
@@ -126,3 +128,11 @@ async def test_the_status_names_the_code_of_a_part_and_keeps_the_words_of_the_bu
     assert problems["backup"] == 'the folder "copies" is full'
     assert targets["unavailable"]["failing"] == "the target has an error at the moment (D410)"
     assert targets["rejected"]["halt"]["why"] == 'paused: for "stocktaking"'
+
+
+def test_the_impact_of_a_change_names_a_failure_only_by_its_code() -> None:
+    failed = Destination(state="quarantined", code="M259", why=f"M259 {VALUE}")
+    difference = _moved("fails", failed, Destination("erp"))
+    group = {"what": difference.what, "effect": difference.effect, "trouble": difference.trouble}
+    (shown,) = hide_in_impact({"groups": [group]})["groups"]
+    assert (has_value(str(shown)), shown["effect"]) == (False, "be quarantined (M259) instead of going to erp")
