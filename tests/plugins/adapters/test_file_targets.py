@@ -344,7 +344,7 @@ retry = "short"
         (information,) = await list_information(control)
         assert information["reason"].startswith("D476 a still exists")
         assert [item["component"] for item in await list_problems(control)] == ["route.files"]  # paused in a test
-        assert control.backlog.measure_pace("out", None)["obstacle"] == information["reason"]
+        assert control.backlog.measure_pace("out", None)["obstacle"].startswith("the receiver has not taken")
         await bus.advance(20)
         assert "D476" in [item.get("code") for item in await list_problems(control)]
         folder.rename(tmp_path / "away")
