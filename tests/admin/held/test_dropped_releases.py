@@ -106,7 +106,8 @@ async def test_a_waiver_names_an_item_that_ends_unsent():
         held = await harness.send("r", '{"ok": 0}')
         request = {"ids": [held.id], "rule": "body.ok", "reason": "agreed"}
         response = await waive_rule(create_control_bus(harness.bus), request)
-        assert response["dropped"] == [{"id": held.id, "state": "dropped", "reason": "unwanted"}]
+        (dropped,) = response["dropped"]
+        assert (dropped["id"], dropped["state"], dropped["reason"]) == (held.id, "dropped", "unwanted")
 
 
 async def test_workers_name_the_items_that_end_unsent(tmp_path):

@@ -8,6 +8,7 @@ from support.page_bus import open_page_bus
 
 from esb import Incoming
 from esb.admin.control_bus import create_control_bus
+from esb.admin.endpoints import find_endpoint
 from esb.admin.held.dead_letter_commands import show_held
 from esb.admin.messages.search import search_messages
 from esb.admin.request_parsing import ONLY_ROUTES
@@ -25,6 +26,7 @@ HANDED = WHOLE.replace(ONCE, f'to = ["route:next"]\n[route.next]\nfrom = {{ rout
 ROWS = f'{HEAD}do = [{{ read = "csv" }}, {{ split = "rows", {ONCE} }}, {{ write = "json" }}]\nto = ["erp"]\n'
 JSON = '{"shop": "ULM", "no": 17, "name": "NAME"}'
 CSV = "shop,no,name\nKIEL,17,Roth\nULM,17,NAME\n"
+WITHOUT_RIGHT = {"kind": "held", "withhold": "1"}
 
 
 async def send_both(bus, body, **options):
@@ -57,7 +59,7 @@ async def test_a_conflict_shows_its_facts_and_its_key_finds_both_messages(tmp_pa
         assert await find(control, "ulm-17") == [item["id"], item["conflict"]["first"]]
         assert await find(control, "ULM-17", **{ONLY_ROUTES: ["other"]}) == []
         assert await find(control, "ULM-17", withhold="1") == []
-        withheld = json.dumps(await show(control, withhold="1"))
+        withheld = json.dumps(await find_endpoint("GET", "/held/{kind}/show").run(control, WITHOUT_RIGHT))
         assert not any(value in withheld for value in ("ULM", "Huber", "Meier"))
         if is_encrypted:
             assert "Huber" in await bus.text(f"/ui/held/quarantine/item/{item['id']}")
