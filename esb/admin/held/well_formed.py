@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Final
 from xml.parsers import expat
+
+from msgspec import Struct
 
 from esb.admin.request_values import BadRequest
 from esb.config.model import Config
@@ -31,7 +33,24 @@ def _find_xml_fault(body: bytes) -> str:
     return ""
 
 
-_FAULT_FINDERS: Final[Mapping[str, Callable[[bytes], str]]] = {"JSON": _find_json_fault, "XML": _find_xml_fault}
+class _Syntax(Struct, frozen=True):
+    """A format with the marks that its bodies begin and end with."""
+
+    name: str
+    find_fault: Callable[[bytes], str]
+    openings: tuple[bytes, ...]
+    closings: tuple[bytes, ...]
+
+    def is_meant(self, body: bytes, media: str) -> bool:
+        """Whether a body is sent as this format, or still begins or ends like it."""
+        content = body.strip()
+        return self.name.lower() in media or content.startswith(self.openings) or content.endswith(self.closings)
+
+
+_SYNTAXES: Final = (
+    _Syntax("JSON", _find_json_fault, (b"{", b"["), (b"}", b"]")),
+    _Syntax("XML", _find_xml_fault, (b"<",), (b">",)),
+)
 
 
 def is_read_again(config: Config, route: str, target: str) -> bool:
@@ -40,9 +59,9 @@ def is_read_again(config: Config, route: str, target: str) -> bool:
     return not target and any(step.effect.body == "read" for step in steps)
 
 
-def require_well_formed(stored: bytes, corrected: bytes) -> None:
-    """Raises BadRequest if the stored body is well-formed JSON or XML, and its correction is not."""
-    for format, find_fault in _FAULT_FINDERS.items():
-        fault = "" if find_fault(stored) else find_fault(corrected)
-        if fault:
-            raise BadRequest(f"the corrected body is not valid {format}: {fault}. Correct that, and save it again")
+def require_well_formed(stored: bytes, media: str, corrected: bytes) -> None:
+    """Raises BadRequest if the stored body is well-formed JSON or XML, and its correction has broken it."""
+    for syntax in _SYNTAXES:
+        fault = syntax.find_fault(corrected) if syntax.is_meant(corrected, media) else ""
+        if fault and not syntax.find_fault(stored):
+            raise BadRequest(f"the corrected body is not valid {syntax.name}: {fault}. Correct that, and save it again")
