@@ -15,6 +15,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: demo demo-rabbit test test-page test-slow test-servers test-all test-rest test-rabbitmq-4 test-newest-python
 .PHONY: test-odbc test-engine test-lowest servers server-packages check lint layout types rules fix bench docs docs-adapters site
+.PHONY: docs-pictures
 .PHONY: test-shipping soak soak-tests soak-versions soak-rabbitmq-4 wheel wheelhouse sbom lock clean
 
 demo: $(RUN)
@@ -148,6 +149,11 @@ docs: $(DEV)
 # Takes minutes, because it runs `esb plugin check` on each adapter and format.
 docs-adapters: $(DEV)
 	PYTHONPATH=tests $(PY) -m support.adapter_overview
+
+# The manual's pictures of the web page. It needs Chromium: `make servers NEEDS=chromium`.
+docs-pictures: TO := docs
+docs-pictures: $(DEV)
+	PYTHONPATH=tests $(PY) -m support.manual_pictures $(TO)
 
 # The manual as a static site with search. Fails on a dead link.
 site: $(DEV)
