@@ -133,14 +133,14 @@ async def test_a_dead_letter_is_listed_edited_released_and_the_accounts_balance_
     _, output, _ = await served.get("/account")
     assert output["balanced"]
     (served.bus.config.folder / "strict" / "taken").unlink()
-    body = base64.b64encode(b"mended").decode()
+    body = base64.b64encode(b'{"id": "mended"}').decode()
     status, _ = await served.post("/held/dead/edit", {"id": delivery, "body": body})
     assert status == 200
     status, output = await served.post("/held/dead/release", {"ids": [delivery]})
     assert (status, output["released"]) == (200, 1)
     await poll(served, "/held/dead", lambda output: not output["groups"])
     await poll(served, "/status", lambda output: output["targets"][1]["delivered"] == 1)
-    assert (served.bus.config.folder / "strict" / "taken").read_text() == "mended"
+    assert (served.bus.config.folder / "strict" / "taken").read_text() == '{"id": "mended"}'
     _, journey, _ = await served.get(f"/messages/{name}?body=1")
     assert journey["body"]["text"] == '{"id": "1", "kind": "strict"}'
     _, output, _ = await served.get("/account")
