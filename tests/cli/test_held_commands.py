@@ -340,7 +340,11 @@ def test_a_stopped_bus_shows_its_dead_letters_from_the_store(tmp_path: Path) -> 
     output = shop.call("held", "export", quarantined, "--as", "failing")
     assert (output.exit_code, "the bus must run" in output.output) == (1, True)
     output = shop.call("held", "replay", "--kind", "dead", "--all", "--rate", "1/s")
-    assert (output.exit_code, output.stdout, "--rate has no effect" in output.stderr) == (0, "1 released\n", True)
+    assert (output.exit_code, output.stdout, "--rate has no effect" in output.stderr) == (
+        0,
+        "1 released\n0 arrived, 1 waiting\n! strict accepts nothing now, the bus is not running\n",
+        True,
+    )
 
 
 def test_a_long_body_is_cut_unless_the_whole_is_asked_for(shop: Shop) -> None:

@@ -109,7 +109,7 @@ def test_a_target_that_paused_itself_is_shown_so_by_every_command(shop: Shop) ->
     for name in ("a", "b", "c"):
         (shop.folder / "erp" / name).unlink()
     output = shop.output_lines("held", "replay", "--kind", "dead", "--target", "erp", "--through", "now")
-    assert {"target erp was paused after rejections, and is resumed", "3 arrived, 0 waiting, 0 held again"} < {*output}
+    assert {"target erp was paused after rejections, and is resumed", "3 arrived"} < {*output}
 
 
 def test_json_that_came_as_a_form_goes_out_and_is_shown_as_json(shop: Shop) -> None:

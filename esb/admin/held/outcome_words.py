@@ -10,7 +10,9 @@ if TYPE_CHECKING:
 
 
 def describe_counts(counts: Counts) -> str:
-    return f"{counts['arrived']} arrived, {counts['waiting']} waiting, {counts['held']} held again"
+    """Returns a text such as "2 arrived, 1 waiting, 1 held again". It leaves out the last two if they are 0."""
+    others = {"waiting": counts["waiting"], "held again": counts["held"]}
+    return ", ".join([f"{counts['arrived']} arrived", *(f"{count} {word}" for word, count in others.items() if count)])
 
 
 def describe_targets(counts: OutcomeCounts) -> list[str]:

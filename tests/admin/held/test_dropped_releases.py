@@ -95,7 +95,7 @@ async def test_the_page_names_an_item_that_ends_unsent(tmp_path):
         await hold_and_mend(bus.harness, CONFIG + KEEP + TO)
         form = dict(re.findall(r'name="(csrf\w*)" value="([^"]*)"', await bus.text("/ui/held/quarantine")))
         response = await bus.client.post("/ui/held/quarantine/release", data={**form, "route": "r"})
-        assert re.search("0 held again. .* is not sent but dropped: unwanted", await response.text())
+        assert re.search("0 arrived. .* is not sent but dropped: unwanted", await response.text())
 
 
 async def test_a_waiver_names_an_item_that_ends_unsent():

@@ -316,7 +316,7 @@ async def test_the_buttons_that_release_send_what_is_typed(browser: Browser, tmp
         price, notice = tab.locator('[name="cell"]').last, tab.locator("#notice")
         await price.fill("y")
         await press(tab, "Save and send")
-        await expect(notice).to_contain_text("0 arrived, 0 waiting, 1 held again")
+        await expect(notice).to_contain_text("0 arrived, 1 held again")
         await expect(price).to_have_value("y")
 
         await tab.get_by_text("Edit it as text").click()

@@ -82,7 +82,7 @@ async def test_sending_saves_the_typed_correction_first(tmp_path: Path) -> None:
         await bus.harness.send("r", "1")
         await bus.harness.settled()
         address = f"/ui/held/dead/item/{bus.harness.targets['out'].received[0].id}"
-        for text, notice in (("2", "0 arrived, 0 waiting, 1 held again"), ("3", "1 item has arrived")):
+        for text, notice in (("2", "0 arrived, 1 held again"), ("3", "1 item has arrived")):
             page = await bus.text(address)
             assert 'id="fix-text"' in page
             assert 'name="release" value="1"' in page

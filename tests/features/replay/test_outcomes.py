@@ -101,8 +101,8 @@ def counts(found: Any) -> tuple[int, int, int]:
     ("answer", "tone", "text"),
     [
         ("ok", "ok", "1 item has arrived."),
-        ("503", "attention", "0 arrived, 1 waiting, 0 held again. The outcome is not known yet"),
-        ("422", "attention", "0 arrived, 0 waiting, 1 held again."),
+        ("503", "attention", "0 arrived, 1 waiting. The outcome is not known yet"),
+        ("422", "attention", "0 arrived, 1 held again."),
     ],
 )
 async def test_a_release_and_a_repeat_are_green_only_when_they_arrive(
@@ -230,7 +230,7 @@ async def test_process_again_reports_the_outcome_at_each_target(tmp_path: Path) 
         run = await shop.process_again()
         assert {item["target"]: counts(item) for item in run["by_target"]} == {"erp": (0, 0, 1), "wms": (1, 0, 0)}
         page = await shop.bus.text("/ui/process-again?route=orders&run=one")
-        assert "1 message was processed again. 0 arrived, 0 waiting, 1 held again." in page
+        assert "1 message was processed again. 0 arrived, 1 held again." in page
         assert "Outcomes at each target" in page
 
 

@@ -141,7 +141,7 @@ def test_three_new_failures_in_a_row_end_a_replay_and_its_rest_omits_them(shop: 
     shop.erp.dislikes = {11, 12, 13}
     output = shop.call("held", "replay", "--kind", "dead", "--all", "--through", plan, "--rate", "5/s")
     assert (output.exit_code, f"! {names[0]} failed again" in output.output) == (1, True), output.output
-    assert "0 arrived, 0 waiting, 3 held again" in output.output
+    assert "0 arrived, 3 held again" in output.output
     assert shop.held() == set(names)
     rest = re.search(
         f"next: esb (held replay --kind dead --all --through {plan} --rate 5/s --rest-of \\w+)", output.output

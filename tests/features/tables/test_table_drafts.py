@@ -159,7 +159,9 @@ async def test_a_message_names_its_missing_row_and_is_released_by_it(tables):
         assert row["cells"] == cells
         assert (await tables.get("/missing", id=row["examples"][0]["id"]))["missing"] == [row]
         assert (await tables.get("/missing", "vera", table=table))["missing"] == []
-    assert (await tables.change(code="X", plant="Xanten"))["notes"] == ["1 message that lacked a row was released"]
+    assert (await tables.change(code="X", plant="Xanten"))["notes"] == [
+        "1 message that lacked a row was released: 1 arrived"
+    ]
     await tables.change("partners", key="c", to="erp", map="order")
     await tables.harness.advance(5)
     assert sorted(tables.sent()) == ["Bonn", "Xanten"]

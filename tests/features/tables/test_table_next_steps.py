@@ -109,7 +109,7 @@ async def test_the_advice_for_one_held_message_is_in_the_singular(tables: TableB
     assert "try again, or discard it." in await read(tables, "/ui/routes/orders", "ada")
 
 
-@pytest.mark.parametrize(("refusals", "end"), [(2, "The replay has sent 2"), (3, "The replay has stopped early")])
+@pytest.mark.parametrize(("refusals", "end"), [(2, "The replay has sent 2"), (3, "Not everything has arrived")])
 async def test_an_editor_sees_how_the_replay_of_a_change_ends(tables: TableBus, refusals: int, end: str) -> None:
     tables.harness.targets["erp"].answer(*[Rejected("plant")] * refusals)
     for number in (1, 2):
