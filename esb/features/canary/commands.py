@@ -73,8 +73,8 @@ def _decision_command(word: str, example: str, about: str) -> click.Command:
     @config_option
     @json_option
     @click.option("--why", "--reason", "why", help="The reason, which the audit log records.")
-    def decide(file: Path | None, as_json: bool, why: str | None) -> None:
-        response: CanaryState = call_api(file, "POST", f"/canary/{word}", {"reason": why}, local=False)
+    def decide(file: Path | None, as_json: bool, why: str | None, **seen: str | None) -> None:
+        response: CanaryState = call_api(file, "POST", f"/canary/{word}", {"reason": why, **seen}, local=False)
         print_response(
             response, as_json, lambda result: print_line(f"configuration {result['table'][:12]}: {result['state']}")
         )
@@ -97,6 +97,8 @@ canary.add_command(
         "End the trial at once: the running configuration handles all messages again.",
     )
 )
-canary.add_command(
-    _decision_command("promote", "esb canary promote", "Apply the configuration on trial, exactly as it was tried.")
+_promote = _decision_command(
+    "promote", "esb canary promote", "Apply the configuration on trial, exactly as it was tried."
 )
+_tried_option = click.option("--configuration", metavar="HASH", help="Only if this configuration is still on trial.")
+canary.add_command(_tried_option(_promote))

@@ -9,6 +9,7 @@ from msgspec import to_builtins
 from esb.admin.api.merge_rules import Identity, MemberResponse
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
+from esb.admin.changes.seen_config import require_seen_config
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
 from esb.admin.monitoring.bus_status import CanaryFigures
@@ -26,8 +27,12 @@ from esb.features.canary.trial import CanaryTrial
 
 
 class PromoteRequest(ChangeRequest, total=False):
-    """A request to promote the canary. With `proven` it is promoted only if the bus may do that by itself."""
+    """A request to promote the canary. With `proven` it is promoted only if the bus may do that by itself.
 
+    `configuration` is the hash of the tried configuration whose results the caller has seen.
+    """
+
+    configuration: str
     proven: bool
 
 
@@ -156,6 +161,8 @@ async def promote_canary(control: ControlBus, request: PromoteRequest) -> Canary
     """Makes the canary's configuration the running one: on request of a person, or because the trial has passed."""
     bus = control.require_bus()
     dry = bool(request.get("dry"))
+    if seen := request.get("configuration"):
+        require_seen_config(running_trial(bus).config.hash, seen)
     if request.get("proven"):
         plan = await promote_proven(bus, dry=dry)
     else:
@@ -243,7 +250,7 @@ CANARY_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/canary/promote",
-        seen=NO_PREVIEW,
+        seen="configuration",
         role="admin",
         about="Applies the tested configuration; with proven only if esb may do that by itself and the "
         "test is complete",

@@ -105,4 +105,4 @@ async def read_posted(request: web.Request) -> PostedForm:
             with value.file:
                 files[name] = Upload(value.filename, await asyncio.to_thread(value.file.read))
     fields = group_pairs((name, value) for name, value in posted.items() if isinstance(value, str))
-    return PostedForm(request.raw_path, fields, files)
+    return PostedForm(str(request.rel_url), fields, files)

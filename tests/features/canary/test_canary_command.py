@@ -48,7 +48,8 @@ def test_a_restart_resumes_neither_an_undone_nor_a_promoted_canary(tmp_path: Pat
         tried = shop.json("canary", "start")["table"]
         shop.accepted("r", '{"n": 2}')
         block_until(lambda: shop.json("canary", "status")["impact"]["same"] == 1)
-        output = shop.call("canary", "promote", "--why", "it is the same")
+        assert "S570" in shop.call("canary", "promote", "--configuration", before).output
+        output = shop.call("canary", "promote", "--why", "it is the same", "--configuration", tried)
         assert (output.exit_code, "mv next.toml routes.toml" in output.output) == (0, True), output.output
         assert shop.json("status")["hash"] == tried != before
     with shop.running():

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.async_api import Browser, Page, expect
+from playwright.async_api import Browser, Page, Route, expect
 from support import table_depots
 from support.page_bus import PageBus, check_accessibility, open_page_bus, open_tab, take_screenshots
 from support.page_steps import press, sign_in
@@ -265,3 +265,17 @@ async def test_a_cell_says_its_meaning_and_a_misread_one_is_corrected_by_a_click
         await expect(tab.locator("#changes img")).to_have_count(0)
         await check_accessibility(tab)
         await take_screenshots(tab, "depots-misread-review")
+
+
+async def test_a_batch_whose_reply_is_lost_is_saved_once(browser: Browser, tmp_path: Path) -> None:
+    async def lose_reply(route: Route) -> None:
+        await route.fetch()
+        await route.abort()
+
+    async with open_grid(browser, tmp_path) as (bus, tab):
+        await tab.route(re.compile(r"/cells\??$"), lose_reply, times=1)
+        await tab.get_by_label("note, row 1").fill("once")
+        await expect(tab.locator("#unsaved")).to_contain_text("the bus does not answer")
+        await press(tab, "Try again")
+        found = await read_draft(bus, tab)
+        assert [draft["revision"] for draft in found["table"]["drafts"]] == [1]
