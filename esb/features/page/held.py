@@ -74,6 +74,7 @@ async def release_selection(page_request: PageRequest, selection: HeldSelection)
     writes = (await page_request.form_lists()).get("writes")
     choice = form.get("choice") or None
     fields = {**_change(selection), "choice": choice, "writes": writes, "keep_newer": not form.get("overwrite")}
+    fields["configuration"] = form.get("configuration")
     found = await page_request.post(Released, "/held/{kind}/release", **fields, reason=form.get("reason", "").strip())
     command = selection.command("release") + (f" --{choice}" if choice else "")
     undecided = [item["id"] for item in found.get("undecided", ())]

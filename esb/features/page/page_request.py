@@ -84,6 +84,8 @@ class PageRequest:
         self.kept: KeptForm | None = None
         """A form of this page that came after the end of a session."""
         self.sent_notice: ActionNotice | None = None
+        self.has_acted = False
+        """Whether a POST endpoint has carried out a call of this request."""
         self._later = 0
         """The held items that the actions of this request have left alone, because their form did not show them."""
 
@@ -100,6 +102,7 @@ class PageRequest:
         Refused.
         """
         response = await self._call("POST", path, parameters)
+        self.has_acted = True
         self._later += response.get("later", 0)
         return cast(T, response)
 

@@ -50,16 +50,14 @@ class Repeats:
                 return _repeat(page_request, first)
             response = await respond()
             done = _describe_done(response, page_request.sent_notice)
-            if done is not None:
+            if done is not None and page_request.has_acted:  # a refused form may be tried again
                 self._responses.put(key, done)
             return response
 
 
 def _describe_done(response: web.Response, notice: ActionNotice | None) -> FirstResponse | None:
-    """Describes the response to an action. Returns None for a refusal, which may be tried again, and for a page or a
-    file: each view of those is checked and recorded.
-    """
-    if response.status == 303 and not (notice and notice.tone == "failing"):
+    """Describes the response to an action. Returns None for a page or a file: each view is checked and recorded."""
+    if response.status == 303:
         return FirstResponse(address=response.headers["Location"], notice=notice)
     if response.status == 200 and response.content_type == "application/json":
         return FirstResponse(json=response.text or "")

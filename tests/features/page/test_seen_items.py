@@ -119,6 +119,7 @@ async def test_a_change_that_a_page_has_not_shown_is_not_rolled_back_or_applied(
     refused = await stale_plan.send()
     assert ("Look at the new plan" in refused.text, "Run esb plan" in refused.text) == (True, False)
     await call(bus, "/waiting/update", 409, target="erp", configuration=second)
+    await call(bus, "/held/held/release", 409, all=True, configuration=second)
     shown = await roll_back.send()
     assert ("Not rolled back" in shown.text, "third" in shown.text) == (True, True)
     assert f"{first[:12]} is running" in (await shown.form(first).send()).text
