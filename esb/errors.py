@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -68,6 +69,11 @@ class Problem(Struct, frozen=True):
         return f"{where} {text}" if where else text
 
 
+def as_blocking(problem: Problem) -> Problem:
+    """Returns the problem as a blocking finding. It counts as a warning until `apply_waivers` finds it unanswered."""
+    return replace(problem, severity="warning", is_blocking=True)
+
+
 class EsbError(Exception):
     """The root of all errors. `code` is stable and has its own page under docs/reference/errors."""
 
@@ -119,7 +125,8 @@ class OptionError(ConfigError):
         self.option = option
         self.offset = offset
         advice = format_answers(hint, answers) if answers else hint
-        super().__init__(Problem(code, message, advice, place=option, is_blocking=bool(answers)))
+        problem = Problem(code, message, advice, place=option)
+        super().__init__(as_blocking(problem) if answers else problem)
 
 
 class SecretMissing(EsbError):

@@ -6,12 +6,13 @@ A finding that has several settings to offer, or that blocks only for some cause
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
+from esb.config.specs.components import Place
 from esb.config.toml.answers import waiver_answer
-from esb.errors import Problem, format_answers
+from esb.errors import Problem, as_blocking, format_answers
 
 BLOCKING_CODES: Final[Mapping[str, str]] = {
     "W311": "if the broker's consumer_timeout is longer",
@@ -44,16 +45,30 @@ BLOCKING_CODES: Final[Mapping[str, str]] = {
     "W950": "if the braces are meant as text",
     "W951": "if the receiver decodes it twice",
     "W956": "if the field really has this name",
+    "W993": "the routes never write the same rows",
 }
 """Each code, and when its waiver is right."""
 
 
-def as_finding(problem: Problem) -> Problem:
+def as_finding(problem: Problem, raw_values: Mapping[str, Any]) -> Problem:
     """Turns a warning with one of these codes into a blocking finding that also offers its waiver."""
     condition = BLOCKING_CODES.get(problem.code)
     if condition is None or problem.is_blocking:
         return problem
-    waiver = waiver_answer(problem.code, tuple(problem.place.split(".")), condition)
+    waiver = waiver_answer(problem.code, _find_section(problem.place, raw_values), condition)
     cure = problem.hint.removesuffix(".") or "correct it"
     instruction = f"{cure} Otherwise add" if cure.endswith("?") else f"{cure}, or add"
-    return replace(problem, hint=format_answers(instruction, [waiver]), is_blocking=True)
+    return as_blocking(replace(problem, hint=format_answers(instruction, [waiver])))
+
+
+def _find_section(place: str, raw_values: Mapping[str, Any]) -> Place:
+    """Returns the kind and the name of the section that has a place, or the whole place if it is in no section.
+
+    A name can contain dots, so only the configuration shows where it ends.
+    """
+    kind, _, rest = place.partition(".")
+    sections = raw_values.get(kind)
+    if not isinstance(sections, Mapping):
+        return (place,)
+    names = [name for name in sections if f"{rest}.".startswith(f"{name}.")]
+    return (kind, max(names, key=len)) if names else (place,)

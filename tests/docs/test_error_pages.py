@@ -15,7 +15,7 @@ from support.paths import ROOT
 from support.small_configs import WHOLE
 
 from esb.clock import SystemClock
-from esb.config.blocking_codes import as_finding
+from esb.config.blocking_codes import BLOCKING_CODES, as_finding
 from esb.config.lint.trial_open import try_open_steps
 from esb.config.loader import load_with_problems
 from esb.config.rules import check_rules
@@ -88,9 +88,10 @@ def test_every_page_has_its_code_and_a_title_and_says_what_to_do() -> None:
 def output(found: list[Problem], code: str, text: str, shown: str) -> list[str]:
     """The problems as `esb check` prints them, with the lines counted from the first one that the page shows."""
     above = text[: text.index(shown)].count("\n")
+    findings = [as_finding(item, tomli.loads(text)) if item.code in BLOCKING_CODES else item for item in found]
     lines = [
         replace(item, file="routes.toml", line=None if item.line is None else max(1, item.line - above))
-        for item in map(as_finding, found)
+        for item in findings
     ]
     return [f"{item}{' (warning)' if item.severity != 'error' and not item.is_blocking else ''}" for item in lines]
 

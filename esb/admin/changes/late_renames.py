@@ -18,7 +18,7 @@ from esb.engine.register.naming import match_parts, read_known
 from esb.engine.register.saved_positions import SavedPositions
 from esb.engine.register.source_marks import marks_of
 from esb.engine.store.sqlite.locations import find_stores
-from esb.errors import Problem, StoreError, format_answers
+from esb.errors import Problem, StoreError, as_blocking, format_answers
 from esb.message.source_names import source_name
 
 
@@ -84,7 +84,7 @@ def _describe(config: Config, forgotten: LeftBehind) -> Problem:
     )
     waiver = waiver_answer("W279", route.place, f'if they cannot come again, and you need the memory of "{route.was}"')
     hint = format_answers("remove was to keep them, or add this", [waiver])
-    return config.locate((*route.place, "was"), Problem("W279", message, hint, severity="warning", is_blocking=True))
+    return config.locate((*route.place, "was"), as_blocking(Problem("W279", message, hint)))
 
 
 def _describe_missing(config: Config, route: RouteSpec, forgotten: LeftBehind) -> Problem:
@@ -97,4 +97,4 @@ def _describe_missing(config: Config, route: RouteSpec, forgotten: LeftBehind) -
         waiver_answer("W279", route.place, "if it may process those messages again"),
     ]
     hint = format_answers("add one of these", answers)
-    return config.locate(route.place, Problem("W279", message, hint, severity="warning", is_blocking=True))
+    return config.locate(route.place, as_blocking(Problem("W279", message, hint)))

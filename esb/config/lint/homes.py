@@ -22,7 +22,7 @@ from esb.config.route_groups import (
 from esb.config.specs.components import Place, SourceSpec
 from esb.config.toml.answers import offer_answers
 from esb.config.toml.diagnostics import Diagnostics
-from esb.errors import Problem
+from esb.errors import Problem, as_blocking
 from esb.network.addresses import is_loopback
 from esb.plugin.declarations.remote import Remote
 
@@ -55,7 +55,7 @@ def with_broker(broker: str, config: Config) -> Config:
     if _lacks_homes(config) or not _lacks_homes(changed):
         return changed
     place, code, message, hint = _MISSING_HOMES
-    finding = config.locate(place, Problem(code, message, hint, severity="warning", is_blocking=True))
+    finding = config.locate(place, as_blocking(Problem(code, message, hint)))
     return replace(changed, warnings=(*config.warnings, finding))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 
 from esb.config.specs.components import Place
@@ -21,5 +22,6 @@ def offer_replacements(answers: Sequence[Answer], replaced: str) -> str:
 
 def waiver_answer(code: str, place: Place, condition: str) -> Answer:
     """The waiver of a finding in the section of this place, for an exception that no setting can express."""
-    keys = (f'code = "{code}"', f'at = "{place[0]}.{place[1]}"', 'reason = "..."', "until = 2030-12-31")
+    section = json.dumps(".".join(map(str, place[:2])), ensure_ascii=False)
+    keys = (f'code = "{code}"', f"at = {section}", 'reason = "..."', "until = 2030-12-31")
     return "\n".join(["[[waive]]", *keys]), condition

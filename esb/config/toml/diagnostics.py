@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from esb.config.file_paths import relative_name
 from esb.config.specs.components import Place
 from esb.config.toml.positions import Positions
-from esb.errors import Problem
+from esb.errors import Problem, as_blocking
 from esb.redaction import mask_login
 
 _PREFIXED_SECTIONS: Final = frozenset(
@@ -296,7 +296,7 @@ class Diagnostics:
         self, place: Place, code: str, message: str, hint: str, *, offset: int | None = None, key: bool = False
     ) -> None:
         """Adds a blocking finding: a new configuration cannot run until a setting or a waiver answers it."""
-        problem = Problem(code, message, hint, severity="warning", is_blocking=True)
+        problem = as_blocking(Problem(code, message, hint))
         self.problems.append(self.source_map.locate(place, problem, offset, key=key))
 
     def check_defined(

@@ -44,4 +44,19 @@ async def test_the_wrong_example_starts_only_with_the_offered_waiver(code: str, 
 
 def test_another_warning_stays_a_warning() -> None:
     warning = Problem("W322", "not used", place="target.erp", severity="warning")
-    assert as_finding(warning) == warning
+    assert as_finding(warning, {}) == warning
+
+
+@pytest.mark.parametrize(
+    ("place", "at"),
+    [
+        ("map.order.v2.total", "map.order.v2"),
+        ("map.order.total", "map.order"),
+        ("map.order", "map.order"),
+        ("rates.2027.csv:3", "rates.2027.csv:3"),
+        ("bus", "bus"),
+    ],
+)
+def test_the_offered_waiver_names_the_whole_section_even_if_its_name_has_a_dot(place: str, at: str) -> None:
+    warning = Problem("W470", "absent", place=place, severity="warning")
+    assert f'at = "{at}"' in as_finding(warning, {"map": {"order": {}, "order.v2": {}}, "bus": {}}).hint

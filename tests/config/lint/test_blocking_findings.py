@@ -17,7 +17,7 @@ from esb.config.loader import load
 from esb.errors import ConfigError, Problem
 
 OFFERED = re.compile(r"^  (\S.*?) +# .*((?:\n  [^#\n]*$)*)", re.MULTILINE)
-BLOCKING_CALL = re.compile(r"\.block\(|\banswers=|is_blocking=True")
+BLOCKING_CALL = re.compile(r"\.block\(|\banswers=|as_blocking\(")
 TRIED_WITH_THEIR_SUBJECT = {"W279", "W302", "W308", "W318", "W780", "W784", "W841", "W842", "W850", "W993"}
 SECRETS = '[secrets]\nstore = "env:STORE"\nhook = "env:HOOK"\n'
 PARTNERS = '[auth.partners]\nusers = { acme = "secret:hook" }\n'

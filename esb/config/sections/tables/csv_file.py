@@ -21,7 +21,7 @@ from esb.config.tables.csv_cells import CellType, Mark, cell_number, cell_value
 from esb.config.tables.lost_values import find_faulty_cells, is_formula_error, is_shortened
 from esb.config.tables.lost_zeros import NumberCells
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
-from esb.errors import DecodeError, OptionError, Problem, with_hint
+from esb.errors import DecodeError, OptionError, Problem, as_blocking, with_hint
 from esb.message.bodies.encoding import decode_declared, marked_encoding, refuse_other_format
 from esb.message.csv.column_names import spell_columns
 from esb.message.csv.csv_reader import CsvDialect, CsvReader, CsvRecord
@@ -344,7 +344,8 @@ class CsvFile:
 
     def warn_of_cell(self, row: CsvRecord, index: int, code: str, message: str, *, is_blocking: bool) -> None:
         """Warns of one cell, however many problems the file has. The caller limits the number of these warnings."""
-        self._add_problem(row, index, Problem(code, message, severity="warning", is_blocking=is_blocking))
+        warning = Problem(code, message, severity="warning")
+        self._add_problem(row, index, as_blocking(warning) if is_blocking else warning)
 
     def _add_problem(self, row: CsvRecord, index: int, problem: Problem) -> None:
         line, column = self.position_of(row, index)
