@@ -11,8 +11,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from esb.config.specs.components import Place
-from esb.config.toml.answers import waiver_answer
-from esb.errors import Problem, as_blocking, format_answers
+from esb.config.toml.answers import offer_waiver, waiver_answer
+from esb.errors import Problem, as_blocking
 
 BLOCKING_CODES: Final[Mapping[str, str]] = {
     "W311": "if the broker's consumer_timeout is longer",
@@ -25,6 +25,7 @@ BLOCKING_CODES: Final[Mapping[str, str]] = {
     "W366": "if it is meant to be false",
     "W367": "if it does what you mean",
     "W423": "if that part need not be checked",
+    "W443": "if the type of the shape is right",
     "W445": "if the receiver takes both forms",
     "W446": "if the receiver wants a string",
     "W450": "if the times are right",
@@ -34,16 +35,21 @@ BLOCKING_CODES: Final[Mapping[str, str]] = {
     "W530": "if the plugin reads the secret itself",
     "W550": "if the order does not matter",
     "W590": "if the address is right",
+    "W640": "if the route needs only the events of other buses",
     "W680": "if the way is encrypted by other means",
     "W750": "if the path is right",
     "W751": "if the separator belongs to the text",
+    "W752": "if the field never repeats, and you mean its characters or names",
     "W770": "if the IDs are meant to be equal",
+    "W782": "if the sender needs no reply",
+    "W810": "if no such data is kept too long",
     "W820": "if the fallback is meant",
     "W821": "if the braces are meant as text",
     "W822": "if the target needs no such value",
     "W910": "if the way is encrypted by other means",
     "W950": "if the braces are meant as text",
     "W951": "if the receiver decodes it twice",
+    "W952": "if the message is meant to go on whole",
     "W956": "if the field really has this name",
     "W993": "the routes never write the same rows",
 }
@@ -56,9 +62,7 @@ def as_finding(problem: Problem, raw_values: Mapping[str, Any]) -> Problem:
     if condition is None or problem.is_blocking:
         return problem
     waiver = waiver_answer(problem.code, _find_section(problem.place, raw_values), condition)
-    cure = problem.hint.removesuffix(".") or "correct it"
-    instruction = f"{cure} Otherwise add" if cure.endswith("?") else f"{cure}, or add"
-    return as_blocking(replace(problem, hint=format_answers(instruction, [waiver])))
+    return as_blocking(replace(problem, hint=offer_waiver(problem.hint, waiver)))
 
 
 def _find_section(place: str, raw_values: Mapping[str, Any]) -> Place:

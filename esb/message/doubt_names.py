@@ -83,9 +83,10 @@ DOUBTS: Final[Mapping[str, tuple[str, ...]]] = {
     "relayed-fields": ("a message is relayed without its",),
     "same-id": ("two sources have brought a message with the same ID",),
     "shifted-cells": ("a row that is too long only ends in empty cells", "a value in a nameless last column"),
+    # It comes first, because a cell with such a time has also "lost its value".
+    "time-zone": ("a time of the database is taken for one of the bus", "the hour in which the clocks change"),
     "spreadsheet-cell": ("has lost its value", "resembles a key that a spreadsheet has shortened"),
     "split-condition": ("a message continues whole, because the if of its split",),
-    "time-zone": ("a time of the database is taken for one of the bus", "the hour in which the clocks change"),
     "title-row": ("a line below the header looks like a title",),
     "totals-row": ("looks like totals",),
     UNEXPECTED_DOCUMENT: ("a response counts as a success, but", "a document counts as empty, but"),

@@ -199,8 +199,18 @@ def check_options(options: TimerOptions) -> None:
 
 def _warnings(options: TimerOptions) -> Iterable[OptionError]:
     """Warns of six fields: one `*` too many turns a daily timer into an hourly one."""
-    if len((options.cron or "").split()) == 6:
-        text = "cron has six fields, so the first is the second, not the minute"
+    fields = (options.cron or "").split()
+    if len(fields) != 6:
+        return
+    text = "cron has six fields, so the first is the second, not the minute"
+    second, minute, hour, *_, weekday = fields
+    if second.isdigit() and minute.isdigit() and int(minute) < 24 and hour == weekday == "*":
+        answers = [
+            (f'cron = "{" ".join(fields[:5])}"', f"at {minute}:{second:0>2}"),
+            (f'cron = "{" ".join(fields[1:])}"', f"at minute {minute} of every hour"),
+        ]
+        yield OptionError("cron", text, "write one of these", code="W368", answers=answers)
+    else:
         yield OptionError("cron", text, "write minute hour day month weekday", code="W368")
 
 

@@ -22,7 +22,7 @@ from esb.config.route_groups import (
 from esb.config.specs.components import Place, SourceSpec
 from esb.config.toml.answers import offer_answers
 from esb.config.toml.diagnostics import Diagnostics
-from esb.errors import Problem, as_blocking
+from esb.errors import Problem, as_blocking, format_answers
 from esb.network.addresses import is_loopback
 from esb.plugin.declarations.remote import Remote
 
@@ -52,15 +52,21 @@ _MISSING_HOMES: Final = GroupRisk(
 def with_broker(broker: str, config: Config) -> Config:
     """Returns the configuration with the broker of the command line, which can bring a blocking finding."""
     changed = replace(config, bus=replace(config.bus, broker=broker))
-    if _lacks_homes(config) or not _lacks_homes(changed):
+    if config.bus.broker != "embedded":
         return changed
-    place, code, message, hint = _MISSING_HOMES
-    finding = config.locate(place, as_blocking(Problem(code, message, hint)))
-    return replace(changed, warnings=(*config.warnings, finding))
+    findings = [
+        config.locate(risk.place, as_blocking(Problem(risk.code, risk.message, risk.hint)))
+        for risk in _find_blocking_risks(changed)
+    ]
+    return replace(changed, warnings=(*config.warnings, *findings))
 
 
-def _lacks_homes(config: Config) -> bool:
-    return config.bus.broker != "embedded" and config.bus.homes is None
+def _find_blocking_risks(config: Config) -> Iterator[GroupRisk]:
+    if config.bus.broker == "embedded":
+        return
+    if config.bus.homes is None:
+        yield _MISSING_HOMES
+    yield from _find_unread_queues(config)
 
 
 def check_homes(config: Config, diagnostics: Diagnostics) -> None:
@@ -68,9 +74,9 @@ def check_homes(config: Config, diagnostics: Diagnostics) -> None:
     reports related routes whose sources name different nodes as their home, the one node that keeps their order and
     state.
     """
-    if _lacks_homes(config):
-        diagnostics.block(*_MISSING_HOMES, key=True)
-    for risk in find_group_risks(config):
+    for risk in _find_blocking_risks(config):
+        diagnostics.block(*risk, key=True)
+    for risk in find_second_readers(config):
         diagnostics.warn(*risk, key=True)
     if not config.bus.homes:
         return
@@ -100,22 +106,12 @@ def _find_divided_groups(config: Config) -> list[RouteGroup]:
     return [it for it in find_groups_of_several_nodes(config) if it not in find_related(config).values()]
 
 
-def find_group_risks(config: Config) -> list[GroupRisk]:
-    """Returns the warnings about duplicates and unread queues that apply only when several nodes share a
-    broker.
-    """
-    if config.bus.broker == "embedded":
-        return []
-    return [
-        *_find_second_readers(config),
-        *_find_unread_queues(config),
-    ]
-
-
-def _find_second_readers(config: Config) -> Iterator[GroupRisk]:
+def find_second_readers(config: Config) -> Iterator[GroupRisk]:
     """Yields the warning W332 for each source that two nodes may read at once during a network partition, because its
     route is not assigned to one node (its home).
     """
+    if config.bus.broker == "embedded":
+        return
     with_home = find_home_groups(config)
     for reading in find_double_readings(config):
         if reading.route in with_home:
@@ -149,7 +145,11 @@ def _find_unread_queues(config: Config) -> Iterator[GroupRisk]:
                 f'route "{name}": {sign}, so each node seems to have its own queue,'
                 " but only one node would read its queue"
             )
-            hint = f'write placement = "every node", or {if_shared} if the nodes share the queue'
+            answers = [
+                ('placement = "every node"', "if each node has its own queue"),
+                ('node = "NAME"', "if only this node has the queue"),
+            ]
+            hint = format_answers(f"if the nodes share the queue, write {if_shared}. Otherwise add to from", answers)
             yield GroupRisk(source.place, "W333", message, hint)
 
 

@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from functools import reduce
+from itertools import takewhile
+from operator import getitem
+from pathlib import Path
 from typing import Any, Final
 
 from esb.config.sections.files.overlay import ComponentNames
 from esb.config.sections.option_values import leaves
 from esb.config.specs.components import Place
+from esb.config.toml.answers import offer_answers
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.config.toml.writer import format_key, format_value
 from esb.plugin.declarations.remote import Remote
+from esb.redaction import mask_login
 
 Address = tuple[str, ...]
 """A server with the parts of its path and a last "", or the parts of another name, such as a folder."""
@@ -21,7 +28,7 @@ _URL: Final = re.compile(r"(?:\S+ +)?([\w+]+://[^/?\s]+)(.*)")
 _SERVERS: Final = re.compile(r"[\w.-]+:\d+(?:, *[\w.-]+:\d+)*")
 
 
-def warn_of_kept_addresses(
+def check_kept_addresses(
     before: Mapping[str, Any], after: Mapping[str, Any], file: str, diagnostics: Diagnostics, components: ComponentNames
 ) -> None:
     """Reports W277 for an address that an environment replaces in one place and keeps in another, and for a connection
@@ -43,22 +50,32 @@ def warn_of_kept_addresses(
     for place, address in new:
         other = next((found for start, found in replaced.items() if address[: len(start)] == start), None)
         if other is not None and place not in written:
-            message = (
-                f"{message_prefix(place)}the environment keeps this address here, but replaces the same address in "
-            )
-            hint = "name it once in a [connection.NAME], or write it in the file of the environment too"
-            diagnostics.warn(place, "W277", f'{message}{other[0]} "{other[1]}"', hint)
+            fault = f'keeps this address here, but replaces the same address in {other[0]} "{other[1]}"'
         elif (
             replaced and place[0] == "connection" and place[:2] not in settled and not address[0].startswith("secret:")
         ):
             settled.add(place[:2])
-            message = (
-                f"{message_prefix(place)}the environment keeps this address, but replaces others, "
-                "so this one may have been forgotten"
-            )
-            diagnostics.warn(
-                place, "W277", message, "replace it in the file of the environment, or repeat it there if it is right"
-            )
+            fault = "keeps this address, but replaces others"
+        else:
+            continue
+        message = f"{message_prefix(place)}the environment {fault}, so messages can reach the wrong system"
+        diagnostics.block(place, "W277", message, _offer_address(place, after, Path(file).name))
+
+
+def _offer_address(place: Place, values: Mapping[str, Any], file: str) -> str:
+    """Offers the lines by which the file of an environment replaces or repeats the address at a place."""
+    # An environment replaces a list as a whole.
+    names = [str(name) for name in takewhile(lambda part: isinstance(part, str), place)]
+    depth = 2 if len(names) > 2 else 1
+    section = ".".join(map(format_key, names[:depth]))
+    key = ".".join(map(format_key, names[depth:]))
+    value = reduce(getitem, names, values)
+    blank = "[...]" if isinstance(value, list) else '"..."'
+    answers = [
+        (f"{key} = {blank}", "with the address of this environment"),
+        (f"{key} = {mask_login(format_value(value))}", "if both environments use the same"),
+    ]
+    return offer_answers(answers, f"[{section}] in {file}")
 
 
 def _list_addresses(values: Mapping[str, Any], components: ComponentNames) -> Iterator[tuple[Place, Address]]:

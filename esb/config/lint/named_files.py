@@ -12,7 +12,9 @@ from esb.config.file_paths import overlay_path
 from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.config.specs.components import ComponentSpec, Place
+from esb.config.toml.answers import offer_replacements
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.config.toml.writer import format_value
 from esb.config.ways import steps_of_routes
 from esb.errors import Problem
 
@@ -45,7 +47,12 @@ def warn_of_environment_path(spec: ComponentSpec, config: Config, diagnostics: D
     is_replaced = diagnostics.source_map.require_location(place).file.name == str(overlay)
     if is_replaced and path and not path.startswith(("/", "..")):
         message = f'{message_prefix(place)}"{path}" means {spec.folder / path}, beside the included file'
-        diagnostics.warn(place, "W278", message, "begin the path with ../ or /")
+        main_folder = Path(os.path.relpath(config.folder, config.folder / spec.folder))
+        answers = [
+            (format_value(str(main_folder / path)), "for the folder beside the main file"),
+            (format_value(str(main_folder / spec.folder / path)), "to keep that folder"),
+        ]
+        diagnostics.block(place, "W278", message, offer_replacements(answers, "the path"))
 
 
 def _of_components(config: Config) -> Iterator[tuple[Place, Path, str]]:

@@ -8,9 +8,10 @@ from typing import Final
 from esb.config.model import Config
 from esb.config.open_ports import list_open_ports
 from esb.config.specs.components import SourceSpec
-from esb.config.toml.answers import Answer, offer_answers, offer_replacements
+from esb.config.toml.answers import Answer, offer_answers, offer_replacements, waiver_answer
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.toml.keys import struct_keys
+from esb.errors import format_answers
 
 _SCOPE: Final = re.compile(r"[!#-\[\]-~]+")
 """RFC 6749, 3.3."""
@@ -22,6 +23,7 @@ _VERIFY: Final = (
 )
 _ALLOW: Final = ('allow = ["192.0.2.0/24"]', "with the addresses or networks of your senders")
 _OPEN: Final = ("open = true", "if everybody may send, or a firewall or a proxy admits only your senders")
+_GROUP_FILTER: Final = 'filter = "(&(sAMAccountName={user})(memberOf=CN=Senders,DC=example,DC=org))"'
 _GUARDS: Final = {"verify": _VERIFY, "allow": _ALLOW}
 """The options by which a source recognises its senders without `auth`."""
 
@@ -64,8 +66,12 @@ def check_callers(config: Config, source: SourceSpec, diagnostics: Diagnostics) 
         owner = "GROUP" if auth.kind == "ldap" else "CALLER"
         diagnostics.add(place, "E610", message, f'add them there: scopes = {{ {owner} = ["..."] }}')
     if auth.kind == "ldap" and not scopes and not auth.check.filter:
-        hint = f"require scopes in this source, and give them to groups in [auth.{auth.name}]"
-        diagnostics.warn((*source.place, "auth"), "W652", f"{prefix}each account of the directory may send", hint)
+        answers = [
+            (_GROUP_FILTER, f"to [auth.{auth.name}], with the group of your senders"),
+            waiver_answer("W652", source.place, "if every account may send"),
+        ]
+        hint = format_answers("require scopes in this source, or add one of these", answers)
+        diagnostics.block((*source.place, "auth"), "W652", f"{prefix}each account of the directory may send", hint)
     listener = config.listeners.get(source.option("listener") or "")
     if auth.kind == "certificates" and listener is not None and (listener.tls is None or not listener.tls.client_ca):
         message = f"{prefix}its listener does not ask for client certificates"

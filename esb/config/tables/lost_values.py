@@ -1,4 +1,4 @@
-"""Finds the cells of a table whose values a spreadsheet or a missing quote has destroyed. Pure."""
+"""Finds the cells of a table whose values a spreadsheet, a missing quote or a missing offset has destroyed. Pure."""
 
 from __future__ import annotations
 
@@ -13,6 +13,9 @@ is_shortened: Final = re.compile(r"\s*-?\d([.,]\d{1,10})?E\+(1[1-9]|[2-9]\d|[1-9
 is_formula_error: Final = re.compile(
     r"\s*#(N/A|NV|DIV/0!|REF!|BEZUG!|VALUE!|WERT!|NUM!|ZAHL!|NULL!|NAME\?|#{3,})\s*"
 ).fullmatch
+UNCLEAR_OFFSET: Final = "?"
+"""In the result of a query, this follows a time whose offset is a guess."""
+_is_unclear_time: Final = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+[+-][\d:]+\?").fullmatch
 _is_split_number: Final = re.compile(r"\s*-?[\d.]*\d,\d{1,3}\s*").fullmatch
 
 
@@ -32,4 +35,13 @@ def find_faulty_cells(row: CsvRecord, *, is_too_long: bool) -> dict[int, str]:
                 faults[at] = "is a long number that a spreadsheet has shortened"
             elif is_formula_error(cell):
                 faults[at] = "is the error of a spreadsheet"
+    if UNCLEAR_OFFSET in row.text:
+        for at, cell in enumerate(row.cells):
+            if _is_unclear_time(cell):
+                faults[at] = "is a time of the hour in which the clocks change, so its offset is a guess"
     return faults
+
+
+def without_mark(cell: str) -> str:
+    """Returns the text of a cell without `UNCLEAR_OFFSET`."""
+    return cell[:-1] if cell.endswith(UNCLEAR_OFFSET) and _is_unclear_time(cell) else cell

@@ -20,6 +20,13 @@ def offer_replacements(answers: Sequence[Answer], replaced: str) -> str:
     return format_answers(f"write {'one of these' if answers[1:] else 'this'} in place of {replaced}", answers)
 
 
+def offer_waiver(hint: str, waiver: Answer) -> str:
+    """Offers a waiver as the alternative to what a hint advises."""
+    cure = hint.removesuffix(".") or "correct it"
+    instruction = f"{cure} Otherwise add" if cure.endswith("?") else f"{cure}, or add"
+    return format_answers(instruction, [waiver])
+
+
 def waiver_answer(code: str, place: Place, condition: str) -> Answer:
     """The waiver of a finding in the section of this place, for an exception that no setting can express."""
     section = json.dumps(".".join(map(str, place[:2])), ensure_ascii=False)

@@ -15,17 +15,6 @@ if TYPE_CHECKING:
     import click
 
     from esb.cli.cli_part import CliPart
-    from esb.config.model import Config
-    from esb.config.rules import Rules
-
-
-@hook
-def esb_check(config: Config) -> Rules | None:
-    if not any("GUESS" in text or "GAP" in text for text in config.file_texts.values()):
-        return None
-    from esb.features.new_map.marks import RULES
-
-    return RULES
 
 
 @hook

@@ -6,7 +6,7 @@ import asyncio
 import sqlite3
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
-from datetime import date, time
+from datetime import date, datetime, time
 from decimal import Decimal
 from pathlib import Path
 from ssl import SSLContext
@@ -22,9 +22,10 @@ from esb.config.sections.tables.lookups import (
     write_result,
 )
 from esb.config.tables.database_lookup import DatabaseLookup
+from esb.config.tables.lost_values import UNCLEAR_OFFSET
 from esb.engine.bus import Bus
 from esb.errors import EsbError, Unavailable, describe
-from esb.message.values.database_zones import DatabaseZones
+from esb.message.values.database_zones import DatabaseZones, is_ambiguous
 from esb.network.egress import check_egress
 from esb.network.tls import Tls
 from esb.plugin.extras import install_hint
@@ -141,6 +142,8 @@ def _format_cell(value: Any) -> str:
             return format(value, "f")
         case int() | float() | UUID():
             return str(value)
+        case datetime() if is_ambiguous(value):
+            return value.isoformat() + UNCLEAR_OFFSET
         case date() | time():
             return value.isoformat()
     raise LookupUnavailable(

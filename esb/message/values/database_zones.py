@@ -53,7 +53,7 @@ class DatabaseZones(Struct, frozen=True):
         if time.tzinfo is not None:
             return time
         moment = time.replace(tzinfo=UTC if time.year in _NO_TIME else self.bus)
-        if self.bus is not UTC and _is_ambiguous(moment):
+        if self.bus is not UTC and is_ambiguous(moment):
             raise ValueError(f"it occurs twice or never in {self.bus}, because the clocks change. Give it its offset")
         return moment
 
@@ -106,7 +106,7 @@ class DatabaseZones(Struct, frozen=True):
         if not isinstance(value, datetime) or value.tzinfo is not None or value.year in _NO_TIME:
             return value
         moment = value.replace(tzinfo=self.database)
-        if _is_ambiguous(moment):
+        if is_ambiguous(moment):
             meaning = "a time of the hour in which the clocks change gets the offset from before the change"
             note_guess(meaning, "keep such times in a column with a time zone", is_notice=True)
         return moment
@@ -123,5 +123,6 @@ def note_unzoned_time(value: Any, bus_zone: tzinfo) -> None:
         note_guess(meaning, 'write the zone of the database beside sql, such as time_zone = "UTC"', is_notice=True)
 
 
-def _is_ambiguous(moment: datetime) -> bool:
+def is_ambiguous(moment: datetime) -> bool:
+    """Whether a time occurs twice or never in its zone, because the clocks change."""
     return moment.utcoffset() != moment.replace(fold=1).utcoffset()

@@ -18,7 +18,20 @@ from esb.errors import ConfigError, Problem
 
 OFFERED = re.compile(r"^  (\S.*?) +# .*((?:\n  [^#\n]*$)*)", re.MULTILINE)
 BLOCKING_CALL = re.compile(r"\.block\(|\banswers=|as_blocking\(")
-TRIED_WITH_THEIR_SUBJECT = {"W279", "W302", "W308", "W318", "W780", "W784", "W841", "W842", "W850", "W993"}
+TRIED_WITH_THEIR_SUBJECT = {
+    "W277",
+    "W278",
+    "W279",
+    "W302",
+    "W308",
+    "W318",
+    "W780",
+    "W784",
+    "W841",
+    "W842",
+    "W850",
+    "W993",
+}
 SECRETS = '[secrets]\nstore = "env:STORE"\nhook = "env:HOOK"\n'
 PARTNERS = '[auth.partners]\nusers = { acme = "secret:hook" }\n'
 ERP = '[target.erp]\nmemory = "erp"\n'
@@ -74,8 +87,56 @@ START = 'start = "2030-01-01T08:00:00"'
 SCHEMATRON = """<schema xmlns="http://purl.oclc.org/dsdl/schematron">
 <pattern><rule context="Order"><assert test="Total">no total</assert></rule></pattern></schema>"""
 XSD = '<schema xmlns="http://www.w3.org/2001/XMLSchema"><element name="Order"/></schema>'
+LOCAL_QUEUE = 'amqp = "amqp://localhost", queue = "orders"'
+GROUP = '[bus]\nbroker = "amqp://mq:5672/plant"\nhomes = true\n'
+GATHER = '{ gather = "{body.id}", until = { idle = "1m" } }'
+IN_ORDER = 'order_by = "{body.id}"\nto = ["erp"]'
+CSV = '{ read = "csv" }'
+WRITE_JSON = '{ write = "json" }'
+COMMA_CSV = '{ write = "csv", delimiter = ";", decimal = "," }'
+ITEMS = '[lookup.items]\ncsv = "items.csv"\nkey = "sku"\n'
+ENRICH = '{ enrich = "items", with = "{body.sku}", into = "body.item" }'
+TABLE = '[target.erp]\nsql = "sqlite:///shop.db"\ntable = "t"\nupsert = "sku"\n'
+LIVE = '[route.live]\nfrom = { memory = "live" }\nto = ["erp"]\n'
+ONE_SEQUENCE = (IN_TARGET[0], f'{IN_TARGET[0]}order_by = "all"\nwhen_stuck = "skip"\n')
+SSO = '[auth.sso]\noidc = "https://login.example.org"\nid = "esb"\n[group.sales]\n'
+LDAP = '[auth.corp]\nldap = "ldaps://dc.example.org"\nbase = "DC=example,DC=org"\n'
+SIX_FIELDS = 'cron = "30 6 * * * *"'
+
+
+def reading(expression: str) -> str:
+    return ERP + ITEMS + route(JSON, f"""{{ set = {{ "body.x" = '{expression}' }} }}""", WRITE_JSON)
+
 
 TRIALS = [
+    Trial(
+        "W333", GROUP + ERP + route(JSON, source=LOCAL_QUEUE, rest='once = "{body.id}"\nto = ["erp"]'), [IN_FROM] * 2
+    ),
+    with_table("W350", BY_COUNTRY, "country,to,note\n,erp,a\nDE,erp,b\n", [(",erp,a\nDE,erp,b", "DE,erp,b\n,erp,a")]),
+    Trial("W368", ERP + route(source=f'timer = "daily", {SIX_FIELDS}'), [(SIX_FIELDS, "@")] * 2),
+    Trial("W444", ERP + route('{ read = "xlsx" }', COMMA_CSV), [('"xlsx"', '"xlsx", @')] * 2),
+    Trial(
+        "W444",
+        ERP + ITEMS + route(JSON, ENRICH, COMMA_CSV),
+        [('key = "sku"', 'key = "sku"\n@')] * 2,
+        {"lookups/items.csv": "sku,name,code\nA,Bolt,10.20\n"},
+    ),
+    with_table("W460", BY_COUNTRY, "country,to\n1.1,erp\n1.10,erp\n", [("body.country", "@")]),
+    with_table("W460", "on = 'body.code'", "key,to\n1.1,erp\n1.10,erp\n", [("body.code", "@")]),
+    Trial(
+        "W650", SSO + '[template.partner]\nroute = {}\neditors = ["ann@sso"]\n', [('id = "esb"', 'id = "esb"\n@')] * 3
+    ),
+    Trial("W652", LDAP + ERP + route(source='http = "POST /a", auth = "corp"'), [("base =", "@\nbase ="), AT_END]),
+    Trial("W785", ERP + route(JSON, GATHER, rest=IN_ORDER), [IN_TARGET] * 3),
+    Trial(
+        "W893",
+        reading('default(lookup("items", body.sku).ean, "")'),
+        [AT_END],
+        {"lookups/items.csv": "sku,ean13\nA,1\n"},
+    ),
+    Trial("W940", ERP + route() + "# GUESS city: one value does not prove this rule\n", [("# GUESS", "#")]),
+    Trial("W993", TABLE + LIVE + route(CSV, WRITE_JSON), [ONE_SEQUENCE, (CSV, f'{CSV}, {{ split = "rows" }}')]),
+    Trial("W993", TABLE + LIVE + route(JSON, GATHER), [ONE_SEQUENCE]),
     sending("W312", f'{PUT}\nid_header = "Idempotency-Key"\nok = "status in [200, 409]"', [IN_TARGET] * 2),
     sending("W315", f"{PUT}\n{OK}", [(OK, "@"), IN_TARGET]),
     Trial("W320", ERP + route(JSON, rest=f"cases = [{BIG}, {HUGE}]"), [(f"{BIG}, {HUGE}", f"{HUGE}, {BIG}")]),
@@ -319,3 +380,30 @@ async def test_a_job_that_may_be_right_starts(text: str, tmp_path: Path) -> None
 )
 async def test_a_table_that_may_be_right_starts(compared: str, table: str, tmp_path: Path) -> None:
     assert await findings_of(tmp_path, files_of(with_table("", compared, table, []))) == []
+
+
+@pytest.mark.parametrize(
+    "trial",
+    [
+        Trial("W333", GROUP + ERP + route(source=LOCAL_QUEUE), []),
+        with_table("W350", BY_COUNTRY, "country,to\nDE,erp\nDE,erp\n", []),
+        Trial("W368", ERP + route(source='timer = "daily", cron = "0 0 6 * * *"'), []),
+        Trial("W368", ERP + route(source='timer = "often", cron = "*/10 * * * * *"'), []),
+        Trial("W444", ERP + route('{ read = "csv", delimiter = ";", decimal = "," }', WRITE_JSON), []),
+        Trial("W444", ERP + ITEMS + route(JSON, ENRICH, WRITE_JSON), [], {"lookups/items.csv": "sku,n\nA,10.20\n"}),
+        Trial("W785", TABLE + route(JSON, GATHER, rest=IN_ORDER), []),
+        Trial(
+            "W785",
+            ERP
+            + route(JSON, GATHER, rest=IN_ORDER.replace("erp", "route:next"))
+            + '[route.next]\nfrom = { route = true }\norder_by = "all"\nto = ["erp"]\n',
+            [],
+        ),
+        Trial("W893", reading('lookup("items", body.sku).ean'), [], {"lookups/items.csv": "sku,ean13\nA,1\n"}),
+        Trial("W993", TABLE + route(CSV, WRITE_JSON), []),
+        Trial("W993", TABLE + LIVE + route(JSON), []),
+    ],
+    ids=lambda trial: trial.code,
+)
+async def test_a_job_that_is_right_or_fails_visibly_starts(trial: Trial, tmp_path: Path) -> None:
+    assert await findings_of(tmp_path, files_of(trial)) == []

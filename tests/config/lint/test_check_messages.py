@@ -88,7 +88,7 @@ def test_sources_overlap_only_when_folder_and_name_do(tmp_path, other, overlaps)
 @pytest.mark.parametrize(("cron", "warns"), [("0 6 * * * *", True), ("0 6 * * *", False)])
 def test_a_cron_of_six_fields_is_explained(tmp_path, cron, warns):
     code, output = run(tmp_path, f'[route.a]\nfrom = {{ timer = "t", cron = "{cron}" }}\nto = ["out"]\n')
-    assert (code, "the first is the second" in output) == (0, warns), output
+    assert (code, "the first is the second" in output) == (2 if warns else 0, warns), output
 
 
 @pytest.mark.parametrize(

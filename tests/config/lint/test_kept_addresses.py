@@ -6,6 +6,7 @@ import pytest
 from support.small_configs import lint_messages, loaded
 
 from esb.config.tools.leftovers import describe_leftovers
+from esb.errors import Problem
 
 CONFIG = """esb = 2
 defaults.owner = "tests@example.org"
@@ -28,10 +29,29 @@ BROKER = 'connection.mq.amqp = "amqp://mq/prod"\n'
         ('bus.data = "other"', 0),
     ],
 )
-def test_a_forgotten_connection_is_a_warning(overlay: str, count: int, monkeypatch) -> None:
+def test_a_forgotten_connection_is_reported(overlay: str, count: int, monkeypatch) -> None:
     monkeypatch.setenv("ESB_ENV", "prod")
     warnings = [line for line in lint_messages(CONFIG, **{"routes.prod": overlay}) if "W277" in line]
     assert ['connection "db"' in line for line in warnings] == [True] * count
+
+
+@pytest.mark.parametrize(
+    ("more", "section"),
+    [
+        ("", "[connection.db]"),
+        ('route.b = { from = { amqp = "amqp://mq/dev", queue = "b" }, to = ["out"] }\n', "[route.b]"),
+        ('route.b = { from = [{ amqp = "amqp://mq/dev", queue = "b" }], to = ["out"] }\n', "[route.b]"),
+    ],
+)
+def test_a_kept_address_blocks_until_the_environment_repeats_it(more: str, section: str, monkeypatch) -> None:
+    def find(overlay: str) -> list[Problem]:
+        warnings = loaded(CONFIG + more, **{"routes.prod": overlay}).warnings
+        return [item for item in warnings if item.code == "W277" and section in item.hint]
+
+    monkeypatch.setenv("ESB_ENV", "prod")
+    [finding] = find(BROKER)
+    assert finding.is_blocking
+    assert find(f"{BROKER}{section}\n{finding.hint.splitlines()[-1]}\n") == []
 
 
 def test_the_queues_of_another_environment_are_no_leftovers(monkeypatch) -> None:

@@ -25,7 +25,7 @@ from esb.config.lint.fields.edited_paths import (
 )
 from esb.config.lint.fields.known_fields import fields_after_step
 from esb.config.lint.fields.shape_types import ShapedBody, first_list, written_as_text, written_in_two_forms
-from esb.config.lint.fields.table_columns import missing_in_rows, rows_after
+from esb.config.lint.fields.table_columns import missing_in_rows, report_missing, rows_after
 from esb.config.lint.fields.unknown_fields import FieldAccessChecker, LocatedText
 from esb.config.lint.fields.written_fields import WrittenBody
 from esb.config.lint.option_texts import expressions_in, option_place
@@ -352,8 +352,8 @@ class BodyFlow:
         if not body.added_rows:
             return
         for program in self._expressions.parse_all(text, template):
-            found = missing_in_rows(program.tree, body.added_rows)
-            self._advise(place, (advice._replace(offset=None) for advice in found) if template else found)
+            for found in missing_in_rows(program.tree, body.added_rows):
+                report_missing(found, program.tree, place, self._diagnostics, is_template=template)
 
     def _check_row_contract(self, name: str, where: Place) -> None:
         """Reports a field list that describes one row, but gets the whole file."""

@@ -11,9 +11,10 @@ from msgspec.structs import replace
 from esb.config.lint.fields.edited_paths import Advice
 from esb.config.lint.fields.fields_read import fields_read
 from esb.config.model import Config
-from esb.config.specs.components import StepSpec
-from esb.config.toml.diagnostics import suggest_name
-from esb.expressions.syntax.syntax_tree import Call, Constant, Select, walk
+from esb.config.specs.components import Place, StepSpec
+from esb.config.toml.answers import offer_waiver, waiver_answer
+from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.expressions.syntax.syntax_tree import Call, Constant, Macro, Select, walk
 from esb.message.trees.tree_path import TreePath
 
 Keys = tuple[str, ...]
@@ -86,6 +87,23 @@ def missing_in_calls(tree: Any, config: Config) -> Iterator[Advice]:
                 lookup = config.lookups.get(name)
                 if lookup is not None and lookup.columns:
                     yield from _check(node.field, f"lookup {name}", lookup.columns, call.end + 1)
+
+
+def report_missing(found: Advice, tree: Any, place: Place, diagnostics: Diagnostics, *, is_template: bool) -> None:
+    """Reports a missing column. It blocks if the expression can do without a value, because no message fails then."""
+    message = message_prefix(place) + found.message
+    offset = None if is_template else found.offset
+    if any(map(_tolerates_absence, walk(tree))):
+        waiver = waiver_answer(found.code, place, "if the column is optional")
+        diagnostics.block(place, found.code, message, offer_waiver(found.hint, waiver), offset=offset)
+    else:
+        diagnostics.warn(place, found.code, message, found.hint, offset=offset)
+
+
+def _tolerates_absence(node: Any) -> bool:
+    if isinstance(node, Macro):
+        return node.name in ("default", "optional", "has")
+    return isinstance(node, Select) and node.optional
 
 
 def _check(field: str, table: str, columns: Keys, offset: int) -> Iterator[Advice]:

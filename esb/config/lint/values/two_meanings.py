@@ -50,12 +50,20 @@ def two_meanings(tree: Any, reading: BodyFacts, known: Mapping[str, Names], *, i
         if not names or reading.is_declared(names):
             continue
         is_element = reading.rules.xml and len(names) > 1 + reading.has_root and names[-1][:1] not in ("@", "#")
+        if is_element and _is_named_as_list(node, names, compared.get(id(node))):
+            continue
         if isinstance(node, Macro):
             yield from _loop_advice(node, names, variables, is_element=is_element)
         elif node.name == "size" and compared.get(id(node)) != 0:
             yield from _size_advice(node, names, reading.rules, compared.get(id(node)), is_element=is_element)
         elif is_element and node.name in ("reverse", "lists.indexOf") and id(node) not in lists:
             yield _text_or_list_advice(node, names)
+
+
+def _is_named_as_list(node: Call | Macro, names: Names, compared: int | None) -> bool:
+    """Whether a path such as `Lines.Line` is a list in this use, however often its element occurs."""
+    is_list_use = only_copies(node) if isinstance(node, Macro) else not is_length(compared)
+    return is_list_use and is_list_of(*names[-2:])
 
 
 def _size_advice(
@@ -73,10 +81,9 @@ def _text_or_list_advice(node: Call, names: Names) -> Advice:
     text = spelling(node.arguments[0])
     function = node.name.removeprefix("lists.")
     call = "reverse()" if function == "reverse" else "indexOf(...)"
-    is_refused = function == "reverse" and not is_list_of(*names[-2:])
     hint = letters_hint(text, call)
     message = f"{function}() may mean the characters of {text}, or its repetitions"
-    return Advice("E440" if is_refused else "W752", message, hint, node.start)
+    return Advice("E440" if function == "reverse" else "W752", message, hint, node.start)
 
 
 def _loop_advice(node: Macro, names: Names, variables: Iterable[str], *, is_element: bool) -> Iterator[Advice]:

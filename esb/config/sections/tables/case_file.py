@@ -15,9 +15,9 @@ from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.tables.csv_file import (
     CsvFile,
     FileForm,
+    check_equal_keys,
     read_csv_file,
     warn_about_cells,
-    warn_about_equal_keys,
 )
 from esb.config.sections.tables.decisions import DecisionOptions, build_decision, read_rules, warn_about_misread
 from esb.config.sections.tables.lookups import check_columns
@@ -190,7 +190,7 @@ def _check_options(context: ParseContext, options: CaseFileOptions, place: Place
 
 def _read_key_rows(file: CsvFile, on: str) -> CaseFile:
     keys = [(row, row.cells[file.columns.index("key")].strip()) for row in file.rows]
-    warn_about_equal_keys(file, "key", keys, "with esb = 2 a message matches both rows")
+    check_equal_keys(file, "key", keys, on)
     warn_about_misread(file, {"key": CellReader(file.parse_number).find_misread_key}, is_blocking=False)
     cases = [_build_case(file, row, key, f"({on}) == {_quote_cel(key)}") for row, key in keys]
     numbers = file.number_cells(["key"])

@@ -18,10 +18,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.tables.csv_cells import CellType, Mark, cell_number, cell_value
-from esb.config.tables.lost_values import find_faulty_cells, is_formula_error, is_shortened
+from esb.config.tables.lost_values import find_faulty_cells, is_formula_error, is_shortened, without_mark
 from esb.config.tables.lost_zeros import NumberCells
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
-from esb.errors import DecodeError, OptionError, Problem, as_blocking, with_hint
+from esb.errors import DecodeError, OptionError, Problem, as_blocking, format_answers, with_hint
 from esb.message.bodies.encoding import decode_declared, marked_encoding, refuse_other_format
 from esb.message.csv.column_names import spell_columns
 from esb.message.csv.csv_reader import CsvDialect, CsvReader, CsvRecord
@@ -93,15 +93,22 @@ def _more(rows: Collection[CsvRecord]) -> str:
     return f" (here and in {len(rows) - 1} more)" if len(rows) > 1 else ""
 
 
-def warn_about_equal_keys(file: CsvFile, column: str, cells: Iterable[tuple[CsvRecord, str]], effect: str) -> None:
-    """Warns of texts in a column that differ, and are one key: `1.1` and `1.10`."""
+def check_equal_keys(file: CsvFile, column: str, cells: Iterable[tuple[CsvRecord, str]], compared: str) -> None:
+    """Reports texts in a column that differ, and are one key: `1.1` and `1.10`. `compared` is the expression that is
+    looked for in the column."""
+    if compared.startswith("string("):
+        return
     first: dict[str, tuple[CsvRecord, str]] = {}
     for row, text in cells:
         above, other = first.setdefault(key_of(text, file.mark_of_keys), (row, text))
         if other != text and row is not above:
-            message = f'{column}: "{text}" is the same number as "{other}" in row {file.number_of(above)}, so {effect}'
-            hint = "write both alike, or compare string(...) if they are codes"
-            file.report_fault(row, file.columns.index(column), "W460", message, hint, severity="warning")
+            message = (
+                f'{column}: "{text}" is the same number as "{other}" in row {file.number_of(above)}, '
+                "so a message can get the wrong row"
+            )
+            instruction = f"write both alike if they are one number, or else this in place of {compared}"
+            hint = format_answers(instruction, [(f"string({compared})", "if they are codes")])
+            file.block(row, file.columns.index(column), "W460", message, hint)
 
 
 class FileForm(Struct, frozen=True, kw_only=True):
@@ -140,6 +147,8 @@ class CsvFile:
         self._widths: dict[int, CsvRecord] = {}  # the first row with each number of cells
         self._long_lines: set[int] = set()  # of the rows with more cells than the header
         self._fault_count = 0
+        self._finding_count = 0
+        self._late_quotes: dict[int, int] = {}  # the index of such a cell, by its line
         self._error_count = 0
         self._path = path
         self._diagnostics = diagnostics
@@ -283,9 +292,10 @@ class CsvFile:
     def _warn_about_late_quotes(self) -> None:
         find = self._dialect.find_late_quote
         if rows := [row for row in self.rows if '"' in row.text and find(row.text) is not None]:
+            self._late_quotes = {row.line: find(row.text) or 0 for row in rows}
             message = f"the quotes are a part of the value, because there is white space before them{_more(rows)}"
             hint = "remove the tab or the no-break space"
-            self.report_fault(rows[0], find(rows[0].text) or 0, "W955", message, hint, severity="warning")
+            self.report_fault(rows[0], self._late_quotes[rows[0].line], "W955", message, hint, severity="warning")
 
     @property
     def delimiter_hint(self) -> str:
@@ -342,6 +352,12 @@ class CsvFile:
         if self._fault_count <= MAX_REPORTED_FAULTS:
             self._add_problem(row, index, Problem(code, message, hint, severity=severity))
 
+    def block(self, row: CsvRecord, index: int, code: str, message: str, hint: str) -> None:
+        """Reports a blocking finding at one cell. The warnings of the file do not use up the room for these."""
+        self._finding_count += 1
+        if self._finding_count <= MAX_REPORTED_FAULTS:
+            self._add_problem(row, index, as_blocking(Problem(code, message, hint)))
+
     def warn_of_cell(self, row: CsvRecord, index: int, code: str, message: str, *, is_blocking: bool) -> None:
         """Warns of one cell, however many problems the file has. The caller limits the number of these warnings."""
         warning = Problem(code, message, severity="warning")
@@ -378,12 +394,14 @@ class CsvFile:
         """The row as a mapping from column to value. Reports cells that do not have the type of their column."""
         result: dict[str, Any] = {}
         faults = find_faulty_cells(row, is_too_long=row.line in self._long_lines)
+        if row.line in self._late_quotes:
+            faults[self._late_quotes[row.line]] = "has white space before its quotes"
         for index, name in enumerate(self.columns):
             kind = types.get(name, "text")
             text = row.cells[index]
             if name not in without and index in faults:
                 result[name] = FaultyCell.of(
-                    text, f"{name} in row {self.number_of(row)} of {self.name} {faults[index]}"
+                    without_mark(text), f"{name} in row {self.number_of(row)} of {self.name} {faults[index]}"
                 )
             elif name not in without:
                 try:

@@ -10,9 +10,9 @@ from typing import Any, Final, Literal
 from esb.config.sections.tables.csv_file import (
     CsvFile,
     FileForm,
+    check_equal_keys,
     read_csv_file,
     warn_about_cells,
-    warn_about_equal_keys,
     warn_about_thousands,
 )
 from esb.config.sections.tables.lookups import check_columns
@@ -113,12 +113,12 @@ def build_decision(name: str, file: CsvFile, rules: Sequence[DecisionRule], opti
     """
     texts = frozenset(column for column, kind in options.types.items() if kind == "text")
     for at, (column, compared) in enumerate(options.when.items()):
-        if column in texts or compared.startswith("string("):
+        if column in texts:
             continue
         tests = zip(file.rows, (rule.conditions[at] for rule in rules), strict=True)
         listed = [(row, test.values) for row, test in tests if not test.is_range]
         cells = [(row, name) for row, names in listed for name in sorted(item for item in names if type(item) is str)]
-        warn_about_equal_keys(file, column, cells, "the spelling in a message decides which row matches")
+        check_equal_keys(file, column, cells, compared)
     if len(rules) <= MAX_COMPARED_ROWS:
         _warn_about_gaps(file, rules, options)
     return Decision(name, options.when, options.match, tuple(rules), texts, file.number_cells(options.when))
@@ -160,6 +160,10 @@ def describe_unreachable(winner: int) -> str:
     return f"this row never matches: row {winner} matches the same messages first"
 
 
+def _list_results(file: CsvFile, row: CsvRecord, options: DecisionOptions) -> list[str]:
+    return [cell.strip() for name, cell in zip(file.columns, row.cells, strict=False) if name not in options.when]
+
+
 def _warn_about_gaps(file: CsvFile, rules: Sequence[DecisionRule], options: DecisionOptions) -> None:
     """Warns of rows that no message reaches, and of values between two rows that no row covers."""
     rows = {row.line: row for row in file.rows}
@@ -167,7 +171,10 @@ def _warn_about_gaps(file: CsvFile, rules: Sequence[DecisionRule], options: Deci
         for rule, above in find_unreachable(rules):
             message = describe_unreachable(above.number)
             hint = "move the more specific row up, or remove it"
-            file.report_fault(rows[rule.line], 0, "W350", message, hint, severity="warning")
+            if _list_results(file, rows[rule.line], options) == _list_results(file, rows[above.line], options):
+                file.report_fault(rows[rule.line], 0, "W350", message, hint, severity="warning")
+            else:
+                file.block(rows[rule.line], 0, "W350", message, hint)
     if len(rules) > MAX_ROWS_WITH_GAPS:
         return
     text_columns = [at for at, name in enumerate(options.when) if options.types.get(name) == "text"]

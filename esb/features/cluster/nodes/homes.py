@@ -15,7 +15,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from esb.admin.store.source_positions import read_store_ids
-from esb.config.lint.homes import find_group_risks
+from esb.config.lint.homes import find_second_readers
 from esb.config.model import Config
 from esb.config.route_groups import RouteGroup, find_home_groups
 from esb.engine.peers import Disconnected
@@ -140,7 +140,7 @@ class Homes:
         if self.groups or self._claims:
             await self._read_own_stores()
         if self._workers.number == 1:  # `esb check` does not know a broker of `--broker`
-            for risk in find_group_risks(self._running.config):
+            for risk in find_second_readers(self._running.config):
                 log.warning("%s %s", risk.code, with_hint(risk.message, risk.hint))
 
     async def run(self) -> None:

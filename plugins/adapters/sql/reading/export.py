@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
 from datetime import date
 from functools import partial
@@ -30,6 +30,7 @@ from esb import (
     Incoming,
     MessageError,
     OptionError,
+    Problem,
     StoreError,
     TimeText,
     Unauthorized,
@@ -43,8 +44,17 @@ MANY_ROWS: Final = 100_000
 """From here on the memory counts that a driver needs for a whole result."""
 MAX_RETRY_DELAY_S: Final = 300.0
 _HELD_WHOLE: Final = "%s: the ODBC driver holds the whole export in memory. An address with %s reads it in pages"
+_UNCLEAR_TIME: Final = Problem(
+    code="W481",
+    message="a time of the hour in which the clocks change has no certain offset. Select it with its zone or as text, "
+    'or accept the earlier offset with a [[waive]] at the route, with doubt = "time-zone"',
+)
 _INSTANT: Final = re.compile(rb"[\d.]+")
 _ROW_PLACE: Final = re.compile(r"body\.rows\[(\d+)\]\.?")
+
+
+class _UnclearTime(Exception):
+    """The offset of a time in the export is a guess."""
 
 
 class Export:
@@ -106,10 +116,12 @@ class Export:
         Raises DeliveryError for each failure, because the timer would skip or hastily repeat the run.
         """
         about = {"scheduled": tick.about["scheduled"]}
+        message = replace(tick, about=about, media_type=self._csv.media_type)
         try:
-            async with aclosing(self._pieces()) as body:
-                with replacing_guesses(), self._context.waiting(QUERY_TIMEOUT_S):
-                    await accept(replace(tick, body=body, about=about, media_type=self._csv.media_type))
+            try:
+                await self._stream(accept, message)
+            except _UnclearTime:  # only the bus knows the waivers, and a message gets its problem before its body
+                await self._stream(accept, replace(message, problem=_UNCLEAR_TIME))
         except (MessageError, StoreError) as error:
             raise Unavailable(f"nothing was exported: {error}", code=error.code) from error
         with suppress(StoreError):  # the timer would repeat the run
@@ -117,7 +129,13 @@ class Export:
         self._context.health("up", "")
         self._delay_s = 1.0
 
-    async def _pieces(self) -> AsyncGenerator[bytes]:
+    async def _stream(self, accept: Accept, message: Incoming) -> None:
+        """Submits the message with the export as its body. Raises _UnclearTime if it needs a `problem` and has none."""
+        async with aclosing(self._pieces(has_problem=message.problem is not None)) as body:
+            with replacing_guesses(), self._context.waiting(QUERY_TIMEOUT_S):
+                await accept(replace(message, body=body))
+
+    async def _pieces(self, *, has_problem: bool) -> AsyncGenerator[bytes]:
         """Runs the query on a new connection, and yields the CSV of each page."""
         query = without_end(str(self._options.query))
         count = 0
@@ -130,7 +148,7 @@ class Export:
                 page = await in_time(anext(pages))
                 if count and not page.values:
                     return
-                piece = await asyncio.to_thread(self._write, page, count)
+                piece = await asyncio.to_thread(self._write, page, count, has_problem=has_problem)
                 scheme = database.dialect.streaming_scheme
                 if count < MANY_ROWS <= count + len(page.values) and scheme:
                     self._context.logger("sql").warning(_HELD_WHOLE, self._context.name, scheme)
@@ -143,7 +161,7 @@ class Export:
                 if not count:
                     return
 
-    def _write(self, page: Rows, count: int) -> bytes:
+    def _write(self, page: Rows, count: int, *, has_problem: bool) -> bytes:
         """Encodes as CSV the page that follows `count` rows.
 
         Only the first page keeps its byte order mark and header.
@@ -151,21 +169,23 @@ class Export:
         names = tuple(page.names)
         if len(set(names)) < len(names):
             raise Unavailable("two columns of the query have the same name. Rename one with AS")
+        values, problems = self._zones.read_messages(page.values)
+        if any(problems) and not has_problem:
+            raise _UnclearTime
         try:
-            data = self._csv.encode(self._rows(page, count) if page.values else [], names)
+            data = self._csv.encode(self._rows(names, values, count) if values else [], names)
         except MessageError as error:
             place = _ROW_PLACE.sub(lambda row: f"row {count + int(row[1]) + 1} ", error.place)
             raise Unavailable(f"nothing was exported: {place.strip()}: {error}", code=error.code) from error
         return data.removeprefix(self._csv.encode([], names)) if count else data
 
-    def _rows(self, page: Rows, count: int) -> list[dict[str, Any]]:
+    def _rows(self, names: Sequence[str], values: Sequence[Sequence[Any]], count: int) -> list[dict[str, Any]]:
         """Converts a page of the query's result to the rows for the CSV writer.
 
         They have the values that `read = "json"` gives for the messages of single rows.
         """
-        values = self._zones.read(page.values)
-        rows: list[dict[str, Any]] = self._json.decode(b"[%b]" % b",".join(row_bodies(page.names, values))).tree
-        for name, column in zip(page.names, zip(*values, strict=True), strict=True):
+        rows: list[dict[str, Any]] = self._json.decode(b"[%b]" % b",".join(row_bodies(names, values))).tree
+        for name, column in zip(names, zip(*values, strict=True), strict=True):
             for number, (row, value) in enumerate(zip(rows, column, strict=True), count + 1):
                 if isinstance(value, date):
                     row[name] = TimeText(row[name])

@@ -55,3 +55,30 @@ async def test_only_the_row_whose_time_is_guessed_is_held(tmp_path, bus_zone, mo
         held = await held_items.found(bus.bus.store, "quarantine")
         assert ["a time of the " in item.reason for item in held] == [True] * is_held
         assert sorted(json.loads(body)["id"] for body in bus.targets["out"].bodies) == [1, 2][is_held:]
+
+
+EXPORT = f"""esb = 2
+defaults.owner = "a@example.org"
+target.out = {{ memory = "out" }}
+[route.r]
+to = ["out"]
+[route.r.from]
+sql = "sqlite:///FILE"
+query = "SELECT * FROM t ORDER BY id"
+page = 1
+export = {{}}
+every = "1h"
+{IN_BERLIN}"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("time", "more", "is_held"), [(TWICE, "", True), (TWICE, WAIVER, False), (SUMMER, "", False)])
+async def test_an_export_with_a_guessed_time_waits_for_its_waiver(tmp_path, time, more, is_held):
+    with closing(sqlite3.connect(tmp_path / "shop.db")) as db:
+        db.executescript(f"CREATE TABLE t (id, at); INSERT INTO t VALUES (1, '{SUMMER}'), (2, '{time}')")
+    async with open_harness(EXPORT.replace("FILE", str(tmp_path / "shop.db")) + more, sources=True) as bus:
+        await until(lambda: bus.bus.services.checkpoint("route.r", ""))
+        await bus.settled()
+        bus.clock.advance(3600)
+        await until(lambda: bus.targets["out"].bodies or "W481" in str(bus.bus.services.healths))
+        assert [body.count(b"+02:00") for body in bus.targets["out"].bodies] == [2] * (not is_held)

@@ -1,0 +1,33 @@
+"""Reports the comments `# GUESS` and `# GAP` of a map that is not finished."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from esb.config.marks import read_marks
+from esb.config.model import Config
+from esb.config.toml.diagnostics import Diagnostics
+from esb.errors import Problem, as_blocking
+
+_ADVICE: Final = {
+    "GUESS": "correct the rule if it is wrong, then remove the comment",
+    "GAP": "write its rule unless the field is not needed, then remove the comment",
+}
+
+
+def check_open_marks(config: Config, diagnostics: Diagnostics) -> None:
+    """Reports W940 for each mark: a guess can send a wrong value, and a gap leaves a field out."""
+    for name, text in config.file_texts.items():
+        if "GUESS" not in text and "GAP" not in text:
+            continue
+        for mark in read_marks(text):
+            problem = Problem(
+                code="W940",
+                message=mark.comment.removeprefix("# ").removesuffix(": "),
+                hint=_ADVICE[mark.kind],
+                file=str(config.file.parent / name),
+                line=mark.line,
+                column=mark.column,
+                place=mark.path,
+            )
+            diagnostics.problems.append(as_blocking(problem))
