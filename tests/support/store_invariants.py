@@ -7,10 +7,13 @@ from typing import Final
 
 from esb.engine.store.outbox.accounting import WAITING_STATES, check_accounting, totals_balance
 from esb.engine.store.outbox.facts import IS_NO_SLIP
+from esb.engine.store.outbox.list_line import list_key
 from esb.plugin.remote_steps import ROUTE_PREFIX
 
 _IS_BEHIND: Final = """EXISTS (SELECT 1 FROM delivery e WHERE e.target = d.target AND e.order_key = d.order_key
 AND e.line IS NOT NULL AND e.seq < d.seq)"""
+_IS_BEHIND_CROSSING: Final = f"""EXISTS (SELECT 1 FROM delivery e WHERE e.target = d.target AND e.line IS NOT NULL
+AND e.{IS_NO_SLIP} AND (e.order_key = :any) <> (d.order_key = :any) AND e.seq < d.seq)"""
 _WAITING: Final = f"SELECT target, count(*), sum(size) FROM delivery WHERE state IN {WAITING_STATES} GROUP BY 1"
 _KEPT_WAITING: Final = "SELECT target, rows, bytes FROM waiting WHERE rows OR bytes"
 
@@ -23,7 +26,7 @@ RULES: Final = {
     WHERE line IS NOT NULL AND state = 'due' AND due IS NOT NULL AND {_IS_BEHIND}""",
     "a delivery without a due time is behind another, or calls a route": f"""SELECT id FROM delivery d
     WHERE state = 'due' AND due IS NULL AND (order_key IS NULL OR {IS_NO_SLIP}) AND NOT {_IS_BEHIND}
-    AND target NOT GLOB '{ROUTE_PREFIX}*'""",
+    AND NOT {_IS_BEHIND_CROSSING} AND target NOT GLOB '{ROUTE_PREFIX}*'""",
     "the backlog counts the waiting deliveries": f"""SELECT * FROM ({_WAITING} EXCEPT {_KEPT_WAITING})
     UNION ALL SELECT * FROM ({_KEPT_WAITING} EXCEPT {_WAITING})""",
 }
@@ -37,7 +40,7 @@ def find_broken_rules(db: sqlite3.Connection) -> list[str]:
     """
     broken = []
     for rule, query in RULES.items():
-        example = db.execute(f"{query} LIMIT 1").fetchone()
+        example = db.execute(f"{query} LIMIT 1", {"any": list_key(db)}).fetchone()
         if example:
             broken.append(f"not true for {example}: {rule}")
     totals = [] if totals_balance(db) else ["the running totals do not balance"]

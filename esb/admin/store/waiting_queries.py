@@ -75,11 +75,10 @@ def unplanned_messages(
 
 def first_in_line(db: sqlite3.Connection, target: str, key: str) -> tuple[str, str] | None:
     """The id and the state of the delivery that an order key waits for."""
-    head = ordering.read_head(db, target, key)
     row = db.execute(
         "SELECT m.uid, d.target, d.nr, d.round, d.state FROM delivery d JOIN message m ON m.id = d.message"
         " WHERE d.id = ?",
-        (None if head is None else head.row,),
+        (ordering.read_awaited(db, target, key),),
     ).fetchone()
     if row is None:
         return None

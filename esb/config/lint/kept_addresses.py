@@ -55,7 +55,7 @@ def check_kept_addresses(
             replaced and place[0] == "connection" and place[:2] not in settled and not address[0].startswith("secret:")
         ):
             settled.add(place[:2])
-            fault = "keeps this address, but replaces others"
+            fault = "replaces other addresses, but seems to have forgotten this one"
         else:
             continue
         message = f"{message_prefix(place)}the environment {fault}, so messages can reach the wrong system"

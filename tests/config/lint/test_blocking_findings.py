@@ -91,14 +91,11 @@ LOCAL_QUEUE = 'amqp = "amqp://localhost", queue = "orders"'
 GROUP = '[bus]\nbroker = "amqp://mq:5672/plant"\nhomes = true\n'
 GATHER = '{ gather = "{body.id}", until = { idle = "1m" } }'
 IN_ORDER = 'order_by = "{body.id}"\nto = ["erp"]'
-CSV = '{ read = "csv" }'
 WRITE_JSON = '{ write = "json" }'
 COMMA_CSV = '{ write = "csv", delimiter = ";", decimal = "," }'
 ITEMS = '[lookup.items]\ncsv = "items.csv"\nkey = "sku"\n'
 ENRICH = '{ enrich = "items", with = "{body.sku}", into = "body.item" }'
 TABLE = '[target.erp]\nsql = "sqlite:///shop.db"\ntable = "t"\nupsert = "sku"\n'
-LIVE = '[route.live]\nfrom = { memory = "live" }\nto = ["erp"]\n'
-ONE_SEQUENCE = (IN_TARGET[0], f'{IN_TARGET[0]}order_by = "all"\nwhen_stuck = "skip"\n')
 SSO = '[auth.sso]\noidc = "https://login.example.org"\nid = "esb"\n[group.sales]\n'
 LDAP = '[auth.corp]\nldap = "ldaps://dc.example.org"\nbase = "DC=example,DC=org"\n'
 SIX_FIELDS = 'cron = "30 6 * * * *"'
@@ -135,8 +132,6 @@ TRIALS = [
         {"lookups/items.csv": "sku,ean13\nA,1\n"},
     ),
     Trial("W940", ERP + route() + "# GUESS city: one value does not prove this rule\n", [("# GUESS", "#")]),
-    Trial("W993", TABLE + LIVE + route(CSV, WRITE_JSON), [ONE_SEQUENCE, (CSV, f'{CSV}, {{ split = "rows" }}')]),
-    Trial("W993", TABLE + LIVE + route(JSON, GATHER), [ONE_SEQUENCE]),
     sending("W312", f'{PUT}\nid_header = "Idempotency-Key"\nok = "status in [200, 409]"', [IN_TARGET] * 2),
     sending("W315", f"{PUT}\n{OK}", [(OK, "@"), IN_TARGET]),
     Trial("W320", ERP + route(JSON, rest=f"cases = [{BIG}, {HUGE}]"), [(f"{BIG}, {HUGE}", f"{HUGE}, {BIG}")]),
@@ -400,8 +395,6 @@ async def test_a_table_that_may_be_right_starts(compared: str, table: str, tmp_p
             [],
         ),
         Trial("W893", reading('lookup("items", body.sku).ean'), [], {"lookups/items.csv": "sku,ean13\nA,1\n"}),
-        Trial("W993", TABLE + route(CSV, WRITE_JSON), []),
-        Trial("W993", TABLE + LIVE + route(JSON), []),
     ],
     ids=lambda trial: trial.code,
 )

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+from operator import itemgetter
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
@@ -125,6 +128,58 @@ async def test_lists_of_rows_follow_each_other() -> None:
         assert await prices_after_a_retry(bus, [OLD], [OTHER, NEW]) == [10, 30]
 
 
+KEY_FILE = {"key": "5a" * 32}
+ENCRYPTED = config(UPSERT).replace("[secrets]", '[bus]\nencrypt = "secret:key"\n[secrets]\nkey = "file:key"')
+
+
+@pytest.mark.parametrize("text", [config(UPSERT), ENCRYPTED], ids=["plain", "encrypted"])
+@pytest.mark.parametrize(
+    ("bodies", "prices"),
+    [
+        (([OLD], NEW), [10, 20]),
+        ((OLD, [NEW]), [10, 20]),
+        ((OLD, OTHER, [NEW], {"id": 1, "price": 40}, {"id": 1, "price": 50}), [30, 10, 20, 40, 50]),
+    ],
+)
+async def test_a_list_and_a_single_row_never_overtake_each_other(text: str, bodies: Any, prices: list[int]) -> None:
+    async with open_harness(text, files=KEY_FILE) as bus:
+        assert await prices_after_a_retry(bus, *bodies) == prices
+
+
+async def test_a_dead_list_holds_up_no_row() -> None:
+    async with open_harness(config(UPSERT)) as bus:
+        bus.targets["x"].answer("500", "400")
+        await send(bus, [OLD], NEW)
+        await bus.advance(60)
+        assert [json.loads(body) for body in bus.targets["x"].bodies] == [NEW]
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_any_mix_of_lists_rows_and_failures_keeps_each_key_in_order_and_ends(seed: int) -> None:
+    random = Random(seed)
+    rows = [{"id": random.randrange(4), "price": price} for price in range(40)]
+    bodies = [[row] if random.random() < 0.3 else row for row in rows]
+    arrived = []
+    refused = []
+
+    def answer(delivery: Any) -> str:
+        body = json.loads(delivery.content)
+        row = body[0] if isinstance(body, list) else body
+        if row["price"] % 3 == 0 and delivery.attempt == 1:
+            return "500"
+        is_refused = row["price"] % 11 == 5
+        (refused if is_refused else arrived).append(row)
+        return "400" if is_refused else "ok"
+
+    async with open_harness(config(UPSERT)) as bus:
+        bus.targets["x"].answer(*[answer] * 100)
+        await asyncio.gather(*(bus.send("r", json.dumps(body)) for body in bodies[:20]))
+        await send(bus, *bodies[20:])
+        await bus.advance(3600)
+    assert len(arrived) + len(refused) == len(rows)
+    assert sorted(arrived, key=itemgetter("id")) == sorted(arrived, key=itemgetter("id", "price"))
+
+
 async def test_a_constant_name_is_one_key() -> None:
     async with open_harness(config('file = "out"\nname = "all.json"\nexists = "replace"')) as bus:
         assert await prices_after_a_retry(bus, OLD, OTHER) == [10, 30]
@@ -184,7 +239,7 @@ async def test_deliveries_that_wait_without_a_key_get_their_order_at_the_start(t
 @pytest.mark.parametrize("encrypt", ["", '[bus]\nencrypt = "secret:key"\n'])
 async def test_the_view_and_the_release_of_a_dead_letter_warn_of_a_newer_value(encrypt: str) -> None:
     text = config(PUT).replace("[secrets]", f'{encrypt}[secrets]\nkey = "file:key"')
-    async with open_harness(text, files={"key": "5a" * 32}) as bus:
+    async with open_harness(text, files=KEY_FILE) as bus:
         bus.targets["x"].answer("400", "400")
         await send(bus, OLD, OTHER)
         control, request = create_control_bus(bus.bus), {"kind": "dead", "all": True}

@@ -3,7 +3,8 @@
 They form a line, in which the cell `seq` is the position. Only the head of a line is due. When it ends or leaves the
 line, the next delivery becomes due.
 
-The stops of a routing slip are such a line, which goes from target to target.
+The stops of a routing slip are such a line, which goes from target to target. The line of lists
+crosses the other lines of its target: see `list_line.py`.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.engine.store.encryption.sealing import index_of
+from esb.engine.store.outbox import list_line
 from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_NOT_IN_TURN, is_slip, uid_of_slip
 from esb.engine.store.outbox.rows import DELIVERY_CELLS, PendingWrite, Row, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
@@ -22,6 +24,7 @@ from esb.engine.store.records import Stored, StoredDelivery
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, padded_values, values_clause
 from esb.engine.store.sqlite.selects import select_rows
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.message.csv.joined_rows import ANY_KEY
 
 IN_LINE = 1
 """The cell `line` of a delivery that is in the line of its order key."""
@@ -38,11 +41,11 @@ _SLIP_END = f"SELECT max(line), max(seq) FROM delivery WHERE {_ON_SLIP}"
 _LINE_HEAD = f"SELECT id, state, due FROM delivery WHERE {_AT_TARGET} ORDER BY seq LIMIT 1"
 _SLIP_HEAD = f"SELECT id, state, due FROM delivery WHERE {_ON_SLIP} ORDER BY seq LIMIT 1"
 _LINE_ENDS = f"SELECT column3 AS number, {_END_CELLS} FROM {{}} WHERE EXISTS (SELECT 1 {_OF_LINE})"
-_WAITING_HEADS = """SELECT json_group_object(CAST(head.id AS TEXT), ended.id) FROM json_each(?) wanted
+_WAITING_HEADS = f"""SELECT json_group_object(CAST(head.id AS TEXT), ended.id) FROM json_each(:ended) wanted
 CROSS JOIN delivery ended ON ended.id = wanted.value CROSS JOIN delivery head ON head.id = (
 SELECT id FROM delivery INDEXED BY delivery_line
 WHERE target = ended.target AND order_key = ended.order_key AND line IS NOT NULL ORDER BY seq LIMIT 1)
-WHERE head.state = 'due' AND head.due IS NULL"""
+WHERE head.state = 'due' AND head.due IS NULL AND NOT {list_line.IS_BEHIND_OTHERS}"""
 """The heads without a due time in the lines that some rows have left, each with one of these rows."""
 _WAKE = "UPDATE delivery SET due = ? WHERE id IN (SELECT value FROM json_each(?))"
 _PARK_FOLLOWERS = """UPDATE delivery SET state = 'parked', error = ?, cause = '', fingerprint = ?
@@ -95,6 +98,15 @@ def read_head(db: sqlite3.Connection, target: str, key: str) -> Head | None:
     else:
         cells = db.execute(_LINE_HEAD, (target, index_of(db, key))).fetchone()
     return None if cells is None else Head(*cells)
+
+
+def read_awaited(db: sqlite3.Connection, target: str, key: str) -> int | None:
+    """Returns the row of the delivery that a line waits for: its head, or the first one that its head waits for."""
+    head = read_head(db, target, key)
+    if head is None:
+        return None
+    is_behind = head.due is None and not is_slip(key) and list_line.is_behind_others(db, head.row)
+    return list_line.first_of_target(db, target) if is_behind else head.row
 
 
 def last_row(db: sqlite3.Connection) -> int:
@@ -155,6 +167,7 @@ def assign_positions(db: sqlite3.Connection, pending_writes: Sequence[PendingWri
         db, [(row[_TARGET], row[_KEY]) for pending_write in pending_writes for row in pending_write.deliveries]
     )
     batch_ends: dict[Line, tuple[int, int]] = {}
+    crossing_ends = list_line.CrossingEnds(db)
     for pending_write in pending_writes:
         followers: set[int] = set()
         former_keys = dict(pending_write.former_order_keys or ())
@@ -170,9 +183,15 @@ def assign_positions(db: sqlite3.Connection, pending_writes: Sequence[PendingWri
             target = "" if is_slip(row[_KEY]) else row[_TARGET]
             line = (target, row[_KEY])
             state, last = batch_ends.get(line) or stored_ends.get(line) or _line_end(db, *line)
+            overwrites = row[_KEY].startswith(list_line.OVERWRITE_PREFIX)
+            crossing = crossing_ends.last_before(*line) if overwrites else 0
             # Row numbers are given out before the transaction: one that commits late must not get an earlier position.
-            seq = max(row[_ID], last + 1)
+            seq = max(row[_ID], last + 1, crossing + 1)
             batch_ends[line] = (max(state, IN_LINE), seq)
+            if overwrites:
+                crossing_ends.add(*line, seq)
+            if crossing:
+                state = max(state, IN_LINE)
             pending_write.deliveries[index] = _with_position(row, state, seq)
             if state:
                 followers.add(row[_ID])
@@ -216,19 +235,28 @@ def wake_head(transaction: Transaction, target: str, key: str) -> list[StoredDel
     """Makes the first delivery of an order key due, and returns it, if it has only waited for the deliveries before
     it.
     """
-    head = read_head(transaction.db, target, key)
+    db = transaction.db
+    if not is_slip(key):
+        list_line.wake_crossing(transaction, target, has_list_left=key == ANY_KEY)
+    head = read_head(db, target, key)
     if head is None or head.state != "due" or head.due is not None:
+        return []
+    if not is_slip(key) and list_line.is_behind_others(db, head.row):
         return []
     transaction.db.execute("UPDATE delivery SET due = ? WHERE id = ?", (transaction.now, head.row))
     return transaction.read_deliveries((head.row,))
 
 
-def wake_heads(transaction: Transaction, ended: Sequence[int]) -> dict[int, StoredDelivery]:
+def wake_heads(transaction: Transaction, ended: Sequence[StoredDelivery]) -> dict[int, StoredDelivery]:
     """Makes the next delivery due for the order key of each `ended` delivery, like `wake_head`.
 
     Returns each of these by the row of its predecessor. The deliveries must not be stops of routing slips.
     """
-    (encoded,) = transaction.db.execute(_WAITING_HEADS, (msgspec.json.encode(ended),)).fetchone()
+    db = transaction.db
+    for target, has_list_left in {(row.target, row.order_key == ANY_KEY) for row in ended}:
+        list_line.wake_crossing(transaction, target, has_list_left=has_list_left)
+    values = {"ended": msgspec.json.encode([row.row for row in ended]), "any": list_line.list_key(db)}
+    (encoded,) = db.execute(_WAITING_HEADS, values).fetchone()
     predecessors = _decode_heads(encoded)
     if not predecessors:
         return {}
@@ -272,13 +300,21 @@ def next_position(transaction: Transaction, target: str, key: str | None) -> int
     """Returns a position behind all deliveries in the queue of this order key."""
     number = transaction.numbers.next_delivery()
     _, last = _line_end(transaction.db, target, key)
-    return max(number, last + 1)
+    return max(number, last + 1, _last_crossing(transaction.db, target, key) + 1)
+
+
+def _last_crossing(db: sqlite3.Connection, target: str, key: str | None) -> int:
+    if key is None or is_slip(key):
+        return 0
+    return list_line.last_crossing(db, target, of_list=key == ANY_KEY)
 
 
 def is_head(db: sqlite3.Connection, row: int, target: str, key: str) -> bool:
-    """Whether no delivery is before this one in the queue of its order key."""
+    """Whether no delivery is before this one in the queue of its order key, or in a crossing one."""
     head = read_head(db, target, key)
-    return head is None or head.row == row
+    if head is None:
+        return not _last_crossing(db, target, key)
+    return head.row == row and (is_slip(key) or not list_line.is_behind_others(db, row))
 
 
 def read_without_key(db: sqlite3.Connection, target: str, now: float) -> list[int]:

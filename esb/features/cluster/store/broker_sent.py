@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Literal
 
 from esb.engine.store.encryption.sealing import index_of
+from esb.engine.store.outbox.list_line import IS_BEHIND_OTHERS, list_key
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.records import StoredDelivery
 
@@ -24,8 +25,8 @@ MAX_READ_FORWARDED = 1000
 
 _FORWARD = """UPDATE delivery SET state = 'forwarded', due = NULL, holder = ? WHERE id = ? AND state = 'due'
 AND attempts = ? AND due = ?"""
-_LINE = """SELECT id, state, due FROM delivery WHERE target = ? AND order_key = ? AND line IS NOT NULL
-ORDER BY seq LIMIT ?"""
+_LINE = f"""SELECT id, state = 'due' AND due IS NULL AND NOT {IS_BEHIND_OTHERS} FROM delivery head
+WHERE target = :target AND order_key = :key AND line IS NOT NULL ORDER BY seq LIMIT :limit"""
 _READ_STATE = "SELECT attempts, coalesce(since, 0.0), state, line FROM delivery WHERE id = ?"
 
 
@@ -77,10 +78,11 @@ def read_followers(db: sqlite3.Connection, heads: Sequence[StoredDelivery], limi
 
 
 def _ready_followers(db: sqlite3.Connection, head: StoredDelivery, limit: int) -> list[int]:
-    line = db.execute(_LINE, (head.target, head.order_key and index_of(db, head.order_key), limit + 1)).fetchall()
-    if [row for row, _, _ in line[:1]] != [head.row]:
+    key = head.order_key and index_of(db, head.order_key)
+    line = db.execute(_LINE, {"target": head.target, "key": key, "any": list_key(db), "limit": limit + 1}).fetchall()
+    if [row for row, _ in line[:1]] != [head.row]:
         return []
-    followers = (row if state == "due" and due is None else 0 for row, state, due in line[1:])
+    followers = (row if is_ready else 0 for row, is_ready in line[1:])
     return list(itertools.takewhile(bool, followers))
 
 
