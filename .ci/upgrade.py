@@ -79,6 +79,14 @@ def read_problems(file: Path, *options: str) -> list[dict[str, str]]:
     return json.loads(done.stdout or "[]")
 
 
+def read_all_problems(file: Path) -> list[dict[str, str]]:
+    """Returns the problems of a configuration in each of its environments, and without one."""
+    problems = read_problems(file)
+    for overlay in file.parent.glob(f"{file.stem}.*.toml"):
+        problems += read_problems(file, "--env", overlay.stem.removeprefix(f"{file.stem}."))
+    return problems
+
+
 def read_text(file: Path) -> str:
     return file.read_bytes().decode("utf-8", "surrogateescape")
 
@@ -101,7 +109,7 @@ def upgrade_bus(folder: Path) -> None:
         for file in folder.glob("*.toml"):
             text = read_text(file)
             if re.search(r"(?m)^esb = 2\b", text):
-                write_changed(file, waive_doubts(waive_findings(text, read_problems(copy / file.name))))
+                write_changed(file, waive_doubts(waive_findings(text, read_all_problems(copy / file.name))))
 
 
 def upgrade_case(folder: Path) -> None:

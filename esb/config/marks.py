@@ -11,6 +11,7 @@ from esb.redaction import printable
 
 MarkKind = Literal["GUESS", "GAP"]
 
+OPEN_MARK: Final = "W940"
 ALSO_FITS: Final = "also fits: "
 _STRING_OR_COMMENT: Final = re.compile(
     r'''"""(?:[^\\]|\\.)*?"{3,5}|\'\'\'.*?'{3,5}|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|#[^\n]*''', re.DOTALL

@@ -30,7 +30,7 @@ class RuleVerdict(NamedTuple):
 class Rules(NamedTuple):
     """Further rules that a feature checks on a valid configuration, such as those of the policy file.
 
-    `file_name` is their file beside the configuration. Rules that only warn need no file, and have "" there.
+    `file_name` is their file beside the configuration.
     """
 
     file_name: str

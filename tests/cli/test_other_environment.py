@@ -27,7 +27,7 @@ target.erp = { connection = "share", path = "out", name = "{message.id}" }
 target.idle.file = "idle"
 route.orders = { from = { memory = "in" }, to = ["erp"] }
 """
-PROD = 'connection.share.file = "prod"\n'
+PROD = 'connection.share.file = "prod"\nconnection.db.sql = "sqlite:///shop.db"\n'
 
 
 @pytest.fixture

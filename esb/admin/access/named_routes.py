@@ -192,7 +192,7 @@ async def of_change(limit: Limit, request: Fields) -> Collection[str]:
         if config.hash != bus.config.hash:
             await require_no_new_breach(bus, config)
     except RulesBroken:  # its texts may be about any route
-        files = ", ".join(rules.file_name for rules in find_rules(config) if rules.file_name)
+        files = ", ".join(rules.file_name for rules in find_rules(config))
         raise Forbidden(f"the configuration on disk does not pass {files}. Run esb check to see why") from None
     return routes
 

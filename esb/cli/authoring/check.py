@@ -84,7 +84,7 @@ def check(named: Path | None, file: Path | None, as_json: bool, code: str | None
         raise SystemExit(2)
     if not as_json and config is not None:
         parts = f"{counted(len(config.routes), 'route')}, {counted(len(config.targets), 'target')}"
-        parts += "".join(f", checked against {rules.file_name}" for rules in find_rules(config) if rules.file_name)
+        parts += "".join(f", checked against {rules.file_name}" for rules in find_rules(config))
         print_line(f"{path}: {parts}, no errors", err=True)
 
 

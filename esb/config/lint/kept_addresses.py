@@ -41,6 +41,8 @@ def check_kept_addresses(
     by_place = dict(new)
     replaced = dict[Address, Place]()
     for place, old in _list_addresses(before, components):
+        if place == ("bus", "broker") and after.get("bus", {}).get("broker") == "embedded":
+            continue  # no other server takes its place
         now = by_place.get(place, () if old[-1] == "" else old)  # a folder's neighbours need not become a server too
         if (place, old) not in new:  # the address counts up to its first part that has changed
             starts = (old[:length] for length in range(1, len(old)) if old[:length] != now[:length])
@@ -69,7 +71,7 @@ def _offer_address(place: Place, values: Mapping[str, Any], file: str) -> str:
     depth = 2 if len(names) > 2 else 1
     section = ".".join(map(format_key, names[:depth]))
     key = ".".join(map(format_key, names[depth:]))
-    value = reduce(getitem, names, values)
+    value: Any = reduce(getitem, names, values)
     blank = "[...]" if isinstance(value, list) else '"..."'
     answers = [
         (f"{key} = {blank}", "with the address of this environment"),

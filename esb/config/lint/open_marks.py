@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from esb.config.marks import read_marks
+from esb.config.marks import OPEN_MARK, read_marks
 from esb.config.model import Config
 from esb.config.toml.diagnostics import Diagnostics
 from esb.errors import Problem, as_blocking
@@ -22,7 +22,7 @@ def check_open_marks(config: Config, diagnostics: Diagnostics) -> None:
             continue
         for mark in read_marks(text):
             problem = Problem(
-                code="W940",
+                code=OPEN_MARK,
                 message=mark.comment.removeprefix("# ").removesuffix(": "),
                 hint=_ADVICE[mark.kind],
                 file=str(config.file.parent / name),

@@ -54,6 +54,12 @@ def test_a_kept_address_blocks_until_the_environment_repeats_it(more: str, secti
     assert find(f"{BROKER}{section}\n{finding.hint.splitlines()[-1]}\n") == []
 
 
+def test_an_environment_without_a_broker_keeps_its_connections(monkeypatch) -> None:
+    monkeypatch.setenv("ESB_ENV", "prod")
+    text = CONFIG + 'bus = { broker = "amqp://mq/dev", homes = true }'
+    assert "W277" not in str(lint_messages(text, **{"routes.prod": 'bus.broker = "embedded"'}))
+
+
 def test_the_queues_of_another_environment_are_no_leftovers(monkeypatch) -> None:
     development = loaded(CONFIG)
     assert describe_leftovers(loaded(CONFIG.replace("mq/dev", "mq/prod")), development)

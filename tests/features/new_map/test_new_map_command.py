@@ -1,4 +1,4 @@
-"""`esb new map` writes a route that works at once, or writes nothing. `esb check` lists its marks."""
+"""`esb new map` writes a route that can be tested at once, or writes nothing. `esb check` lists its marks."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_an_empty_folder_gets_a_project_whose_check_lists_the_marks_and_whose_te
         (one["code"], one["place"], lines[one["line"] - 1][one["column"] - 1 :][:5])
         for one in json.loads(checked.stdout)
     ]
-    assert (checked.exit_code, found) == (0, [("W940", "via", "# GUE"), ("W940", "lines[].u", "# GAP")])
+    assert (checked.exit_code, found) == (2, [("W940", "via", "# GUE"), ("W940", "lines[].u", "# GAP")])
     assert "fails until the gaps are closed" in made.output
     tested = typed("esb test")
     assert (tested.exit_code, 'expected "ST"' in tested.output) == (1, True), tested.output

@@ -64,7 +64,7 @@ def list_gaps(file: Path) -> list[str]:
 def test_the_gaps_of_a_published_xsd_are_all_that_check_reports_and_all_that_a_valid_result_needs(file: Path) -> None:
     typed("esb new map m --from in.json --to x/doc/erp.xsd")
     gaps = ["Sale.No", "Sale.Day", "Sale.Line", "Sale.Line[].Qty", "Sale.Line[].Qty.@unit"]
-    assert [(one["code"], one["place"]) for one in json.loads(typed("esb check --json").stdout)] == [
+    assert [(one["code"], one["place"]) for one in json.loads(typed("esb check --json", 2).stdout)] == [
         ("W940", gap) for gap in gaps
     ]
     assert Path("contracts/erp/common/c.xsd").read_text() == COMMON
@@ -101,7 +101,7 @@ def test_a_schema_is_known_by_its_content(file: Path, text: str, part: str, gaps
     Path("s.txt").write_text(text)
     typed(f"esb new map m --from in.json --to s.txt{part}")
     assert (list_gaps(file), written in file.read_text()) == (gaps, True)
-    assert {one["code"] for one in json.loads(typed("esb check --json").stdout)} == {"W940"}
+    assert {one["code"] for one in json.loads(typed("esb check --json", 2).stdout)} == {"W940"}
 
 
 @pytest.mark.parametrize(

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from esb.admin.request_parsing import BadRequest
 from esb.config.loader import load_with_problems
+from esb.config.marks import OPEN_MARK
 from esb.config.model import Config
 from esb.config.saved_results import list_result_texts
 from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
@@ -231,7 +232,8 @@ class _ExcerptLoader:
             config, found = self.load_once()
             errors = [item for item in found if item.severity == "error" and item.code != UNMET]
             if not round and not hides_names:
-                problems += [item for item in found if item.severity == "error" or self._index(item) >= 0]
+                shown = (item for item in found if item.code != OPEN_MARK)  # `describe_marks` has their remedies
+                problems += [item for item in shown if item.severity == "error" or self._index(item) >= 0]
             if not errors:
                 return self._finish(config, problems)
             if not all(map(self._is_in_map, errors)):
