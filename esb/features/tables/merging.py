@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cache
 
 from msgspec import Struct
 
+from esb.features.tables.conditions import open_reader
 from esb.features.tables.differences import find_moved, pair_by_key
 from esb.features.tables.responses import Clash
-from esb.features.tables.row_identity import guess_successors, identify_rows
-from esb.features.tables.row_order import Ordering, find_contested, settle_order, weave_orders
+from esb.features.tables.row_identity import guess_successors, identify_rows, is_mostly_equal
+from esb.features.tables.row_order import Ordering, find_contested, list_undecided, settle_order, weave_orders
 from esb.features.tables.table import Cells, Row, TableFile, is_blank
 
 
@@ -91,14 +93,24 @@ def _merge_row(
     is_moved_and_removed = None in (own, their) and (id in mine.moved or id in theirs.moved)
     if own == their or (was in (own, their) and not is_moved_and_removed):
         return (their if own == was else own), []
-    if own is None or their is None or id in mine.guessed or id in theirs.guessed:
-        clash: Clash = {
-            "key": _name_row(table, was or []),
-            "column": "",
-            "draft": _describe_row(own, was),
-            "other": _describe_row(their, was),
-        }
-        return (own if prefer_draft else their), [clash]
+    if own is not None and their is not None:
+        guesses = [side.rows[id] for side in (mine, theirs) if id in side.guessed]
+        if was is None or not guesses:
+            return _merge_cells(table, was, own, their, prefer_draft)
+        if all(is_mostly_equal(was, cells) for cells in guesses):  # the draft's answer confirms that it is one row
+            own, _ = _merge_cells(table, was, own, their, prefer_draft=True)
+    clash: Clash = {
+        "key": _name_row(table, was or []),
+        "column": "",
+        "draft": _describe_row(own, was),
+        "other": _describe_row(their, was),
+    }
+    return (own if prefer_draft else their), ([] if own == their else [clash])
+
+
+def _merge_cells(
+    table: TableFile, was: Cells | None, own: Cells, their: Cells, prefer_draft: bool
+) -> tuple[Cells, list[Clash]]:
     cells = []
     clashes: list[Clash] = []
     for at, (column, one, two) in enumerate(zip(table.columns, own, their, strict=True)):
@@ -121,21 +133,38 @@ def _merge_order(
     }
     own = _order_of(base, mine, removed)
     their = _order_of(base, theirs, removed)
-    contested = find_contested(own, their) if table.has_conditions else set()
-    if not contested:
+    if not table.has_conditions:
         return weave_orders(own, their), []
-    clashes: list[Clash] = [
-        {
-            "key": _name_row(table, cells),
-            "column": "",
-            "draft": _describe_place(table, own, id),
-            "other": _describe_place(table, their, id),
-            "is_order": True,
-        }
-        for id, cells in own.rows
-        if id in contested
+    clashes = [
+        _clash_of_order(table, mine.rows[id], _describe_place(table, own, id), _describe_place(table, their, id))
+        for id in sorted(find_contested(own, their))
     ]
+    clashes += _find_rivals(table, mine, theirs, list_undecided(own, their))
+    if not clashes:
+        return weave_orders(own, their), []
     return (settle_order(own, their) if prefer_draft else settle_order(their, own)), clashes
+
+
+def _find_rivals(table: TableFile, mine: _Side, theirs: _Side, pairs: Iterable[tuple[int, int]]) -> Iterator[Clash]:
+    """Yields a clash for each new row of the draft that competes for messages with its new neighbour."""
+    parse = cache(open_reader(table, table.use).parse)
+
+    def is_nested(one: str, two: str) -> bool:
+        try:
+            return parse(one).covers(parse(two)) or parse(two).covers(parse(one))
+        except ValueError:  # the cell has an error of its own
+            return False
+
+    named = set[int]()
+    for own, their in pairs:
+        if own not in named and all(map(is_nested, table.key_of(mine.rows[own]), table.key_of(theirs.rows[their]))):
+            named.add(own)
+            rival = f"the other new row, “{_name_row(table, theirs.rows[their])}”"
+            yield _clash_of_order(table, mine.rows[own], f"above {rival}", f"below {rival}")
+
+
+def _clash_of_order(table: TableFile, cells: Cells, draft: str, other: str) -> Clash:
+    return {"key": _name_row(table, cells), "column": "", "draft": draft, "other": other, "is_order": True}
 
 
 def _order_of(base: Sequence[Row], side: _Side, removed: Collection[int]) -> Ordering:

@@ -19,8 +19,8 @@ MAX_DISTANCE: Final = 20
 class _Pair(Struct, frozen=True, kw_only=True):
     """An old row that is gone, and a new row that it may have become.
 
-    `filled` counts the columns that either row fills, and `differing` those in which the rows differ. Rows `is_beside`
-    each other between the same unchanged rows. With `is_opposite` they also have the same position there.
+    `filled` counts the columns that either row fills, and `differing` those in which the rows differ. With `is_beside`
+    they are between the same unchanged rows, and with `is_opposite` they also have the same position there.
     """
 
     old: int
@@ -36,13 +36,21 @@ class _Pair(Struct, frozen=True, kw_only=True):
         return self.differing, not self.is_beside, not self.is_opposite
 
     @property
-    def is_mostly_equal(self) -> bool:
-        return 2 * self.differing < self.filled or (self.differing, self.filled) == (1, 2)
-
-    @property
     def is_related(self) -> bool:
         """Whether the rows share a filled cell, and a few edits can lead from one to the other."""
         return self.differing < self.filled and self.differing <= max(2, self.filled // 2)
+
+
+def is_mostly_equal(was: Cells, cells: Cells) -> bool:
+    """Whether most of the cells that either row fills are equal, or one of only two."""
+    filled, differing = _count_cells(was, cells)
+    return 2 * differing < filled or (differing, filled) == (1, 2)
+
+
+def _count_cells(was: Cells, cells: Cells) -> tuple[int, int]:
+    """Counts the columns that either row fills, and those in which the rows differ."""
+    texts = [(one, two) for one, two in zip(was, cells, strict=True) if one or two]
+    return len(texts), sum(one != two for one, two in texts)
 
 
 def identify_rows(table: TableFile, old: Sequence[Row], new: Sequence[Cells], first_id: int) -> list[Row]:
@@ -55,7 +63,11 @@ def identify_rows(table: TableFile, old: Sequence[Row], new: Sequence[Cells], fi
         return align_rows(table, old, new, first_id)
     ids = pair_equal_rows(old, new, tuple, {})
     rows = [(ids.get(at, first_id + at), cells) for at, cells in enumerate(new)]
-    ids |= {pair.new - first_id: pair.old for pair in _find_certain(_list_pairs(old, rows, dict(old)))}
+    former = dict(old)
+    for pair in _find_unrivalled(_list_pairs(old, rows, former)):
+        at = pair.new - first_id
+        if pair.is_beside and is_mostly_equal(former[pair.old], new[at]):
+            ids[at] = pair.old
     return assign_ids(new, pair_by_key(table, old, new, ids), first_id)
 
 
@@ -78,15 +90,14 @@ def guess_successors(
     return successors
 
 
-def _find_certain(pairs: Sequence[_Pair]) -> Iterator[_Pair]:
-    """Yields the mostly equal rows in the same place, unless one of them fits a third row just as well."""
+def _find_unrivalled(pairs: Sequence[_Pair]) -> Iterator[_Pair]:
+    """Yields the pairs whose rows fit each other better than any third row."""
     best: dict[int, tuple[int, bool, bool]] = {}
     rivals = Counter[int]()
     for pair in sorted(pairs, key=lambda pair: pair.rank):
         rivals.update(id for id in (pair.old, pair.new) if best.setdefault(id, pair.rank) == pair.rank)
     for pair in pairs:
-        is_unrivalled = all(best[id] == pair.rank and rivals[id] == 1 for id in (pair.old, pair.new))
-        if is_unrivalled and pair.is_beside and pair.is_mostly_equal:
+        if all(best[id] == pair.rank and rivals[id] == 1 for id in (pair.old, pair.new)):
             yield pair
 
 
@@ -104,12 +115,12 @@ def _list_pairs(old: Sequence[Row], new: Sequence[Row], considered: Collection[i
             continue
         middle = bisect_left(come, place, key=lambda located: located[0])
         for new_place, (new_id, cells) in come[max(middle - MAX_DISTANCE, 0) : middle + MAX_DISTANCE]:
-            texts = [(one, two) for one, two in zip(was, cells, strict=True) if one or two]
+            filled, differing = _count_cells(was, cells)
             pair = _Pair(
                 old=id,
                 new=new_id,
-                filled=len(texts),
-                differing=sum(one != two for one, two in texts),
+                filled=filled,
+                differing=differing,
                 is_beside=place[0] == new_place[0],
                 is_opposite=place == new_place and not sizes[place[0]],
             )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Collection, Iterator, Sequence
-from itertools import chain
+from itertools import chain, product
 
 from esb.features.tables.differences import find_moved
 from esb.features.tables.table import Row
@@ -44,7 +44,7 @@ def weave_orders(first: Ordering, second: Ordering, overruled: Collection[int] =
     `first` places the rows that both have added or moved, and the `overruled` rows.
     """
     common = first.places.keys() & second.places.keys()
-    unmoved = (common & first.former_places.keys()) - first.moved - second.moved
+    unmoved = _find_unmoved(first, second)
     of_second = (second.places.keys() - common) | (second.moved - first.moved).difference(overruled)
     first_gaps = _group_by_gap(first, unmoved, first.places.keys() - of_second)
     second_gaps = _group_by_gap(second, unmoved, of_second)
@@ -55,6 +55,10 @@ def weave_orders(first: Ordering, second: Ordering, overruled: Collection[int] =
             if id in first_gaps or id in second_gaps:
                 order += _interleave(first, second, first_gaps[id], second_gaps[id])
     return order
+
+
+def _find_unmoved(first: Ordering, second: Ordering) -> set[int]:
+    return (first.former_places.keys() & first.places.keys() & second.places.keys()) - first.moved - second.moved
 
 
 def _group_by_gap(side: Ordering, unmoved: set[int], placed: set[int]) -> defaultdict[int, list[int]]:
@@ -97,6 +101,15 @@ def find_contested(first: Ordering, second: Ordering) -> set[int]:
         for above, ids in first_gaps.items():
             contested |= set(ids).difference(second_gaps[above])
     return contested
+
+
+def list_undecided(first: Ordering, second: Ordering) -> Iterator[tuple[int, int]]:
+    """Yields each pair of rows that the two sides have added at the same place. Nobody has chosen their order."""
+    common = first.places.keys() & second.places.keys()
+    unmoved = _find_unmoved(first, second)
+    second_gaps = _group_by_gap(second, unmoved, second.new - common)
+    for above, ids in _group_by_gap(first, unmoved, first.new - common).items():
+        yield from product(ids, second_gaps[above])
 
 
 def settle_order(winner: Ordering, loser: Ordering) -> list[int]:

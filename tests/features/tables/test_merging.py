@@ -119,6 +119,14 @@ def test_a_new_row_does_not_follow_a_neighbour_that_was_moved() -> None:
     assert write_rows(merge(draft, other, prefer_draft=False)) == f"DE,<=15,n,  {other}"
 
 
+def test_new_rows_at_the_same_place_ask_only_if_they_compete_for_messages() -> None:
+    narrow, wide, apart = (TIERS.replace("CH", f"{row}  CH") for row in ("FR,<=5,n,", "FR,,w,", "IT,,i,"))
+    assert [clash["draft"] for clash in merge(wide, narrow).clashes] == ["above the other new row, “FR, <=5”"]
+    assert "FR,,w,  FR,<=5,n," in write_rows(merge(wide, narrow))
+    assert "FR,<=5,n,  FR,,w," in write_rows(merge(wide, narrow, prefer_draft=False))
+    assert not merge(apart, narrow).clashes
+
+
 def test_a_lookup_asks_about_a_removed_row_with_a_corrected_key_but_not_about_its_order() -> None:
     base = "DE,1,a,  AT,2,b,  CH,3,c,"
     assert merge("DE,1,a,  CH,3,c,", base.replace("AT", "AU"), base=base, is_lookup=True).clashes

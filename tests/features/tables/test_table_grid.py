@@ -279,3 +279,47 @@ async def test_a_batch_whose_reply_is_lost_is_saved_once(browser: Browser, tmp_p
         await press(tab, "Try again")
         found = await read_draft(bus, tab)
         assert [draft["revision"] for draft in found["table"]["drafts"]] == [1]
+
+
+async def test_two_operators_combine_their_edits_or_are_asked(browser: Browser, tmp_path: Path) -> None:
+    grid = "/ui/tables/depots.csv/edit"
+    rows = table_depots.DEPOTS.replace("DE | AT", "FR,69000-69999,<= 30,lyon,\nDE | AT")
+    async with (
+        open_page_bus(tmp_path, table_depots.CONFIG, {"lookups/depots.csv": rows}) as bus,
+        open_tab(browser, bus.url, permissions=["clipboard-read", "clipboard-write"]) as tab,
+        open_tab(browser, bus.url) as colleague,
+    ):
+        await sign_in(tab, grid, "edda")
+        await sign_in(colleague, grid, "ada")
+        await colleague.get_by_label("kg, row 2").fill("<= 40")
+        await keys(colleague, "Control+ArrowUp Control+s")
+        await apply_draft(colleague)
+
+        await tab.get_by_label("note, row 2").focus()
+        await keys(tab, "Alt+Delete Control+z")
+        await expect(tab).to_have_url(re.compile("draft="))
+        await expect(tab.locator("#saved")).to_have_text("No changes")
+        await tab.get_by_label("note, row 2").fill("south")
+        await tab.get_by_label("note, row 1").focus()
+        await keys(tab, "Control+Enter")
+        await expect(tab.locator("#saved")).to_have_text("Draft saved")
+
+        async def lose_reply(route: Route) -> None:
+            await route.fetch()
+            await route.abort()
+
+        await tab.route("**/cells", lose_reply, times=1)
+        await paste(tab, "FR\t69001\t\thamburg\nFR\t69002\t\tleipzig")
+        await press(tab, "Try again")
+        await expect(tab.locator("#saved")).to_have_text("Draft saved")
+        await tab.get_by_role("link", name="Review changes").click()
+        await expect(tab.locator(".conflict").first).to_contain_text("69000-69999")
+        await take_screenshots(tab, "depots-conflict")
+        assert await tab.locator(".sheet").evaluate_all("all => all.every(one => one.scrollWidth <= one.clientWidth)")
+        await press(tab, "Combine, and let this draft win", "builds on the other change")
+        await apply_draft(tab)
+    assert (tmp_path / "lookups/depots.csv").read_text().splitlines()[2:5] == [
+        "FR,69001,,hamburg,",
+        "FR,69002,,leipzig,",
+        "FR,69000-69999,<= 40,lyon,south",
+    ]

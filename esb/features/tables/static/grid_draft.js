@@ -31,14 +31,10 @@ class Draft {
     this.timer = setTimeout(() => this.save(), SAVE_AFTER_MS);
   }
 
-  request(query, body) {
-    return requestJson(`${this.address}/cells?${query}`, body);
-  }
-
   read(search = location.search, id = this.stored?.id ?? "") {
     const query = new URLSearchParams(search);
     query.set("draft", id);
-    return this.request(query);
+    return requestJson(`${this.address}/cells?${query}`);
   }
 
   // Resolves to whether everything is saved.
@@ -78,7 +74,7 @@ class Draft {
 
   async sendBatch() {
     const { size, added, fields } = (this.batch ??= this.packQueue());
-    const edited = await this.request("", new URLSearchParams({ ...fields, csrf: this.csrf }));
+    const edited = await requestJson(`${this.address}/cells`, new URLSearchParams({ ...fields, csrf: this.csrf }));
     this.queue.splice(0, size);
     added.forEach((row, at) => (row.id = edited.inserted[at]));
     Object.assign(this, { stored: edited.draft, errors: edited.errors, warnings: edited.warnings, batch: null });
