@@ -315,6 +315,7 @@ async def test_two_operators_combine_their_edits_or_are_asked(browser: Browser, 
         await tab.get_by_role("link", name="Review changes").click()
         await expect(tab.locator(".conflict").first).to_contain_text("69000-69999")
         await take_screenshots(tab, "depots-conflict")
+        await tab.set_viewport_size({"width": 1280, "height": 900})
         assert await tab.locator(".sheet").evaluate_all("all => all.every(one => one.scrollWidth <= one.clientWidth)")
         await press(tab, "Combine, and let this draft win", "builds on the other change")
         await apply_draft(tab)

@@ -77,13 +77,16 @@ async def test_edits_of_a_version_that_a_deployment_has_replaced_are_taken(table
 
 async def test_an_upload_from_a_page_that_was_opened_earlier_is_merged_or_clashes(tables):
     version = await read_version(tables)
+    limited = await edit(tables, set_cells(2, kg="<= 20"))
+    workbook = (await tables.get("/download", table=TABLE, draft=limited["id"], format="xlsx"))["content"]
     await apply(tables, set_cells(2, kg="<= 10"))
     drafts = [
         await edit(tables, version=version, upload=b64encode(text.encode()).decode())
         for text in (ROWS.replace("lyon,", "lyon,south"), ROWS.replace("<= 30", "<= 20"))
     ]
     assert (await list_rows(tables, drafts[0]))[1:] == ["FR,69000-69999,<= 10,lyon,south", "DE,,,hamburg,"]
-    assert await list_clashes(tables, drafts[1]) == [("kg", "<= 20", "<= 10")]
+    for draft in (drafts[1], await edit(tables, version=version, upload=workbook)):
+        assert await list_clashes(tables, draft) == [("kg", "<= 20", "<= 10")]
 
 
 async def test_an_undo_finds_its_row_after_a_later_edit_of_a_condition(tables):
