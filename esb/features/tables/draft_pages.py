@@ -37,10 +37,9 @@ def parse_field(form: Mapping[str, str], name: str, kind: Any) -> Any:
 
 
 def _basis_of(form: Mapping[str, str]) -> dict[str, Any]:
-    """Returns the request fields that name what a form has edited: a draft's revision, or else the table's version."""
-    if form.get("draft"):
-        return {"draft": form["draft"], "revision": parse_field(form, "revision", int)}
-    return {"version": form.get("version") or None}
+    """Returns the request fields that name what a form has edited: the table's version, and a draft's revision."""
+    draft = {"draft": form["draft"], "revision": parse_field(form, "revision", int)} if form.get("draft") else {}
+    return {"version": form.get("version") or None, **draft}
 
 
 def find_own_draft(page_request: PageRequest, table: TableJson) -> DraftJson | None:

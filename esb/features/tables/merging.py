@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cache
+from itertools import islice
+from typing import Final
 
 from msgspec import Struct
 
@@ -13,6 +15,9 @@ from esb.features.tables.responses import Clash
 from esb.features.tables.row_identity import guess_successors, identify_rows, is_mostly_equal
 from esb.features.tables.row_order import Ordering, find_contested, list_undecided, settle_order, weave_orders
 from esb.features.tables.table import Cells, Row, TableFile, is_blank
+
+MAX_COMPARED_PAIRS: Final = 250_000
+"""Bounds the search for competing rows, if both sides have added hundreds of rows at one place."""
 
 
 class Merged(Struct, frozen=True):
@@ -156,7 +161,7 @@ def _find_rivals(table: TableFile, mine: _Side, theirs: _Side, pairs: Iterable[t
             return False
 
     named = set[int]()
-    for own, their in pairs:
+    for own, their in islice(pairs, MAX_COMPARED_PAIRS):
         if own not in named and all(map(is_nested, table.key_of(mine.rows[own]), table.key_of(theirs.rows[their]))):
             named.add(own)
             rival = f"the other new row, “{_name_row(table, theirs.rows[their])}”"

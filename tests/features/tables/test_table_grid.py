@@ -149,13 +149,14 @@ async def test_no_typed_change_is_lost_or_overwrites_another(browser: Browser, t
 
 
 async def test_a_paste_names_the_rows_that_it_overwrites(browser: Browser, tmp_path: Path) -> None:
-    async with open_grid(browser, tmp_path) as (bus, tab):
+    async with open_grid(browser, tmp_path) as (_, tab):
         await tab.get_by_label("key, row 2").focus()
         await paste(tab, "x\tX\twms\ny\tY\twms\nz\tZ\twms\n")
         await expect(tab.locator("#remark")).to_contain_text("has overwritten the rows 2, 3.")
         await take_screenshots(tab, "table-pasted")
         await keys(tab, "Control+z")
-        assert await column(bus, tab, 0) == ["acme", "bolt", "cora"]
+        await expect(tab.get_by_label("key, row 2")).to_have_value("bolt")
+        await expect(tab.locator("#saved")).to_have_text("No changes")
 
 
 async def test_a_viewer_sees_both_choices_of_the_bus_for_a_short_code(browser: Browser, tmp_path: Path) -> None:
@@ -267,16 +268,22 @@ async def test_a_cell_says_its_meaning_and_a_misread_one_is_corrected_by_a_click
         await take_screenshots(tab, "depots-misread-review")
 
 
-async def test_a_batch_whose_reply_is_lost_is_saved_once(browser: Browser, tmp_path: Path) -> None:
-    async def lose_reply(route: Route) -> None:
-        await route.fetch()
-        await route.abort()
+async def lose_reply(route: Route) -> None:
+    await route.fetch()
+    await route.abort()
 
+
+async def retry_lost_save(tab: Page) -> None:
+    """Saves with Enter, because the grid's own retry may hide the button first."""
+    await expect(tab.locator("#unsaved")).to_contain_text("the bus does not answer")
+    await keys(tab, "Enter")
+
+
+async def test_a_batch_whose_reply_is_lost_is_saved_once(browser: Browser, tmp_path: Path) -> None:
     async with open_grid(browser, tmp_path) as (bus, tab):
         await tab.route(re.compile(r"/cells\??$"), lose_reply, times=1)
         await tab.get_by_label("note, row 1").fill("once")
-        await expect(tab.locator("#unsaved")).to_contain_text("the bus does not answer")
-        await press(tab, "Try again")
+        await retry_lost_save(tab)
         found = await read_draft(bus, tab)
         assert [draft["revision"] for draft in found["table"]["drafts"]] == [1]
 
@@ -304,13 +311,9 @@ async def test_two_operators_combine_their_edits_or_are_asked(browser: Browser, 
         await keys(tab, "Control+Enter")
         await expect(tab.locator("#saved")).to_have_text("Draft saved")
 
-        async def lose_reply(route: Route) -> None:
-            await route.fetch()
-            await route.abort()
-
         await tab.route("**/cells", lose_reply, times=1)
         await paste(tab, "FR\t69001\t\thamburg\nFR\t69002\t\tleipzig")
-        await press(tab, "Try again")
+        await retry_lost_save(tab)
         await expect(tab.locator("#saved")).to_have_text("Draft saved")
         await tab.get_by_role("link", name="Review changes").click()
         await expect(tab.locator(".conflict").first).to_contain_text("69000-69999")
