@@ -9,6 +9,7 @@ from typing import Final, Literal, TypedDict
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
+from esb.admin.held.troubles import describe_code
 from esb.admin.monitoring.client_certificates import certificate_information, certificate_problems
 from esb.admin.monitoring.concurrency_limits import ConcurrencyLimits
 from esb.admin.monitoring.notice_entries import notice_information, notice_problems
@@ -150,6 +151,7 @@ def _reading_problems(control: ControlBus) -> list[ProblemJson]:
             "state": "degraded",
             "title": f"{counted(last.count, 'request')} of route {control.names.shown('route', route)} got no result",
             "reason": last.reason if last.count == 1 else f"{last.reason} (the reason of the last one)",
+            "trouble": describe_code(last.code),
             "command": f"esb trace {last.uid}" if last.uid else f"esb docs {last.code}",
             "awaited": [item.lane.name for item in last.backends if last.is_outage or last.code != "D460"],
         }
@@ -194,6 +196,7 @@ def occupancy_information(control: ControlBus) -> list[InformationJson]:
             "component": f"target.{name}",
             "title": f"Target {control.names.shown('target', name)} waits for its receiver",
             "reason": reason,
+            "trouble": describe_code(Occupied.code),
             "command": f"esb waiting --target {control.names.shown('target', name)}",
         }
         for name, reason in _list_reasons(control, is_overdue=False)
