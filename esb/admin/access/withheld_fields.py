@@ -37,7 +37,7 @@ def _show_status_text(text: str, entry: Entry) -> str:
 
 def _show_action_text(text: str, action: Entry) -> str:
     is_pause_by_bus = (action["actor"], action["what"]) == ("bus", "pause")
-    return NO_RIGHT if is_pause_by_bus and action["object"].startswith("target ") else text
+    return NO_RIGHT if is_pause_by_bus else text
 
 
 def _show_attempt(said: Mapping[str, str], attempt: Entry) -> dict[str, str]:
@@ -45,7 +45,7 @@ def _show_attempt(said: Mapping[str, str], attempt: Entry) -> dict[str, str]:
 
 
 def _show_error(error: Entry) -> dict[str, Any]:
-    shown = {name: error[name] for name in _ERROR_FACTS if name in error}
+    shown = {name: fact for name, fact in error.items() if name in _ERROR_FACTS}
     if error["code"] == GUESS_WARNING:  # its hint has only the settings that decide
         return {**shown, "message": code_title(GUESS_WARNING), "hint": error.get("hint", "")}
     rule = name_rule(error["code"], error["message"])
