@@ -73,7 +73,7 @@ async def test_an_operator_handles_a_failing_target_and_the_audit_shows_it(brows
         await tab.get_by_role("button", name="Sign in").click()
         await expect(tab.locator("#about")).to_contain_text("One delivery at a time tests the target")
         await expect(tab.locator("#waiting")).to_contain_text("the oldest 10 of 12")
-        await expect(tab.locator("#attempts tbody tr").first).to_contain_text("D411 connection refused")
+        await expect(tab.locator("#attempts tbody tr").first).to_contain_text("D411 the target is not reachable")
         await check_page(tab, "target")
 
         await tab.get_by_label("Reason").fill("ERP <b>update</b>")
