@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
@@ -10,6 +11,8 @@ from typing import Final, Literal, NamedTuple, get_args
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.config.sections.waivers import GUESS_WARNING
+from esb.config.tools.error_pages import code_title
 from esb.dry_run.changed_fields import FieldNames
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.replayed_requests import OutputKind
@@ -28,6 +31,7 @@ DifferenceKind = Literal["fails", "passes", "elsewhere", "body", "otherwise"]
 elsewhere: it goes to other targets. body: a target gets another body. otherwise: keys, headers or addresses differ."""
 
 FAILED_STATES: Final = ("quarantined", "unmatched", "dead", "refused")
+_LIST_INDEX: Final = re.compile(r"\[\d+\]")
 _STATE_WORDS: Final = {"unmatched": "parked", "dead": "kept as a dead letter"}
 
 
@@ -40,8 +44,8 @@ class Destination(Struct, frozen=True):
     code: str = ""
 
     def without_reason(self) -> Destination:
-        """Returns a copy that says why only by its code, because a reason may have a value of the message."""
-        return replace(self, why=self.code)
+        """Returns a copy that says why only by its code and title, because a reason may have a value of the message."""
+        return replace(self, why=_name_code(self.code))
 
     def __str__(self) -> str:
         return f"to {self.targets}" if self.targets else f"{self.state} {self.why}".strip()
@@ -446,8 +450,12 @@ def _is_event(result: ReplanResult) -> bool:
 
 
 def _end_states(result: ReplanResult) -> list[tuple[str, str]]:
-    """Returns the final state and the reason of each message in a plan that has no deliveries and is no event."""
-    return [(item.state, item.reason) for item in result.with_inner() if not (item.deliveries or _is_event(item))]
+    """Returns the final state and the reason of each message in a plan that has no deliveries and is no event.
+
+    Of an error only the cause counts, because its text may quote a limit or a line that has changed.
+    """
+    ended = [item for item in result.with_inner() if not (item.deliveries or _is_event(item))]
+    return [(item.state, _name_cause(item) if item.code else item.reason) for item in ended]
 
 
 def _moved(kind: DifferenceKind, after: Destination, before: Destination) -> PlanDifference:
@@ -467,7 +475,20 @@ def _destination(result: ReplanResult, names: Names) -> Destination:
 
 
 def _end_of(result: ReplanResult) -> Destination:
-    """Returns the final state of a plan with its code and reason. The reason has no values, so that equal failures have
-    equal texts.
-    """
-    return Destination(state=result.state, code=result.code, why=f"{result.code} {fingerprint(result.reason)}".strip())
+    """Returns the final state of a plan with its code and cause, in words that are equal for equal failures."""
+    return Destination(state=result.state, code=result.code, why=_name_cause(result))
+
+
+def _name_cause(result: ReplanResult) -> str:
+    """Names why a plan has ended: by its error and the place of that, else by the first sentence of its reason."""
+    if not result.code:
+        return fingerprint(result.reason.partition(". ")[0]).replace("#", "…")
+    error = next(iter(result.decision.errors), None)
+    if error is not None and error.code == GUESS_WARNING:
+        return f"{error.code} {error.message}"
+    place = _LIST_INDEX.sub("[]", error.place) if error is not None else ""
+    return _name_code(result.code) + (f", at {place}" if place else "")
+
+
+def _name_code(code: str) -> str:
+    return f"{code} {code_title(code)}" if code else ""

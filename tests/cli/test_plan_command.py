@@ -162,7 +162,7 @@ def test_a_part_that_no_longer_fails_is_reported_by_its_own_reason(tmp_path: Pat
         block_until(lambda: len(bus.json("held", "list", "--kind", "quarantine")["messages"]) == 3)
         (tmp_path / "lookups" / "articles.csv").write_text("sku,name\nA,Bolt\nB,Nut\n")
         (group,) = bus.json("plan")["impact"]["groups"]
-    assert (group["kind"], "lookup articles has no" in group["what"]) == ("passes", True), group
+    assert (group["kind"], "no such row, at lookup.articles" in group["what"]) == ("passes", True), group
 
 
 def test_a_removed_target_lists_its_waiting_deliveries_and_can_be_replaced(shop: Shop) -> None:

@@ -14,6 +14,7 @@ from esb.admin.request_parsing import BadRequest, parse_limit, parse_past_time
 from esb.admin.request_types import JournalRequest
 from esb.admin.serializers import format_time
 from esb.admin.store import message_queries
+from esb.engine.store.config_changes import TABLE_CHANGE, read_changed_tables
 from esb.engine.store.journal_chain import OperatorAction
 from esb.message.part_names import Names
 
@@ -65,9 +66,11 @@ async def list_actions(control: ControlBus, request: JournalRequest) -> Journal:
         since=parse_past_time(request.get("since")),
         until=parse_past_time(request.get("until")),
     )
+    tables = await control.query(read_changed_tables, [row.object for row in rows if row.what == TABLE_CHANGE])
+    objects = [f"table {tables[row.object]}" if row.object in tables else row.object for row in rows]
     return {
         "actions": [
-            {"at": format_time(row.at), "actor": row.actor, "what": row.what, "object": row.object, "why": row.why}
-            for row in rows
+            {"at": format_time(row.at), "actor": row.actor, "what": row.what, "object": name, "why": row.why}
+            for row, name in zip(rows, objects, strict=True)
         ]
     }

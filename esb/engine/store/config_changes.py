@@ -117,13 +117,15 @@ def plan_hash(running: str, wanted: str, moved: Mapping[str, str]) -> str:
 
 class PlannedChange(Struct, frozen=True):
     """A change from one configuration to another, by their hashes ("" before the first), and where the deliveries of
-    removed targets go. `name` is the hash that operators see, if it differs. A rollback went to `origin`."""
+    removed targets go. `name` is the hash that operators see, if it differs. A rollback went to `origin`.
+    An editor has changed only the `table`."""
 
     before: str
     after: str
     moved: Mapping[str, str] = {}
     name: str = ""
     origin: str = ""
+    table: str = ""
 
     @property
     def hash(self) -> str:
@@ -147,6 +149,8 @@ class RecordedChange(Struct, frozen=True, kw_only=True):
 MOVED_TARGETS = ("table", "moved")
 _READ = """SELECT a.at, a.actor, a.what, a.why, d.body FROM plan_action a JOIN definition d ON d.hash = a.plan
 WHERE a.what != 'approve' AND a.at <= ? ORDER BY a.id DESC LIMIT ?"""
+_OF_TABLES = """SELECT a.object, d.body FROM plan_action a JOIN definition d ON d.hash = a.plan
+WHERE a.what = ? AND a.object IN (SELECT value FROM json_each(?))"""
 
 
 def read_history(db: sqlite3.Connection, limit: int = 100, until: float = inf) -> list[RecordedChange]:
@@ -155,6 +159,13 @@ def read_history(db: sqlite3.Connection, limit: int = 100, until: float = inf) -
         RecordedChange(at=at, actor=actor, what=what, why=why, plan=msgspec.msgpack.decode(body, type=PlannedChange))
         for at, actor, what, why, body in db.execute(_READ, (until, limit))
     ]
+
+
+def read_changed_tables(db: sqlite3.Connection, objects: Sequence[str]) -> dict[str, str]:
+    """Returns the name of the changed table for each of these objects of the journal that is an editor's change."""
+    rows = db.execute(_OF_TABLES, (TABLE_CHANGE, msgspec.json.encode(objects).decode()))
+    plans = {name: msgspec.msgpack.decode(body, type=PlannedChange) for name, body in rows}
+    return {name: plan.table for name, plan in plans.items() if plan.table}
 
 
 def read_moved_targets(db: sqlite3.Connection) -> Mapping[str, str]:

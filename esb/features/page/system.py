@@ -52,7 +52,7 @@ def describe_object(text: str) -> tuple[str, str]:
         return f"plan {name[:12]}", "/ui/config"
     if kind == "replay":
         return text, url("/ui/replays", name)
-    if kind in ("route", "target") and name and " " not in name:
+    if kind in ("route", "target", "table") and name and " " not in name:
         return text, url(f"/ui/{kind}s", name)
     found = UID_PATTERN.findall(text)
     return text, url("/ui/messages", found[0]) if len(found) == 1 else ""

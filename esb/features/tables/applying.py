@@ -117,8 +117,10 @@ async def reject_draft(control: ControlBus, request: DraftAction) -> TableOutcom
     table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
     rights.require_responsible(request, table)
     actor = actor_of(request)
-    note = f"{'withdrawn' if actor in draft.authors else 'rejected'} by {actor}: {request.get('reason', '')}"
-    return await _save_state(control, request, table, draft.reopened(note.removesuffix(": ")), "reject")
+    is_own = actor in draft.authors
+    note = f"{'withdrawn' if is_own else 'rejected'} by {actor}: {request.get('reason', '')}"
+    reopened = draft.reopened(note.removesuffix(": "))
+    return await _save_state(control, request, table, reopened, "withdraw" if is_own else "reject")
 
 
 async def discard_draft(control: ControlBus, request: DraftAction) -> TableOutcome:

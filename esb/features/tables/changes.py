@@ -162,7 +162,7 @@ async def _commit(bus: Bus, running: Config, config: Config, change: TableChange
     if config is not running and bus.parts[CanarySlot].is_running:
         raise TableConflict("another configuration is on trial as a canary. An admin must promote or undo it first")
     notice = await asyncio.to_thread(bus.parts[ChangeState].files_notice.text_for, config.file)
-    plan = config_history.actual_plan(running, config)
+    plan = replace(config_history.actual_plan(running, config), table=change.name)
     moved = bus.outbound.moved_targets
     actor = name_both(change.authors, change.approver)
     action = OperatorAction(what=TABLE_CHANGE, actor=actor, why=f"{change.name}: {change.reason}")

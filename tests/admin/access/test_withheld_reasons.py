@@ -135,4 +135,5 @@ def test_the_impact_of_a_change_names_a_failure_only_by_its_code() -> None:
     difference = _moved("fails", failed, Destination("erp"))
     group = {"what": difference.what, "effect": difference.effect, "trouble": difference.trouble}
     (shown,) = hide_in_impact({"groups": [group]})["groups"]
-    assert (has_value(str(shown)), shown["effect"]) == (False, "be quarantined (M259) instead of going to erp")
+    assert not has_value(str(shown))
+    assert shown["effect"] == "be quarantined (M259 a string with another form) instead of going to erp"

@@ -229,3 +229,20 @@ async def test_a_key_that_looks_like_a_condition_gets_the_warning(tmp_path):
         assert [item["number"] for item in edited["warnings"]] == [3, 4, 5]
         assert [item["text"] for item in review["warnings"]] == [item["text"] for item in edited["warnings"]]
         assert [item["offers"] for item in review["readings"] if item["warning"]] == [[], [], []]
+
+
+async def test_a_review_counts_no_message_that_stays_held_and_names_causes_in_words(tmp_path):
+    async with open_depots(tmp_path) as tables:
+        await tables.order(1, country="DE", zip="01067", kg="10 kg")
+        await tables.order(2, country="DE", zip="1067", kg=45)
+        limit = await edit(tables, {"op": "set", "row": 1, "cells": {"kg": ">= 40"}})
+        assert (await tables.get("/review", draft=limit["draft"]["id"]))["effects"] == []
+        await tables.order(3, country="AT", zip="1010", kg=45)
+        await tables.order(4, country="AT", zip="50667", kg="heavy")
+        cells = {"country": "AT", "postcode": "01000-59999"}
+        draft = (await edit(tables, {"op": "set", "row": 1, "cells": cells}))["draft"]["id"]
+        for user, doubt in (("edda", "a message needed a guess"), ("ada", "than the table expects, but fits a range")):
+            effects = " ".join(item["text"] for item in (await tables.get("/review", user, draft=draft))["effects"])
+            assert f"{doubt})" in effects
+            assert "M353 a value that cannot be compared" in effects
+            assert "#" not in effects

@@ -75,7 +75,7 @@ async def test_effects_without_a_target_are_sentences_too(tables: TableBus) -> N
         ("plants.csv", {"code": "X", "plant": "Ulm", "size": "1"}, "no longer fail, and go to erp"),
     ):
         draft = await tables.draft(table, **cells)
-        (effect,) = (await tables.get("/review", draft=draft["id"]))["effects"]
+        (effect,) = (await tables.get("/review", "ada", draft=draft["id"]))["effects"]
         assert effect["text"] == f"1 of the last 2 messages would {sentence}"
         await tables.act("/apply", draft)
 

@@ -107,3 +107,20 @@ def test_the_admin_key_cannot_claim_to_be_a_user_who_has_signed_in():
     (approve,) = [item for item in list_endpoints() if item.path == "/tables/approve"]
     key = Principal(role="admin", sees_payloads=True, is_remote=True)
     assert not authorize(key, approve, {"user": "abe"}).get("user")
+
+
+async def test_the_audit_log_names_a_withdrawal_and_the_changed_table(tmp_path):
+    async with open_table_bus(tmp_path) as tables:
+        draft = await tables.draft("terms.csv", total=">= 100", days="45")
+        for user in ("edda", "abe"):
+            submitted = await tables.act("/apply", draft)
+            draft = (await tables.act("/reject", submitted["draft"], user))["draft"]
+        await tables.change(code="B", plant="Beuel")
+        actions = (await (await tables.client.get("/actions", headers=bearer("ada"))).json())["actions"]
+        assert {(item["actor"], item["what"], item["object"]) for item in actions} >= {
+            ("edda", "withdraw draft", "table terms.csv"),
+            ("abe", "reject draft", "table terms.csv"),
+            ("edda", "table", "table plants.csv"),
+        }
+        page = await tables.client.get("/ui/audit", headers=bearer("ada"))
+        assert 'href="/ui/tables/plants.csv">table plants.csv<' in await page.text()
