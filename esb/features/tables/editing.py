@@ -21,6 +21,7 @@ from esb.features.drafts.draft import actor_of
 from esb.features.tables import history
 from esb.features.tables.cell_checks import check_cells
 from esb.features.tables.changes import TableConflict
+from esb.features.tables.clash_words import describe_clash
 from esb.features.tables.conflicts import must_merge, read_version, version_of_others
 from esb.features.tables.differences import compare_rows, count_changes
 from esb.features.tables.draft import (
@@ -40,7 +41,7 @@ from esb.features.tables.older_versions import read_contents, read_older_rows
 from esb.features.tables.open_edits import read_disk
 from esb.features.tables.readings import cells_of_edits, find_warnings, read_cells
 from esb.features.tables.requests import EditRequest, MergeRequest, UndoRequest
-from esb.features.tables.responses import Edited, RowChange, describe_clash
+from esb.features.tables.responses import Edited, RowChange
 from esb.features.tables.rights import open_table, require_editor
 from esb.features.tables.row_editor import edit_rows
 from esb.features.tables.row_identity import identify_rows

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from esb.cli.output import print_table
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted
+from esb.features.tables.clash_words import describe_clash
 from esb.features.tables.replaced_rows import replaced_rows_since
-from esb.features.tables.responses import describe_clash
 
 if TYPE_CHECKING:
     from esb.features.tables.responses import (

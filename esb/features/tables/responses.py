@@ -238,12 +238,6 @@ class Clash(TypedDict):
     is_order: NotRequired[bool]
 
 
-def describe_clash(clash: Clash, draft: str = "draft") -> str:
-    """Names a clash with the texts of both sides. `draft` is the word for the first side."""
-    part = "place" if clash.get("is_order") else clash["column"] or "row"
-    return f'both change {clash["key"]} {part}: {draft} "{clash["draft"]}", other "{clash["other"]}"'
-
-
 class ConflictJson(TypedDict):
     """Other changes of the table: in another draft, applied since this draft began, or in the file on disk. The last
     two block the draft until it is merged."""

@@ -1,0 +1,14 @@
+"""The words for a clash. Commands that only ask the bus use them, so this module loads no response type."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from esb.features.tables.responses import Clash
+
+
+def describe_clash(clash: Clash, draft: str = "draft") -> str:
+    """Names a clash with the texts of both sides. `draft` is the word for the first side."""
+    part = "place" if clash.get("is_order") else clash["column"] or "row"
+    return f'both change {clash["key"]} {part}: {draft} "{clash["draft"]}", other "{clash["other"]}"'
