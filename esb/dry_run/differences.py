@@ -6,6 +6,7 @@ import re
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
+from textwrap import shorten
 from typing import Final, Literal, NamedTuple, get_args
 
 from msgspec import Struct
@@ -31,6 +32,8 @@ DifferenceKind = Literal["fails", "passes", "elsewhere", "body", "otherwise"]
 elsewhere: it goes to other targets. body: a target gets another body. otherwise: keys, headers or addresses differ."""
 
 FAILED_STATES: Final = ("quarantined", "unmatched", "dead", "refused")
+MAX_CAUSE_CHARS: Final = 95
+"""Less than a fingerprint has, so that no cause ends within a word."""
 _LIST_INDEX: Final = re.compile(r"\[\d+\]")
 _STATE_WORDS: Final = {"unmatched": "parked", "dead": "kept as a dead letter"}
 
@@ -480,9 +483,9 @@ def _end_of(result: ReplanResult) -> Destination:
 
 
 def _name_cause(result: ReplanResult) -> str:
-    """Names why a plan has ended: by its error and the place of that, else by the first sentence of its reason."""
+    """Names why a plan has ended: by its error and the place of that, else by the beginning of its reason."""
     if not result.code:
-        return fingerprint(result.reason.partition(". ")[0]).replace("#", "…")
+        return shorten(fingerprint(result.reason).replace("#", "…"), MAX_CAUSE_CHARS, placeholder=" …")
     error = next(iter(result.decision.errors), None)
     if error is not None and error.code == GUESS_WARNING:
         return f"{error.code} {error.message}"
