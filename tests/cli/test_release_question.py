@@ -72,8 +72,8 @@ def test_a_replay_asks_before_it_overwrites_a_newer_value(
     trial = DeliveryTrial(id="m.x", route="r", target="x", accepted_at=0, failure="400", verdict="passes")
     sent, outcome = [], {"replayed": 1, "had": 0, "failed": [], "open": [], "left": 0}
     monkeypatch.setattr(planned_commands, "_try_deliveries", lambda *given: ([trial], 0, [], ["overwrites"], NO_NAMES))
-    monkeypatch.setattr(planned_commands, "call_api", lambda *given, local: {"targets": []})
-    monkeypatch.setattr(planned_commands, "_send", lambda *given: sent.append(given) or outcome)
+    monkeypatch.setattr(planned_commands, "call_api", lambda *given, **options: {"targets": []})
+    monkeypatch.setattr(planned_commands, "_send", lambda *given: sent.append(given) or (outcome, {}))
     monkeypatch.setattr(release.os, "isatty", lambda number: True)
     result = CliRunner().invoke(esb, ["held", "replay", "m.x", "--through", "now"], input=answer)
     assert (len(sent), result.exit_code) == (count, 1 - count)

@@ -63,6 +63,7 @@ from esb.message.part_names import Names
 from esb.redaction import printable
 
 if TYPE_CHECKING:
+    from esb.admin.held.dead_letter_commands import HeldList
     from esb.admin.held.planned_outputs import Resent
     from esb.admin.monitoring.bus_status import BusStatus
     from esb.admin.monitoring.part_status import TargetStatus
@@ -109,6 +110,8 @@ def run_replay(
     """Shows or sends the replay. Ends with 1 when a delivery fails again."""
     if request.get("since") or request.get("until"):
         request = read_typed_times(request, load_config(file)[0])
+    if "seen" in request and not request["seen"]:
+        request = {**request, "seen": _read_seen(file)}
     if options.overwrite:
         request = {**request, "keep_newer": False}
         command += " --overwrite"
@@ -166,6 +169,12 @@ def run_replay(
         print_with_next({**response, **run, **later, "next": hint}, as_json, lambda _: print_progress(run))
         _check_outcome(run)
         check_later(later)
+
+
+def _read_seen(file: Path | None) -> str | None:
+    """Returns the present mark of the held items. A bus of 1.0 has none."""
+    found: HeldList = call_api(file, "GET", "/held/{kind}", {"kind": "held", "limit": 1}, quiet=True)
+    return found.get("seen")
 
 
 def _ask_for_risks(file: Path | None, request: Mapping[str, Any]) -> list[str]:

@@ -40,7 +40,6 @@ from esb.cli.terminal import print_line, print_lines
 from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT, MISSING_HINT, ReplayOptions, list_repeatable
 
 if TYPE_CHECKING:
-    from esb.admin.held.dead_letter_commands import HeldList
     from esb.admin.messages.message_trace import Trace
     from esb.admin.monitoring.bus_status import BusStatus
     from esb.features.replay.send_again import SentAgain
@@ -273,16 +272,10 @@ def replay_held(
         request = {"kind": kind, **selection_fields(**selection), "rest_of": rest_of}
         options = options if plans_again else replace(options, through="sent")
         command = selection_command(request, "replay")
-        run_replay(file, {**request, "seen": seen or _read_seen(file)}, options, as_json, command)
+        run_replay(file, {**request, "seen": seen}, options, as_json, command)
         return
     request = {"kind": kind, **change_fields(seen, **selection), "delivered": delivered or None}
     run_release(file, as_json, {**request, "choice": choice, "reason": options.why or None}, options.overwrite)
-
-
-def _read_seen(file: Path | None) -> str | None:
-    """Returns the present mark of the held items. A bus of 1.0 has none."""
-    found: HeldList = call_api(file, "GET", "/held/{kind}", {"kind": "held", "limit": 1}, quiet=True)
-    return found.get("seen")
 
 
 def list_verbs(group: str) -> list[click.Command]:

@@ -6,6 +6,7 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 from uuid import uuid4
 
@@ -122,9 +123,10 @@ async def test_one_node_replays_the_dead_letters_of_the_group_once(broker: Rabbi
         assert sorted(taken) == sorted(f"{item.id}.erp" for item in sent)
 
         for node in (one, two):
-            node.targets["erp"].answer("422", "422")
-        again = await one.send("{}")
-        await until(lambda: _is_dead(one, again.id))
+            node.targets["erp"].answer(*["422"] * 8)
+        for _ in range(4):  # three in a row stop the replay with one left
+            again = await one.send("{}")
+            await until(partial(_is_dead, one, again.id))
         await one.ask("/replays", name="fails", kind="dead", all=True, wait="1h")
         await until(lambda: has_failed_elsewhere(create_control_bus(two.bus), "fails"))
         assert not await has_failed_elsewhere(create_control_bus(two.bus), "both")
