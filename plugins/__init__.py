@@ -6,6 +6,7 @@ from typing import Final
 ON_DEMAND: Final = {
     "adapters.amqp": "source amqp, target amqp",
     "adapters.any_of": "target any_of",
+    "adapters.as2": "source as2, target as2",
     "adapters.aws": "source eventbridge, source s3, source sqs, target eventbridge, target s3, target sqs",
     "adapters.command": "step run, target run",
     "adapters.counter": "target counter",

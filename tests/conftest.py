@@ -25,6 +25,7 @@ from support.servers.kafka import Kafka, running_kafka
 from support.servers.mosquitto import Mosquitto, running_mosquitto
 from support.servers.moto import AwsServer, Moto, running_moto
 from support.servers.nginx import Nginx, running_nginx
+from support.servers.openas2 import OpenAs2, openas2_in
 from support.servers.rabbit import Rabbit
 from support.servers.seaweedfs import running_seaweedfs
 from support.servers.tls_rabbit import Guarded, guard
@@ -159,6 +160,12 @@ def apicurio() -> Iterator[str]:
 @pytest.fixture(scope="session")
 def hapi() -> Iterator[FhirServer]:
     with running_hapi() as server:
+        yield server
+
+
+@pytest.fixture
+def openas2(tmp_path: Path) -> Iterator[OpenAs2]:
+    with openas2_in(tmp_path / "openas2") as server:
         yield server
 
 

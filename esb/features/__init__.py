@@ -14,6 +14,7 @@ FEATURES: Final = (
     "quality",
     "caller_limits",
     "counters",
+    "evidence",
     "ask_first",
     "policy",
     "page",

@@ -5,7 +5,7 @@ They count in the order in which the sources have joined the route (`esb.engine.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 SOURCE_KEY = "entrance"
@@ -21,6 +21,12 @@ def source_number(name: str, route: str) -> int:
     """The number in the name of a source; 0 for the first source of the route and for any other name."""
     number = name.removeprefix(f"route.{route}.")
     return int(number) if number != name and number.isdigit() else 0
+
+
+def route_of_source(name: str, routes: Collection[str]) -> str:
+    """The route, among `routes`, that has the source of this name."""
+    route = name.removeprefix("route.")
+    return route if route in routes else route.rpartition(".")[0]
 
 
 def seed_at_source(name: str, seed: str) -> str:

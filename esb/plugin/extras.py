@@ -13,6 +13,7 @@ from importlib.machinery import PathFinder
 from typing import Final
 
 EXTRAS: Final = {
+    "as2": ("asn1crypto>=1.5.1", "cryptography>=45"),
     "avro": ("cramjam>=2.11", "fastavro>=1.16"),
     "aws": ("aiobotocore>=3.7",),
     "ftp": ("aioftp>=0.26.3",),

@@ -11,6 +11,7 @@ PAGE = ROOT / "docs" / "reference" / "adapters" / "README.md"
 HEAD = "| adapter or format | tested against | rules kept |\n| --- | --- | --- |\n"
 KNOWN = {
     "amqp": ("amqp.md", "RabbitMQ 3.10 and 4"),
+    "as2": ("as2.md", "OpenAS2, OpenSSL"),
     "astm": ("../formats/astm-records.md", "public sample files"),
     "edifact": ("../formats/edi.md", "pydifact, public sample files"),
     "eventbridge": ("sqs.md", "moto"),

@@ -24,7 +24,7 @@ from esb.testing.plugin_checks.examples import Example
 
 REGISTRY = load_plugins()
 SERVERS = ("amqp", "eventbridge", "ftp", "mqtt", "s3", "sftp", "smb", "sqs", "stomp")
-PORTS = ("http", "mllp", "smtp", "soap", "tcp")
+PORTS = ("as2", "http", "mllp", "smtp", "soap", "tcp")
 FETCHING = {
     **dict.fromkeys((*SERVERS, "imap", "poll"), partners.Server),
     "file": partners.Folder,

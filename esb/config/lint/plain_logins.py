@@ -69,7 +69,8 @@ def _sends_login(config: Config, spec: ComponentSpec) -> bool:
         return True
     if isinstance(spec, TargetSpec) and listed_headers(spec) & _LOGIN_HEADERS:
         return True
-    sent = (value for path, value in leaves(spec.options) if path[0] not in _UNSENT_SECRETS)
+    unsent = _UNSENT_SECRETS.union(spec.component.private_keys)
+    sent = (value for path, value in leaves(spec.options) if path[0] not in unsent)
     return any(isinstance(value, Secret) or BRACED_REFERENCE.search(str(value)) for value in sent)
 
 

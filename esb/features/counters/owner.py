@@ -6,11 +6,12 @@ The owner does not change while its store exists. While it is away, deliveries t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
+from uuid import uuid4
 
 from msgspec import Struct
 
@@ -20,10 +21,21 @@ from esb.engine.store.counter_guards import is_owner
 from esb.engine.store.reader import open_database
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.store import Store
-from esb.errors import EsbError, Rejected
+from esb.errors import DeliveryError, EsbError, MaybeSent, Rejected
+from esb.features.counters.awaited import Sending
 from esb.features.counters.numbers import MAX_NAME_CHARS, clear
-from esb.features.counters.requests import Acknowledge, Count, CounterReply, CounterRequest, Failed, make_ticket, serve
-from esb.plugin.declarations.numbering import Acknowledgement
+from esb.features.counters.requests import (
+    Acknowledge,
+    Count,
+    CounterReply,
+    CounterRequest,
+    Expect,
+    Failed,
+    make_ticket,
+    serve,
+)
+from esb.message.message import Delivery
+from esb.plugin.declarations.numbering import Acknowledgement, Awaited
 from esb.plugin.targets import NotAttempted
 
 if TYPE_CHECKING:
@@ -123,6 +135,25 @@ class CounterClient(CounterService):
 
     async def record_acknowledgements(self, answers: Sequence[Acknowledgement], /) -> Sequence[str]:
         return (await self.ask(Acknowledge(answers))).unknown
+
+    @asynccontextmanager
+    async def awaiting(self, delivery: Delivery, parts: Sequence[Awaited], within_s: float, /) -> AsyncIterator[None]:
+        sending = Sending(
+            ticket=make_ticket(delivery.id, delivery.created),
+            attempt=uuid4().hex,
+            target=delivery.target,
+            messages=[delivery.message_id],
+            within_s=within_s,
+            parts=parts,
+        )
+        await self.ask(Expect(sending))
+        try:
+            yield
+        except DeliveryError as error:
+            if not isinstance(error, MaybeSent):
+                with suppress(NotAttempted):  # the acknowledgement becomes overdue, which is true as well
+                    await self.ask(Failed(tickets=(), unsent=sending))
+            raise
 
     async def reset(self) -> None:
         await self._store.write(clear)

@@ -65,6 +65,7 @@ SERVERS = {
     "moto": Server("", "usr", ("moto_server",), ("moto",), "moto", is_shared=True),
     "nginx": Server("nginx-light", "usr/sbin/nginx", ("nginx",), ("nginx",)),
     "odbc": Server("unixodbc libsqliteodbc", "usr/lib/*/odbc/libsqlite3odbc.so"),
+    "openas2": Server(f"{JAVA} openssl", "usr/bin/mvn", (), ("openas2",), "openas2"),
     "pgbouncer": Server("pgbouncer", "usr/sbin/pgbouncer", ("pgbouncer",)),
     "postgres": Server("postgresql", "usr/lib/postgresql/*/bin/postgres", ("initdb", "psql"), ("postgresql",)),
     "prometheus": Server("prometheus", "usr/bin/promtool", ("promtool",)),

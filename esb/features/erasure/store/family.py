@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import Struct
 
 from esb.admin.store import message_queries
+from esb.engine.store.evidence import EVIDENCE_KEY
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.rows import HELD_STATES, unpack_keys, unpack_values
 from esb.engine.store.records import BusinessKeys
@@ -50,6 +51,7 @@ class Sources(Struct, frozen=True):
     - `keyed_routes` has, for each key, the routes whose messages get it, there or in a later route.
     - `splitting_routes` has, for each key, the routes whose parts get it.
     - `subscribers` are the routes that read topics, and `referring` those that replace bodies by references.
+    - With `has_evidence` a message may have evidence in another store.
     - `answering_by_place` are the targets with `each`.
     - The key 100.0 is the key 100, except for the `text_keys`, which may be declared texts.
     - `late_keys` are computed for rows that were stored without them.
@@ -59,6 +61,7 @@ class Sources(Struct, frozen=True):
     keyed_routes: dict[str, set[str]] = {}
     subscribers: Collection[str] = ()
     referring: Collection[str] = ()
+    has_evidence: bool = False
     splitting_routes: dict[str, set[str]] = {}
     answering_by_place: Collection[str] = ()
     text_keys: Collection[str] = ()
@@ -185,6 +188,10 @@ class FamilySearch:
         if kind in ("own-event", "shared-event"):
             for member in self._subscribed.get(uid, ()):
                 self._add_copy(member, is_own=kind == "own-event")
+        if kind in ("own-evidence", "shared-evidence"):
+            for piece in message_queries.messages(self._db, key=f"{EVIDENCE_KEY}={uid}", limit=-1):
+                for member in self._read("WHERE m.id = ?", piece.row):
+                    self._add(member, is_own=kind == "own-evidence")
         if kind in ("own", "shared", "origin"):
             for member in self._read(f"WHERE m.id = {ROW_OF_UID}", uid):
                 if kind == "origin":
@@ -269,6 +276,8 @@ class FamilySearch:
             for made in self._read(f"WHERE m.id = {ROW_OF_UID}", member.gathered_into):
                 count = self._source_of(made.row).get("gathered", {}).get("count")
                 self._add(made, is_own=self._own_members[made.uid] == count)
+        if self._sources.has_evidence and member.made != "tap":
+            self._link(f"{kind}-evidence:{member.uid}")
         if member.made == "event":
             self._link(f"{kind}-event:{member.uid}")
         for target, nr, round_ in self._db.execute(_TO_KEY_OWNER, (member.row,)).fetchall():

@@ -29,6 +29,7 @@ TITLES: Final[Mapping[str, tuple[int, str]]] = {
     "A320": (503, "too many connections"),
     "A321": (417, "this expectation cannot be met"),
     "A322": (501, "this Transfer-Encoding is not supported"),
+    "A323": (403, "no such partner"),
     "A610": (403, "the caller lacks a scope"),
     "A611": (429, "too many refused logins"),
 }

@@ -1,0 +1,50 @@
+"""`esb evidence` writes the signed documents and receipts of a message into a folder."""
+
+from __future__ import annotations
+
+import gzip
+import re
+from base64 import b64decode
+from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+import click
+
+from esb.cli.client import call_api
+from esb.cli.options import config_option, unmask_option
+from esb.cli.terminal import print_line
+
+if TYPE_CHECKING:
+    from esb.admin.messages.message_trace import Trace
+    from esb.features.evidence.endpoints import EvidenceFile, EvidenceFiles
+
+
+@click.command(epilog="Example: esb evidence invoice=4711 proof")
+@click.argument("message")
+@click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+@unmask_option
+@config_option
+def evidence(message: str, folder: Path, unmask: str | None, file: Path | None) -> None:
+    """Write the signed documents and receipts of a message into a folder.
+
+    MESSAGE is an id or a business key. The files cover each message that `esb trace` shows for it.
+    """
+    trace: Trace = call_api(file, "GET", f"/trace/{quote(message, safe='')}")
+    pieces: dict[str, EvidenceFile] = {}
+    for journey in trace["journeys"]:
+        found: EvidenceFiles = call_api(file, "GET", f"/evidence/{journey['id']}", {"unmask": unmask})
+        pieces |= {piece["id"]: piece for piece in found["files"]}
+    if not pieces:
+        raise click.ClickException("the message has no evidence: it has not gone by AS2, or its bodies are pruned")
+    folder.mkdir(parents=True, exist_ok=True)
+    for piece in pieces.values():
+        path = folder / _file_name(piece)
+        path.write_bytes(gzip.decompress(b64decode(piece["content"])))
+        print_line(str(path))
+
+
+def _file_name(piece: EvidenceFile) -> str:
+    """Returns a name of its own for each piece. A document that was sent again with other content has two."""
+    name = re.sub(r"[^\w.-]", "-", piece["name"])
+    return f"{name}.{piece['id'][:8]}.eml"

@@ -1,0 +1,68 @@
+"""The endpoint that gives the evidence of a message."""
+
+# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
+import asyncio
+from base64 import b64encode
+from typing import Final, NotRequired, TypedDict
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.request_parsing import BadRequest
+from esb.admin.request_types import ActingUser
+from esb.admin.store import message_queries
+from esb.engine.store.evidence import EVIDENCE_KEY, NAME_FIELD
+from esb.engine.store.journeys import read_journey
+
+
+class EvidenceRequest(ActingUser):
+    """A request for the evidence of a message. `unmask` is the reason, and `key` a key of `[bus] unmask`."""
+
+    id: str
+    unmask: NotRequired[str]
+    key: NotRequired[str]
+
+
+class EvidenceFile(TypedDict):
+    """A signed document or receipt. `content` is packed with gzip, in base64."""
+
+    id: str
+    name: str
+    content: str
+
+
+class EvidenceFiles(TypedDict):
+    """The evidence of a message, as far as it is not pruned or erased."""
+
+    files: list[EvidenceFile]
+
+
+async def read_evidence(control: ControlBus, request: EvidenceRequest) -> EvidenceFiles:
+    """The evidence that this store has for a message. Raises BadRequest if it would show hidden values."""
+    pieces = await control.query(message_queries.messages, key=f"{EVIDENCE_KEY}={request['id']}", limit=-1)
+    if pieces and control.config.hidden_fields:
+        redactor = await control.redactor(request, f"message {request['id']}")  # type: ignore[arg-type]
+        if not redactor.unmasked:
+            raise BadRequest("signed bytes cannot be masked, and may have hidden values. Add --unmask --why REASON")
+    files: list[EvidenceFile] = []
+    for piece in reversed(pieces):
+        journey = await control.access.query(read_journey, piece.uid)
+        if journey is None or NAME_FIELD not in journey.source:
+            continue
+        packed = await control.access.read_body(journey.body, journey.body_file)
+        if packed:
+            content = await asyncio.to_thread(b64encode, packed)
+            files.append({"id": piece.uid, "name": journey.source[NAME_FIELD], "content": content.decode()})
+    return {"files": files}
+
+
+EVIDENCE_ENDPOINTS: Final = (
+    Endpoint(
+        method="GET",
+        path="/evidence/{id}",
+        payloads="always",
+        about="The signed documents and receipts of a message",
+        handler=read_evidence,
+        is_slow=True,
+        request=EvidenceRequest,
+    ),
+)

@@ -1,0 +1,94 @@
+"""Reads our private keys and the partner's certificates."""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from functools import lru_cache
+from typing import NamedTuple
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
+from esb_plugins.adapters.as2.options import As2Options
+from msgspec import Struct
+
+from esb import Context, OptionError
+
+_PEM_START = b"-----BEGIN"
+
+
+class Identity(NamedTuple):
+    """One of our private keys, with its certificate."""
+
+    certificate: x509.Certificate
+    key: rsa.RSAPrivateKey
+
+
+class Keyring(Struct, frozen=True):
+    """The keys for one partner. With `is_legacy` it may use SHA-1 and 3DES."""
+
+    ours: list[Identity]
+    theirs: list[x509.Certificate]
+    is_legacy: bool = False
+
+
+def read_keyring(options: As2Options, context: Context) -> Keyring:
+    """Reads the current keys. Raises OptionError, and SecretMissing."""
+    ours = [_read_identity(context.secret(reference)) for reference in options.keys]
+    return Keyring(ours, read_certificates(options, context), options.legacy)
+
+
+@lru_cache(maxsize=16)  # checking a private key is slow, and all partners have the same
+def _read_identity(pem: str) -> Identity:
+    hint = "put an RSA key without a password and its certificate into the secret, both as PEM"
+    try:
+        key = load_pem_private_key(pem.encode(), password=None)
+        certificates = x509.load_pem_x509_certificates(pem.encode())
+    except (ValueError, TypeError, UnsupportedAlgorithm) as error:
+        raise OptionError("key", "the secret lacks a readable key or certificate", hint) from error
+    own = [item for item in certificates if item.public_key() == key.public_key()]
+    if not own or not isinstance(key, rsa.RSAPrivateKey):
+        raise OptionError("key", "the secret has no RSA key with its certificate", hint)
+    return Identity(own[0], key)
+
+
+def read_certificates(options: As2Options, context: Context) -> list[x509.Certificate]:
+    """Reads the partner's certificates, each from a file or from its own text. Raises OptionError."""
+    certificates = []
+    for text in options.certificates:
+        try:
+            is_file = text in options.certificate_files
+            content = (context.folder / text).read_bytes() if is_file else _decode_text(text)
+            certificates.append(_parse_certificate(content))
+        except OSError as error:
+            raise OptionError("certificate", f'"{text}" cannot be read: {error.strerror}', code="E121") from error
+        except (ValueError, UnsupportedAlgorithm) as error:
+            hint = "name a file that ends with .pem, .crt, .cer or .der, or paste the whole text of the certificate"
+            raise OptionError("certificate", f'"{text[:40]}" is no certificate with an RSA key', hint) from error
+    return certificates
+
+
+def _decode_text(text: str) -> bytes:
+    """Returns the DER of a certificate in base64. A cell of a table may have lost the line ends of its PEM."""
+    between_marks = text.split("-----")[2:3]
+    return b64decode("".join(between_marks) or text)
+
+
+def _parse_certificate(content: bytes) -> x509.Certificate:
+    """Reads the first certificate of a file. The others are of authorities, which must not sign for the partner."""
+    load = x509.load_pem_x509_certificate if _PEM_START in content else x509.load_der_x509_certificate
+    certificate = load(content)
+    if not isinstance(certificate.public_key(), rsa.RSAPublicKey):
+        raise ValueError("the key is no RSA key")
+    return certificate
+
+
+def list_ends(options: As2Options, context: Context) -> dict[str, float]:
+    """Returns when each certificate ends, by a name for an operator. Raises OptionError, and SecretMissing."""
+    keyring = read_keyring(options, context)
+    ours = zip(options.keys, keyring.ours, strict=True)
+    ends = {str(secret): identity.certificate.not_valid_after_utc.timestamp() for secret, identity in ours}
+    for number, certificate in enumerate(keyring.theirs, 1):
+        ends[f"certificate {number} of {options.them}"] = certificate.not_valid_after_utc.timestamp()
+    return ends

@@ -1,0 +1,226 @@
+"""The source `as2`: verifies a partner's document, stores it, and only then gives the receipt."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, nullcontext
+from pathlib import PureWindowsPath
+from typing import Final
+
+from aiohttp import web
+from esb_plugins.adapters.as2 import layers, mdn
+from esb_plugins.adapters.as2.endpoint import Endpoint, add_partner
+from esb_plugins.adapters.as2.keyring import Keyring, read_keyring
+from esb_plugins.adapters.as2.late_receipts import record_receipt
+from esb_plugins.adapters.as2.layers import Opened, Signed
+from esb_plugins.adapters.as2.mime import Entity, Unreadable
+from esb_plugins.adapters.as2.options import As2Source, check_source
+from esb_plugins.adapters.as2.receipt_queue import ReceiptQueue, check_receipt_url
+from esb_plugins.adapters.http.serving.body import BodyLimits, read_whole_body
+from esb_plugins.adapters.http.serving.login import Login, credentials_of
+from esb_plugins.adapters.http.serving.problems import RequestRefused, build_response
+from esb_plugins.adapters.http.serving.request import check_transfer_coding
+from esb_plugins.adapters.http.serving.route_handler import (
+    connection_of,
+    keep_listening,
+    send_continue,
+    start_listener,
+)
+
+from esb import Accept, Busy, Context, DeliveryError, Incoming, OptionError, Problem, SecretMissing, one_line
+
+ROOM_FOR_LAYERS_BYTES: Final = 65_536
+"""The signature and the headers around a document of `max_body` bytes."""
+LARGE_BODY_BYTES: Final = 1_000_000
+"""Larger messages of one partner are opened one after the other, because each takes ten times its size in memory."""
+_MESSAGE_ID: Final = re.compile(r"[ -~]{1,998}")
+_ADDRESSES: Final = ("AS2-From", "AS2-To", "Message-ID")
+_UNVERIFIED: Final = "The message cannot be decrypted, or does not have your signature."
+"""The words for each failure before the signature is verified. Different ones would help to break the encryption."""
+
+
+class As2Receiver:
+    """Receives the documents of one partner, and its late receipts."""
+
+    def __init__(self, options: As2Source, context: Context, endpoint: Endpoint) -> None:
+        self._options = options
+        self._context = context
+        self._endpoint = endpoint
+        self._login = Login(context, ())
+        self._queue = ReceiptQueue(options, context)
+        self._large_body_lock = asyncio.Lock()
+        size = int(options.max_body) + ROOM_FOR_LAYERS_BYTES
+        self._limits = BodyLimits(size, float(endpoint.listener.settings.body_timeout))
+
+    async def run(self, accept: Accept, /) -> None:
+        """Serves until cancelled."""
+        names = (self._options.them, self._options.us)
+        listener = self._endpoint.listener
+        self._endpoint.partners[names] = lambda request, headers: self._receive(request, headers, accept)
+        try:
+            await start_listener(listener, self._context)
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._queue.run())
+                await keep_listening(listener, self._context)
+        finally:
+            self._endpoint.partners[names] = None
+
+    async def _receive(self, request: web.BaseRequest, headers: Mapping[str, str], accept: Accept) -> web.Response:
+        """Answers one request of the partner. Raises RequestRefused, and the errors of `accept`."""
+        credentials = credentials_of(request, headers)
+        await self._login.caller(credentials)
+        self._check_headers(headers)
+        send_continue(request, headers, self._limits.size)
+        connection_of(request).current_request = request
+        entity = Entity(headers, await read_whole_body(request, self._limits))
+        async with self._large_body_lock if len(entity.body) > LARGE_BODY_BYTES else nullcontext():
+            return await self._answer(entity, credentials.address, accept)
+
+    async def _answer(self, entity: Entity, address: str, accept: Accept) -> web.Response:
+        """Verifies a message or a receipt from this address, stores it, and returns the response."""
+        headers = entity.headers
+        keyring = await self._read_keyring()
+        opened = None
+        try:
+            opened = await self._context.thread(layers.open_layers, entity, keyring, self._limits.size)
+            if opened.document.media_type == mdn.REPORT_TYPE:
+                return await self._take_receipt(opened, headers)
+            body = await self._context.thread(self._read_document, opened)
+        except Unreadable as error:
+            await self._login.report(address, Problem("A324", f"an AS2 message is refused: {error}"))
+            return await self._refuse(headers, keyring, *self._describe_refusal(opened, error))
+        [accepted] = await accept.many([self._incoming(body, opened.document, headers, address)])
+        if isinstance(accepted, Exception):
+            raise accepted
+        await self._keep(accepted.id, "message", opened.signed, _addresses(headers))
+        return await self._confirm(accepted.id, headers, keyring, opened.signed)
+
+    def _describe_refusal(self, verified: Opened | None, error: Unreadable) -> tuple[str, str]:
+        """Returns the disposition and the words for the sender. Only the partner learns the cause."""
+        if verified is None:
+            return mdn.NOT_AUTHENTIC, _UNVERIFIED
+        lacks_encryption = self._options.encrypt and not verified.was_encrypted
+        return mdn.NOT_ENCRYPTED if lacks_encryption else mdn.NOT_PROCESSED, str(error)
+
+    def _check_headers(self, headers: Mapping[str, str]) -> None:
+        check_transfer_coding(headers)
+        if not _MESSAGE_ID.fullmatch(headers.get("message-id", "")):
+            raise RequestRefused("A316", "an AS2 message needs a Message-ID of printable ASCII")
+        if "receipt-delivery-option" in headers:
+            check_receipt_url(headers["receipt-delivery-option"], self._options, self._context)
+
+    async def _read_keyring(self) -> Keyring:
+        """Returns the current keys. Raises Busy, so that the partner tries again."""
+        try:
+            keyring: Keyring = await self._context.thread(read_keyring, self._options, self._context)
+        except (OptionError, SecretMissing) as error:
+            self._context.health("down", f"the keys cannot be read: {error}")
+            raise Busy("signatures cannot be checked now") from error
+        return keyring
+
+    def _read_document(self, opened: Opened) -> bytes:
+        """Returns the document of a verified message. Raises Unreadable."""
+        if self._options.encrypt and not opened.was_encrypted:
+            raise Unreadable("it is not encrypted, and the source does not have encrypt = false")
+        if opened.document.media_type == "multipart/related":
+            raise Unreadable("several attachments in one message are not supported")
+        return opened.document.decode()
+
+    def _incoming(self, body: bytes, document: Entity, headers: Mapping[str, str], address: str) -> Incoming:
+        """Makes the message. An invalid one is quarantined, because a receipt only says that it has arrived."""
+        them = self._options.them
+        message_id = mdn.bare_id(headers["message-id"])
+        about = {
+            "from": them,
+            "to": self._options.us,
+            "message_id": message_id,
+            "name": PureWindowsPath(document.file_name).name,
+            "subject": headers.get("subject", ""),
+            "peer": address,
+        }
+        media_type = document.header("content-type")
+        return Incoming(
+            body=body,
+            headers={"content-type": media_type} if media_type else {},
+            about=about,
+            once=f"{them}/{message_id}",
+            media_type=media_type,
+            can_reject=False,
+        )
+
+    async def _confirm(self, uid: str, headers: Mapping[str, str], keyring: Keyring, signed: Signed) -> web.Response:
+        """Gives the receipt for a stored document, in the way that the partner has asked for."""
+        if "disposition-notification-to" not in headers:
+            return web.Response()
+        report = mdn.write_report(self._options.us, headers, mdn.PROCESSED, "The document is stored.", signed)
+        signed_report = await self._context.thread(layers.sign, report, keyring.ours[0])
+        receipt = self._address(signed_report, report, headers)
+        await self._keep(uid, "receipt", signed_report, _addresses(receipt.headers), of=signed.content)
+        if "receipt-delivery-option" not in headers:
+            return _to_response(200, receipt)
+        await self._queue.add(headers["receipt-delivery-option"], receipt)
+        return web.Response()
+
+    async def _refuse(self, headers: Mapping[str, str], keyring: Keyring, disposition: str, text: str) -> web.Response:
+        """Answers with a receipt of the error. Nothing is stored.
+
+        A partner that reads no receipt from the response gets an error status. A later receipt is never sent for a
+        refusal, because anybody could ask for one.
+        """
+        report = mdn.write_report(self._options.us, headers, disposition, text, signed=None)
+        signed_report = await self._context.thread(layers.sign, report, keyring.ours[0])
+        reads_response = "disposition-notification-to" in headers and "receipt-delivery-option" not in headers
+        return _to_response(200 if reads_response else 403, self._address(signed_report, report, headers))
+
+    def _address(self, signed: Signed, report: Entity, request: Mapping[str, str]) -> Entity:
+        """Returns a receipt with its AS2 headers. It has its signature if the request asks for one."""
+        wants_signature = "pkcs7-signature" in request.get("disposition-notification-options", "").lower()
+        entity = signed.to_entity() if wants_signature else report
+        addresses = mdn.address_headers(self._options, mdn.new_receipt_id(), self._context.clock.now())
+        return Entity({**addresses, "Subject": "AS2 receipt", **entity.headers}, entity.body)
+
+    async def _take_receipt(self, opened: Opened, headers: Mapping[str, str]) -> web.Response:
+        """Records the partner's late receipt for a document that a target has sent.
+
+        Raises Unreadable, RequestRefused and Busy.
+        """
+        receipt = mdn.read_report(opened.document)
+        try:
+            is_known = await record_receipt(self._options, receipt, self._context)
+        except DeliveryError as error:
+            raise Busy("receipts cannot be recorded now") from error
+        if not is_known:
+            unknown = one_line(receipt.message_id, 200)
+            self._context.logger("as2").warning("%s: a receipt for the unknown message %s", self._context.name, unknown)
+            raise RequestRefused("A316", "the receipt is for no message that waits for one")
+        uid = receipt.message_id.partition(".")[0]
+        await self._keep(uid, f"receipt-{receipt.message_id.rpartition('.')[0]}", opened.signed, _addresses(headers))
+        return web.Response()
+
+    async def _keep(self, uid: str, name: str, signed: Signed, headers: dict[str, str], of: bytes = b"") -> None:
+        """Stores evidence. Raises Busy, so that the partner sends again."""
+        evidence = await self._context.thread(signed.to_evidence, headers)
+        try:
+            await self._context.keep_evidence(uid, name, evidence, of=of or signed.content)
+        except DeliveryError as error:
+            raise Busy("the evidence cannot be stored now") from error
+
+
+def _addresses(headers: Mapping[str, str]) -> dict[str, str]:
+    entity = Entity(headers, b"")
+    return {name: entity.header(name.lower()) for name in _ADDRESSES}
+
+
+def _to_response(status: int, receipt: Entity) -> web.Response:
+    others = {name: value for name, value in receipt.headers.items() if name != "Content-Type"}
+    return build_response(status, receipt.body, receipt.headers["Content-Type"], others)
+
+
+@asynccontextmanager
+async def open_source(options: As2Source, context: Context) -> AsyncIterator[As2Receiver]:
+    check_source(options)
+    endpoint = await add_partner(options, context)
+    await context.thread(read_keyring, options, context)
+    yield As2Receiver(options, context, endpoint)

@@ -1,0 +1,37 @@
+"""Evidence shows no hidden value, and is erased with its message."""
+
+from __future__ import annotations
+
+import pytest
+from support.as2_partner import ORDER, as2_partner, secured
+
+from esb.admin.request_parsing import BadRequest
+from esb.engine.store.evidence import Evidence, keep_evidence
+from esb.features.erasure.erasures import describe_sources
+from esb.features.erasure.store.family import FamilySearch
+from esb.features.erasure.store.subject import Subject
+
+
+async def test_evidence_needs_unmask_where_fields_are_hidden():
+    async with as2_partner(head='bus.hide = ["iban"]\n') as partner:
+        await partner.send(secured(b'{"iban": "DE02"}'))
+        [uid] = [row.uid for row in await partner.stored() if row.made == "source"]
+        with pytest.raises(BadRequest, match="--unmask"):
+            await partner.evidence(uid)
+        assert b"DE02" in (await partner.evidence(uid, unmask="a dispute"))[0][1]
+
+
+async def test_an_erasure_finds_the_evidence_that_stands_alone_in_another_store():
+    async with as2_partner() as partner:
+        store = partner.harness.bus.store
+        piece = Evidence(message_id="elsewhere", route="to_bolt", name="message", content=ORDER, subject=ORDER)
+        await keep_evidence(store, piece)
+        sources = describe_sources(partner.harness.bus.config, store.bodies)
+
+        def follow(db):
+            search = FamilySearch(db, sources, Subject("customer", "4711"))
+            search.follow("own-evidence:elsewhere")
+            return search.finish()
+
+        assert [member.made for member in (await store.query(follow)).own.values()] == ["tap"]
+        assert sources.has_evidence

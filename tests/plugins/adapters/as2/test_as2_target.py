@@ -1,0 +1,129 @@
+"""The target `as2`: only a verified receipt with the right MIC is a delivery."""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+
+import pytest
+from click.testing import CliRunner
+from esb_plugins.adapters.as2 import mdn
+from support.as2_bus import As2Bus, partner_text
+from support.as2_partner import ORDER, as2_partner, receipt
+
+from esb.cli import esb
+
+
+def _edited(pattern, replacement):
+    return partial(receipt, edit=lambda text: re.sub(pattern, replacement, text))
+
+
+def _with_sha512(request, opened):
+    return receipt({**request, "disposition-notification-options": "signed-receipt-micalg=optional, SHA-512"}, opened)
+
+
+RESPONSES = {
+    "processed": (receipt, "delivered"),
+    "a duplicate": (partial(receipt, disposition="processed/Warning: duplicate-document"), "delivered"),
+    "another digest, phax/as2-server 9": (_with_sha512, "delivered"),
+    "another spelling, phax/phase2 75": (_edited(b"sha-256", b"SHA256"), "delivered"),
+    "no recipient, django-pyas2 52": (_edited(rb"(Original|Final)-Recipient.*\n", b""), "delivered"),
+    "a wrong MIC, phax/phase2 59": (_edited(rb"MIC: ....", b"MIC: AAAA"), "parked"),
+    "no MIC": (_edited(rb"Received-Content-MIC.*\n", b""), "parked"),
+    "a wrong signer": (partial(receipt, signer="NEXT"), "parked"),
+    "no signature": (partial(receipt, signer=""), "parked"),
+    "an error": (partial(receipt, disposition=mdn.NOT_PROCESSED), "dead"),
+    "a failure": (partial(receipt, disposition="failed/Failure: unsupported format"), "dead"),
+    "wrong keys": (partial(receipt, disposition=mdn.NOT_AUTHENTIC, signer=""), "due"),
+    "another message": (_edited(rb"Message-ID: <", b"Message-ID: <x"), "due"),
+    "no receipt": (lambda request, opened: None, "due"),
+}
+
+
+@pytest.mark.parametrize("name", RESPONSES)
+async def test_the_receipt_decides_the_outcome(name):
+    async with as2_partner() as partner:
+        partner.respond, state = RESPONSES[name]
+        uid = await partner.deliver()
+        assert (await partner.delivery(uid)).state == state
+    [(_, opened)] = partner.requests
+    assert (opened.document.body, opened.document.transfer_encoding, opened.was_encrypted) == (ORDER, "binary", True)
+
+
+async def test_a_lost_receipt_sends_the_same_bytes_with_the_same_id_and_keeps_one_evidence():
+    async with as2_partner('compress = true\nname = "März-{message.id}.edi"') as partner:
+        partner.respond = lambda request, opened: None
+        uid = await partner.deliver()
+        partner.respond = receipt
+        await partner.harness.advance(5)
+        assert (await partner.delivery(uid)).state == "delivered"
+        assert [name for name, _ in await partner.evidence(uid)] == [f"message-{uid}.bolt", f"receipt-{uid}.bolt"]
+        await partner.deliver()
+    first, second, other = [(headers["message-id"], opened.signed.content) for headers, opened in partner.requests]
+    assert first == second
+    assert other[0] != first[0]
+    assert partner.requests[0][1].document.file_name == f"März-{uid}.edi"
+
+
+async def test_a_target_that_is_not_safe_to_repeat_parks_after_a_lost_receipt():
+    async with as2_partner() as partner:
+        await partner.harness.apply_config(partner.text.replace('retry = "quick"', "safe_to_repeat = false"))
+        partner.respond = lambda request, opened: None
+        assert (await partner.delivery(await partner.deliver())).state == "parked"
+
+
+LATE = {
+    "processed": (receipt, 200, []),
+    "another digest": (_with_sha512, 200, []),
+    "a wrong MIC": (_edited(rb"MIC: ....", b"MIC: AAAA"), 200, ["refused"]),
+    "an error": (partial(receipt, disposition=mdn.NOT_PROCESSED), 200, ["refused"]),
+    "a wrong signer": (partial(receipt, signer="NEXT"), 403, ["waiting"]),
+    "another message": (_edited(rb"Message-ID: <", b"Message-ID: <x"), 400, ["waiting"]),
+}
+
+
+@pytest.mark.parametrize("name", LATE)
+async def test_only_the_right_late_receipt_ends_the_wait(name):
+    make_receipt, status, states = LATE[name]
+    async with as2_partner('mdn = "async"') as partner:
+        partner.respond = lambda request, opened: None
+        await partner.deliver()
+        [(headers, opened)] = partner.requests
+        assert headers["receipt-delivery-option"] == f"http://127.0.0.1:{partner.bus_port}/as2"
+        for _ in range(2):
+            assert (await partner.post(make_receipt(headers, opened), disposition_notification_to=None))[0] == status
+        assert [state for state, _ in await partner.waits()] == states
+        assert await partner.received() == []
+
+
+async def test_a_late_receipt_that_never_comes_is_overdue_and_a_refused_request_waits_for_none():
+    """abhishek-ram/django-pyas2 46"""
+    async with as2_partner('mdn = "https://edi.mill.example/as2"\nacknowledged_within = "10m"') as partner:
+        for status in (400, 200):
+            partner.respond = lambda request, opened, status=status: status
+            await partner.deliver(b"no EDI")
+        await partner.harness.advance(601)
+        assert await partner.waits() == [("overdue", "")]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "words"),
+    [
+        ('http = "127.0.0.1', 'http = "0.0.0.0', "write the URL at which the partner reaches you"),
+        ('from = { connection = "bolt" }', 'from = { memory = "x" }', "no source as2 takes the receipts of BOLT"),
+        ("certificates/bolt.pem", "certificates/none.pem", "cannot be read"),
+        ("certificates/bolt.pem", "MIIDazCC", "is no certificate"),
+        ('key = "secret:as2"', 'key = "secrets/as2"', "the key must be a secret"),
+        ('key = "secret:as2"', 'key = "secret:none"', "none"),
+    ],
+)
+def test_the_check_names_a_setting_that_cannot_work(tmp_path, old, new, words):
+    bus = As2Bus(tmp_path)
+    bus.configure(partner_text("BOLT", "http://as2.bolt.example/as2", 'mdn = "async"'))
+    check = partial(CliRunner().invoke, esb, ["check", "-f", str(bus.table)])
+    right = check()
+    assert right.exit_code == 0, right.output
+    bus.table.write_text(bus.table.read_text().replace(old, new))
+    wrong = check()
+    assert wrong.exit_code != 0
+    assert words in wrong.output
