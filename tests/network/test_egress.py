@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from esb_plugins.adapters.soap.peers import WSDL
+from support.as2_bus import key_files
 from support.bus_process import BusProcess
 from support.dry_runs import run_command
 from support.http_peer import answer, peer
@@ -21,6 +22,7 @@ from esb import ConfigError, EsbError, Script, Tls, Unavailable, check_egress
 from esb.admin.changes.trial_components import open_components
 from esb.clock import SystemClock
 from esb.config.loader import load
+from esb.config.locations import write_files
 from esb.config.model import Config
 from esb.config.sections.tables.lookups import postgres_servers
 from esb.engine.routing.component_services import BusServices
@@ -137,6 +139,7 @@ ADAPTERS = {
     "source sql": 'sql = "mariadb://u%40@/db", table = "t", delete = true',
     "source tcp": 'tcp = "@", dial = true, frame = "stx-etx"',
     "target amqp": 'amqp = "amqp://@", routing_key = "q"',
+    "target as2": 'as2 = "http://@/", us = "A", them = "B", key = "secret:as2", certificate = "certificates/bolt.pem"',
     "target eventbridge": 'eventbridge = "default", source = "a", detail_type = "b"' + AWS,
     "target http": 'http = "POST http://@/"',
     "target kafka": 'kafka = "@", topic = "q"',
@@ -152,6 +155,9 @@ ADAPTERS = {
 
 def with_adapter(folder: Path, name: str, address: str) -> Config:
     options = ADAPTERS[name].replace("@", address).replace("%40", "@")
+    if name == "target as2":
+        write_files(folder, key_files())
+        return configure(folder, f'as2 = "file:secrets/as2"\n[target]\nout = {{ {options} }}\n{ROUTE}')
     if name.startswith("target"):
         return configure(folder, f"[target]\nout = {{ {options} }}\n{ROUTE}")
     return configure(folder, '[target.out]\nmemory = "out"\n' + ROUTE.replace('memory = "a"', options))

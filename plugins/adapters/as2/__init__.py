@@ -107,7 +107,6 @@ SOURCE: Final = Component(
     needs=_NEEDS,
     source_fields=lambda options: ["from", "to", "message_id", "name", "subject", "peer"],
     reach=_reach,
-    calls=_calls,
     locations=lambda options: (),  # its URL is the partner's
     open=open_source,
     trusted=True,

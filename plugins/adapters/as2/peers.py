@@ -99,7 +99,7 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
 
 @asynccontextmanager
 async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
-    """Yields a partner that signs and encrypts each message, and posts it to the source."""
+    """Yields a partner that signs each message, and posts it to the source. A check can find it in the request."""
     keyring, options = await asyncio.to_thread(_exchange_keys, folder)
     with socket.create_server((LOOPBACK, 0)) as probe:
         address = f"{LOOPBACK}:{probe.getsockname()[1]}"
@@ -107,7 +107,7 @@ async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
 
     async def send(message: bytes) -> Verdict:
         document = Entity({"Content-Type": "application/json", "Content-Transfer-Encoding": "binary"}, message)
-        entity = layers.encrypt(layers.sign(document, keyring.ours[0]).to_entity(), keyring)
+        entity = layers.sign(document, keyring.ours[0]).to_entity()
         names = {"AS2-From": "BOLT", "AS2-To": "MILL", "Disposition-Notification-To": "BOLT"}
         headers = {**entity.headers, **names, "Message-ID": f"<{sha256(message).hexdigest()}@example.org>"}
         async with Client() as http:
@@ -125,4 +125,4 @@ async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
                     return "yes" if mdn.read_report(Entity(response.headers, response.body)).is_processed else "no"
         return "none"
 
-    yield SourcePeer(options, send, sections={"bus": {"http": address}}, answers=answers)
+    yield SourcePeer({**options, "encrypt": False}, send, sections={"bus": {"http": address}}, answers=answers)

@@ -60,7 +60,7 @@ async def test_a_message_over_the_quota_is_not_confirmed_or_set_aside_and_the_bu
                 patch.setattr(bus.services, "health", lambda _, state, reason, code="": states.append((state, reason)))
                 sending = asyncio.ensure_future(peer.send(second))
                 await until(lambda: "A631" in caplog.text)
-                if is_refused := name in ("http", "mllp", "serial", "smtp", "soap", "tcp"):
+                if is_refused := name in ("as2", "http", "mllp", "serial", "smtp", "soap", "tcp"):
                     assert await sending == ("later" if "later" in sample.verdicts else "no")
                 await until(lambda: states or name != "imap")  # it reports at the end of its poll
                 assert is_refused or not sending.done()
