@@ -13,6 +13,8 @@ from esb.features.tables.output import print_edited, print_review
 pytestmark = pytest.mark.slow
 TABLE = "depots.csv"
 HEAVY = {"country": "DE", "postcode": "01067", "kg": "31"}
+OVERLAPPING = DEPOTS.replace(",,hamburg", ",<= 100,hamburg")
+"""Neither row hides the other, so both orders can be applied."""
 
 
 def open_depots(folder, text=CONFIG, rows=DEPOTS):
@@ -32,17 +34,14 @@ def sent(tables, target):
 
 
 async def test_a_moved_row_is_reviewed_keeps_its_count_and_is_undone(tmp_path):
-    async with open_depots(tmp_path) as tables:
+    async with open_depots(tmp_path, rows=OVERLAPPING) as tables:
         await tables.order(1, country="DE", zip="01067", kg=31)
         moved = await edit(tables, {"op": "move", "row": 1})
-        (warning,) = moved["warnings"]
-        assert (warning["row"], warning["number"]) == (1, 2)
         assert await winners(tables, HEAVY | {"kg": "30"}) == [2]
         assert await winners(tables, HEAVY | {"kg": "30"}, draft=moved["draft"]["id"]) == [1]
         review = await tables.get("/review", draft=moved["draft"]["id"])
         assert [item["kind"] for item in review["changes"]] == ["moved"]
         assert "hamburg" in review["effects"][0]["text"]
-        assert review["warnings"][0]["text"].startswith(warning["text"])
         assert "(decision)" not in str(review["summary"])
         applied = await tables.act("/apply", moved["draft"])
         assert [row["used"] for row in (await tables.get("/rows", table=TABLE))["rows"]] == [0, 1]
@@ -50,7 +49,7 @@ async def test_a_moved_row_is_reviewed_keeps_its_count_and_is_undone(tmp_path):
         await tables.harness.advance(60)
         undoing = await tables.post("/undo", table=TABLE, change=applied["change"])
         undone = await tables.act("/apply", undoing["draft"])
-        assert (tmp_path / "lookups" / TABLE).read_text() == DEPOTS
+        assert (tmp_path / "lookups" / TABLE).read_text() == OVERLAPPING
         preview = await tables.get("/process-again", table=TABLE, change=undone["change"])
         assert preview["ready"] == 1
         basis = {name: preview[name] for name in ("last", "configuration")}
@@ -120,7 +119,7 @@ async def test_a_decision_table_shows_its_winner_and_the_rows_that_never_match(t
 async def test_a_blank_row_of_a_draft_gives_no_row_a_second_number(tmp_path):
     async with open_depots(tmp_path) as tables:
         edited = await edit(tables, {"op": "move", "row": 1}, {"op": "insert", "before": 2})
-        (warning,) = (await tables.get("/review", draft=edited["draft"]["id"]))["warnings"]
+        (warning,) = (await tables.get("/review", draft=edited["draft"]["id"]))["errors"]
         assert warning["number"] == 3
         assert "row 2 matches" in warning["text"]
 
@@ -145,7 +144,7 @@ async def test_no_winner_is_named_where_the_route_would_hold_a_message_without_a
 
 
 async def test_one_changed_condition_is_undone_alone_and_clashes_with_a_later_change(tmp_path):
-    async with open_depots(tmp_path) as tables:
+    async with open_depots(tmp_path, rows=OVERLAPPING) as tables:
         cells = {"postcode": "04000-09999", "to": "lyon"}
         edited = await edit(tables, {"op": "set", "row": 1, "cells": cells}, {"op": "move", "row": 1})
         change = (await tables.act("/apply", edited["draft"]))["change"]

@@ -85,11 +85,11 @@ async def test_errors_stand_at_their_cell_and_hold_the_draft_back(tables):
 
 
 @pytest.mark.slow
-async def test_a_moved_rule_is_a_change_and_the_loaders_warning_has_its_cell(tables):
+async def test_a_moved_rule_is_a_change_and_the_loaders_finding_has_its_cell(tables):
     edited = await tables.post("/edit", table="terms", edits=[{"op": "move", "row": 1}])
     review = await tables.get("/review", draft=edited["draft"]["id"])
     assert [item["kind"] for item in review["changes"]] == ["moved"]
-    assert [(item["row"], item["number"], item["column"]) for item in review["warnings"]] == [(1, 2, "total")]
+    assert [(item["row"], item["number"], item["column"]) for item in review["errors"]] == [(1, 2, "total")]
 
 
 async def test_every_way_of_changing_a_draft_checks_its_revision(tables):

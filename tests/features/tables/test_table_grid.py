@@ -222,7 +222,7 @@ async def test_a_depot_is_added_and_an_area_is_moved_tried_and_undone(browser: B
         await expect(tab.locator("#match")).to_contain_text("Row 1 wins: to “hamburg”")
         await check_accessibility(tab)
         await take_screenshots(tab, "depots-grid")
-        await keys(tab, "Control+s")
+        await keys(tab, "Control+ArrowUp ArrowDown ArrowDown Control+ArrowUp Control+s")
         await expect(tab.locator("#changes")).to_contain_text("moved")
         await take_screenshots(tab, "depots-review")
         await apply_draft(tab)
