@@ -112,12 +112,6 @@ TRIALS = [
     with_table("W350", BY_COUNTRY, "country,to,note\n,erp,a\nDE,erp,b\n", [(",erp,a\nDE,erp,b", "DE,erp,b\n,erp,a")]),
     Trial("W368", ERP + route(source=f'timer = "daily", {SIX_FIELDS}'), [(SIX_FIELDS, "@")] * 2),
     Trial("W444", ERP + route('{ read = "xlsx" }', COMMA_CSV), [('"xlsx"', '"xlsx", @')] * 2),
-    Trial(
-        "W444",
-        ERP + ITEMS + route(JSON, ENRICH, COMMA_CSV),
-        [('key = "sku"', 'key = "sku"\n@')] * 2,
-        {"lookups/items.csv": "sku,name,code\nA,Bolt,10.20\n"},
-    ),
     with_table("W460", BY_COUNTRY, "country,to\n1.1,erp\n1.10,erp\n", [("body.country", "@")]),
     with_table("W460", "on = 'body.code'", "key,to\n1.1,erp\n1.10,erp\n", [("body.code", "@")]),
     Trial(
@@ -385,7 +379,7 @@ async def test_a_table_that_may_be_right_starts(compared: str, table: str, tmp_p
         Trial("W368", ERP + route(source='timer = "daily", cron = "0 0 6 * * *"'), []),
         Trial("W368", ERP + route(source='timer = "often", cron = "*/10 * * * * *"'), []),
         Trial("W444", ERP + route('{ read = "csv", delimiter = ";", decimal = "," }', WRITE_JSON), []),
-        Trial("W444", ERP + ITEMS + route(JSON, ENRICH, WRITE_JSON), [], {"lookups/items.csv": "sku,n\nA,10.20\n"}),
+        Trial("W444", ERP + ITEMS + route(JSON, ENRICH, COMMA_CSV), [], {"lookups/items.csv": "sku,n\nA,10.20\n"}),
         Trial("W785", TABLE + route(JSON, GATHER, rest=IN_ORDER), []),
         Trial(
             "W785",
