@@ -310,7 +310,8 @@ def _hide_subscribers(limit: Limit, impact: Fields) -> Fields:
     def hide(text: str) -> str:
         return NAMED_SUBSCRIBER.sub(lambda match: match[0] if limit.covers([match[1]]) else "another route", text)
 
-    groups = [{**group, "what": hide(group["what"]), "effect": hide(group["effect"])} for group in impact["groups"]]
+    texts = ("what", "effect", "trouble")
+    groups = [{**group, **{name: hide(group[name]) for name in texts}} for group in impact["groups"]]
     return {**impact, "groups": groups, "left_out": [hide(part) for part in impact["left_out"]]}
 
 
