@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final
 
+from msgspec.structs import fields
+
 from esb.config.lint.fields.table_columns import table_of
 from esb.config.model import Config
 from esb.config.sections.short_forms import parse_or_report, parse_outcome
@@ -32,7 +34,9 @@ _OWN_REASON: Final = re.compile(r"^(quarantine|park|drop|dead):? .*")
 def step_outcomes(step: StepSpec, config: Config) -> dict[str, Any]:
     """The outcomes in the options of a step by their keys, as they are written."""
     miss = step.option("miss")
-    found = {key: getattr(step.options, key) for key in step.component.outcomes}
+    options = fields(step.options) if step.component.outcomes else ()
+    names = {option.encode_name: option.name for option in options}
+    found = {key: getattr(step.options, names[key]) for key in step.component.outcomes}
     return found | ({"miss": miss} if is_outcome(miss) and not _is_row(miss, step, config) else {})
 
 

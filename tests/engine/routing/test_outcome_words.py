@@ -63,6 +63,8 @@ PLACES = {
     "enrich.miss": (LOOKUP, TO, ""),
     "decide.miss": (DECIDE, TO, ""),
     "loop.left": ("""{ loop = [{ log = "again" }], while = 'body.sku != ""', most = 2, KEY }, """, TO, ""),
+    "keep.else": ("""{ keep = 'body.sku == "A"', reason = "unknown article", KEY }, """, TO, ""),
+    "part.else": (SPLIT + """{ keep = 'body.sku == "A"', reason = "unknown article", KEY }, """, TO, ""),
     "ask.missing": ('{ ask = "crm", with = "{body.sku}", into = "body.x", KEY }, ', TO, ""),
     "ask of a list.missing": ('{ ask = ["crm"], with = "{body.sku}", into = "body.x", KEY }, ', TO, ""),
     "request.miss": (REQUEST, TO, ""),
@@ -119,7 +121,7 @@ async def states(bus: Harness) -> list[str]:
 def test_the_places_have_every_option_of_a_step_that_takes_an_outcome() -> None:
     registry = load_plugins()
     for step in filter(None, (registry.get("step", name) for name in registry.names("step"))):
-        names = {field.name for field in msgspec.structs.fields(step.options)}
+        names = {field.encode_name for field in msgspec.structs.fields(step.options)}
         for key in names & {"miss", "missing", "bad", "unmatched", *step.outcomes}:
             assert f"{step.name}.{key}" in PLACES
 

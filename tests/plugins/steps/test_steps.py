@@ -49,6 +49,12 @@ async def test_keep_drops_what_is_false_with_its_reason() -> None:
     assert await through(text, '{"n": 2}') == [b'{"n": 2}']
 
 
+async def test_keep_with_else_holds_what_is_false_with_its_reason() -> None:
+    text = config_text('{ read = "json" }', """{ keep = 'body.n > 1', reason = "too small", else = "quarantine" }""")
+    assert await fate(text, '{"n": 1}') == ("quarantined", "too small")
+    assert await through(text, '{"n": 2}') == [b'{"n": 2}']
+
+
 async def test_set_and_remove_change_a_copy_and_a_header() -> None:
     text = config_text(
         '{ read = "json" }',
