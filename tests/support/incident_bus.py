@@ -81,7 +81,7 @@ HELD = {"dead": 14, "quarantine": 14, "parked": 14}
 FILES = {
     "sample.xml": SAMPLE,
     "order.xml": SAMPLE,
-    "mended.xml": ORDER.format(id="9000", customer="ACME", total="1.00"),
+    "corrected.json": '{"Order": {"Customer": "ACME", "Total": "1.00"}}',
     "order.json": '{"total": "1.10", "Order": {"Customer": "ACME"}}',
     "rows.csv": "order;total\n4711;120.50\n",
     "bank.key": "0123456789abcdef",
@@ -113,6 +113,8 @@ class Incident:
             "AUTH": "partners",
         }
         known |= {"FILE": "adapters/fax.py" if kind == "plugin" else "sample.xml"}
+        if words[1:3] == ["held", "edit"]:
+            known["FILE"] = "corrected.json"
         if kind == "release" or "--target NAME" in line:
             known["NAME"] = "erp"
         if "ID" in words:

@@ -135,7 +135,7 @@ class EditedFolder(TypedDict):
     next: str
 
 
-@click.command("edit", epilog="Example: esb held edit ID mended.xml")
+@click.command("edit", epilog="Example: esb held edit ID corrected.json")
 @selection_options
 @seen_option
 @kind_option
