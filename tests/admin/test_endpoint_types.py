@@ -33,6 +33,8 @@ def test_a_handler_takes_the_request_of_its_endpoint_and_returns_typed_fields(en
     handler = endpoint.handler
     hints = get_type_hints(handler)
     response = hints.pop("return")
+    for option in getattr(handler, "__kwdefaults__", None) or ():  # for other callers than the endpoint
+        del hints[option]
     assert hints == {"control": ControlBus, "request": endpoint.request}
     assert is_typeddict(endpoint.request)
     assert all(map(is_typeddict, get_args(response) if isinstance(response, UnionType) else [response]))

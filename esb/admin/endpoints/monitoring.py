@@ -9,6 +9,7 @@ from esb.admin import request_types as requests
 from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.monitoring.adapter_certificates import list_certificates
 from esb.admin.monitoring.audit import list_records, verify_chains
 from esb.admin.monitoring.health import read_health, read_readiness
 from esb.admin.monitoring.journal import list_actions
@@ -68,6 +69,13 @@ MONITORING_ENDPOINTS: Final = (
         handler=read_status,
         merge=lambda responses: _name_members(without_past_outages(responses)),
         scope=scopes.SEE_STATUS,
+    ),
+    Endpoint(
+        method="GET",
+        path="/certificates",
+        about="The ends of the certificates of a connection",
+        handler=list_certificates,
+        request=requests.ConnectionRequest,
     ),
     Endpoint(
         method="GET",

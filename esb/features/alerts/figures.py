@@ -7,7 +7,6 @@ import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime, timedelta, tzinfo
-from functools import partial
 from typing import Final, TypedDict
 
 import msgspec
@@ -15,6 +14,7 @@ import msgspec
 from esb.admin.api.merge_rules import Identity
 from esb.admin.api.name_fields import RouteName, TargetName
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.adapter_certificates import read_certificate_ends
 from esb.admin.monitoring.client_certificates import find_certificate_uses
 from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
@@ -25,15 +25,12 @@ from esb.config.head import bus_time_zone
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
 from esb.config.specs.bus import TlsOptions
-from esb.config.specs.components import ComponentSpec
 from esb.engine.routing.compiled_route import all_steps
 from esb.engine.store.outbox.accounting import HOUR_S
-from esb.errors import EsbError
 from esb.features.alerts.causes import HeldCause, read_causes
 from esb.features.alerts.records import read_incidents
 from esb.network.server_tls import not_after
 from esb.network.tls import Tls
-from esb.plugin.context import Context
 
 WEEKS: Final = 4
 """The earlier weeks with which the volume of an hour is compared."""
@@ -129,19 +126,8 @@ async def read_certificates(control: ControlBus) -> list[CertificateEnd]:
     """The ends of the certificates, and of the keys of steps and adapters. `file` is the secret of a key."""
     planners = () if control.bus is None else control.bus.planners.all().values()
     asks = [ask for planner in planners for step in all_steps(planner.route) if (ask := step.members.key_ends)]
-    if control.bus is not None:
-        asks.append(partial(_list_adapter_ends, control.config, control.bus.services.context))
+    asks.append(lambda: read_certificate_ends(control, control.config.adapters))
     return await asyncio.to_thread(lambda: [*list_certificates(control.config), *_list_keys(dict.fromkeys(asks))])
-
-
-def _list_adapter_ends(config: Config, context_of: Callable[[ComponentSpec, str], Context]) -> dict[str, float]:
-    """The ends of the certificates that sources and targets name in their own options."""
-    ends: dict[str, float] = {}
-    for spec in (*config.sources, *config.targets.values()):
-        if spec.component.certificate_ends is not None:
-            with suppress(EsbError):  # that is the problem of the component
-                ends |= spec.component.certificate_ends(spec.options, context_of(spec, "alerts"))
-    return ends
 
 
 def _list_keys(asks: Iterable[Callable[[], Mapping[str, float]]]) -> list[CertificateEnd]:

@@ -19,6 +19,12 @@ MAX_PROBLEMS: Final = 20
 """Interchanges that the status names. It counts the older ones."""
 
 
+class AcksRequest(Limited, total=False):
+    """A request for the open interchanges of one target, or of all."""
+
+    target: str
+
+
 class CloseAcksRequest(ActionWithReason):
     """A request to close interchanges by their ids, or all refused and overdue ones of a target."""
 
@@ -51,9 +57,10 @@ class AcksClosed(WithNext):
     closed: int
 
 
-async def list_acknowledgements(control: ControlBus, request: Limited) -> AwaitedList:
+async def list_acknowledgements(control: ControlBus, request: AcksRequest) -> AwaitedList:
     """The refused interchanges, then the waiting ones by their deadline."""
-    found = await control.query(awaited.read_open, control.current_time, parse_limit(request, 100))
+    limit = parse_limit(request, 100)
+    found = await control.query(awaited.read_open, control.current_time, limit, request.get("target"))
     rows: list[AwaitedJson] = [
         {
             "id": item.id,
@@ -124,7 +131,7 @@ ACKNOWLEDGEMENT_ENDPOINTS: Final = (
         path="/acks",
         about="The interchanges that are refused, or wait for their acknowledgement",
         handler=list_acknowledgements,
-        request=Limited,
+        request=AcksRequest,
     ),
     Endpoint(
         method="POST",

@@ -128,12 +128,13 @@ def record(transaction: Transaction, answer: Acknowledgement) -> bool:
     return False
 
 
-def read_open(db: sqlite3.Connection, now: float, limit: int) -> list[AwaitedDocument]:
+def read_open(db: sqlite3.Connection, now: float, limit: int, target: str | None = None) -> list[AwaitedDocument]:
     """Reads the sent documents that a partner has refused, then those that wait for an acknowledgement, by their
     deadline.
     """
-    query = f"SELECT {_COLUMNS} FROM awaited WHERE {_IS_OPEN} ORDER BY state, due LIMIT :limit"
-    return [AwaitedDocument(*row) for row in db.execute(query, {"now": now, "limit": limit})]
+    is_selected = f"{_IS_OPEN} AND (:target IS NULL OR target = :target)"
+    query = f"SELECT {_COLUMNS} FROM awaited WHERE {is_selected} ORDER BY state, due LIMIT :limit"
+    return [AwaitedDocument(*row) for row in db.execute(query, {"now": now, "limit": limit, "target": target})]
 
 
 def read_problems(db: sqlite3.Connection, now: float, limit: int) -> tuple[list[AwaitedDocument], int]:

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from esb.config.model import Config
     from esb.features.page.page_part import PagePart
 
+NEEDS = ("counters",)
+
 
 @hook
 def esb_serve(app: web.Application, site: Site) -> None:

@@ -1,4 +1,4 @@
-"""The page of the connections and the pools."""
+"""The list of the connections and the pools, and the page of one connection, such as that of a trading partner."""
 
 from __future__ import annotations
 
@@ -8,15 +8,20 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from esb.admin.monitoring.adapter_certificates import CertificateList, NamedCertificate
 from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.connections import ConnectionStatus
+from esb.admin.request_parsing import check_name
+from esb.features.counters.acknowledgements import AwaitedJson, AwaitedList
 from esb.features.page.figures import State
 from esb.features.page.formats import format_moment
 from esb.features.page.overview import read_overview
 from esb.features.page.page_request import PageRequest
 from esb.features.page.parts import pause_part, probe_part, resume_part
 from esb.features.page.problems import PageProblem
+from esb.message.source_names import route_of_source
 
+SHOWN_ACKS: Final = 20
 IDLE_AFTER_S: Final = 300.0
 """An older success says nothing about the system now."""
 
@@ -34,6 +39,40 @@ async def list_connections(page_request: PageRequest, **shown: Any) -> web.Respo
     rows.sort(key=lambda row: row[1].rank)
     chosen = page_request.request.match_info.get("name") or page_request.request.query.get("pause")
     return page_request.render("connections.html", overview=overview, connections=rows, chosen=chosen, **shown)
+
+
+async def show_connection(page_request: PageRequest) -> web.Response:
+    """Shows the traffic of one connection in both directions, its open acknowledgements and its certificates."""
+    overview = await read_overview(page_request)
+    connections = {item["name"]: item for item in overview.status["named_connections"]}
+    connection = connections[check_name("connection", page_request.request.match_info["name"], connections)]
+    parts = set(connection["parts"])
+    readers = {route_of_source(part, connection["routes"]) for part in parts if part.startswith("route.")}
+    targets = [row for row in overview.targets if f"target.{row.name}" in parts]
+    own = {f"connection.{connection['name']}", *parts}
+    return page_request.render(
+        "connection.html",
+        overview=overview,
+        connection=connection,
+        state=_find_trouble(connection, overview.problems) or _find_use(connection, overview.status, page_request),
+        problems=[item for item in overview.problems if item.stops_bus or own & {item.component, *item.parts}],
+        routes=[row for row in overview.routes if row.name in readers],
+        targets=targets,
+        acks=[item for row in targets for item in await _read_acks(page_request, row.name)],
+        certificates=await _read_certificates(page_request, connection["name"]),
+    )
+
+
+async def _read_acks(page_request: PageRequest, target: str) -> list[AwaitedJson]:
+    if page_request.refusal("GET", "/acks"):
+        return []
+    return (await page_request.get(AwaitedList, "/acks", target=target, limit=SHOWN_ACKS))["acks"]
+
+
+async def _read_certificates(page_request: PageRequest, connection: str) -> list[NamedCertificate]:
+    if page_request.refusal("GET", "/certificates"):
+        return []
+    return (await page_request.get(CertificateList, "/certificates", connection=connection))["certificates"]
 
 
 async def pause(page_request: PageRequest) -> web.Response:

@@ -72,7 +72,7 @@ async def run_now(page_request: PageRequest) -> web.Response:
 
 
 def part_url(scope: Scope, name: str) -> str:
-    """The address of the page of a route or a target. All connections have one page."""
+    """The address of the page of a route or a target. Actions on a connection return to the list."""
     return "/ui/connections" if scope == "connection" else url(f"/ui/{scope}s", name)
 
 

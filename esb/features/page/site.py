@@ -41,6 +41,7 @@ PAGES: Final = (
     Page("GET", "/ui/routes", overview.list_routes, is_live=True),
     Page("GET", "/ui/targets", overview.list_targets, is_live=True),
     Page("GET", "/ui/connections", connections.list_connections, is_live=True),
+    Page("GET", "/ui/connections/{name}", connections.show_connection, is_live=True),
     Page("POST", "/ui/connections/{name}/pause", connections.pause),
     Page("POST", "/ui/connections/{name}/resume", connections.resume),
     Page("POST", "/ui/connections/{name}/probe", connections.probe),

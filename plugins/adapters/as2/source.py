@@ -50,6 +50,7 @@ class As2Receiver:
         self._endpoint = endpoint
         self._login = Login(context, ())
         self._queue = ReceiptQueue(options, context)
+        self._lacks_keys = False
         self._large_body_lock = asyncio.Lock()
         size = int(options.max_body) + ROOM_FOR_LAYERS_BYTES
         self._limits = BodyLimits(size, float(endpoint.listener.settings.body_timeout))
@@ -116,8 +117,12 @@ class As2Receiver:
         try:
             keyring: Keyring = await self._context.thread(read_keyring, self._options, self._context)
         except (OptionError, SecretMissing) as error:
-            self._context.health("down", f"the keys cannot be read: {error}")
+            self._lacks_keys = True
+            self._context.health("down", f"the keys cannot be read: {error}", code=error.code)
             raise Busy("signatures cannot be checked now") from error
+        if self._lacks_keys:
+            self._lacks_keys = False
+            self._context.health("up")
         return keyring
 
     def _read_document(self, opened: Opened) -> bytes:

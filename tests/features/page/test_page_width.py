@@ -73,6 +73,7 @@ async def fill_pages(bus: TableBus) -> dict[str, str]:
     item = held["deliveries"][0]["id"]
     return {
         "/ui/config/rollback/{table}": f"/ui/config/rollback/{first_hash}",
+        "/ui/connections/{name}": f"/ui/connections/{TARGET}_2",
         "/ui/drafts/{id}": f"/ui/drafts/{draft['draft']}",
         "/ui/held/{kind}/item/{id}": f"/ui/held/dead/item/{item}",
         "/ui/help/{path:.*}": "/ui/help/tasks/find-a-message.md",

@@ -1,0 +1,30 @@
+"""The page of one connection has all that concerns that partner, and nothing of another."""
+
+from __future__ import annotations
+
+from support.as2_bus import HEAD, key_files, partner_text
+from support.page_bus import open_page_bus
+
+from esb import Awaited
+from esb.features.counters.awaited import Sending
+from esb.features.counters.owner import CounterClient
+from esb.features.counters.requests import Expect
+
+
+async def test_a_partner_has_its_traffic_acknowledgements_held_items_and_certificates_on_one_page(tmp_path):
+    partners = [partner_text(name, "https://as2.example.org/") for name in ("BOLT", "NEXT")]
+    async with open_page_bus(tmp_path, HEAD.format(port=1) + "".join(partners), key_files()) as bus:
+        bus.harness.targets["bolt"].answer("400")
+        await bus.harness.send("to_bolt", b"an invoice")
+        await bus.harness.settled()
+        for target in ("bolt", "next"):
+            part = Awaited(key=target, title=f"interchange 7 to <{target}>")
+            sending = Sending(ticket=b"t", attempt="1", target=target, messages=["m1"], within_s=60, parts=[part])
+            await bus.harness.bus.parts[CounterClient].ask(Expect(sending))
+        page = await bus.text("/ui/connections/bolt")
+        assert 'href="/ui/connections/bolt"' in await bus.text("/ui/connections")
+        await bus.text("/ui/connections/none", 404)
+    for wanted in ('id="route-from_bolt"', 'id="target-bolt"', "/ui/held?target=bolt", "to &lt;bolt&gt;", "1 of BOLT"):
+        assert wanted in page
+    for other in ("from_next", 'id="target-next"', "&lt;next&gt;", "NEXT"):
+        assert other not in page
