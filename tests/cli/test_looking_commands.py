@@ -22,7 +22,7 @@ from esb.engine.store.startup import _clock_jump
 CONFIG = small()
 LOOKING = [
     "account", "acks", "actions", "alerts", "audit export", "audit list", "audit verify", "canary status", "check",
-    "compare", "counters", "doctor", "explain ID", "history", "messages", "messages search 4711", "messages show ID",
+    "compare", "counters", "doctor", "evidence ID proof", "explain ID", "history", "messages", "messages search 4711", "messages show ID",
     "messages show ID --unmask --why audit", "messages replay ID --diff", "messages replay --route orders --target erp --diff",
     "nodes", "plan", "quality", "record erp", "replays list", "replays show x", "report", "sources", "status",
     "subject export customer=4711", "subject export customer=4711 --unmask --why access", "subject find customer=4711",

@@ -13,7 +13,7 @@ from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 
 REGISTRY = load_plugins()
-LISTENERS = {"http", "memory", "mllp", "smtp", "soap", "tcp", "topic"}
+LISTENERS = {"as2", "http", "memory", "mllp", "smtp", "soap", "tcp", "topic"}
 PARTITIONED = {"kafka"}
 QUEUES = [
     name

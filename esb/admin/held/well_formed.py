@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from typing import Final
-from xml.parsers import expat
 
 from msgspec import Struct
 
@@ -24,6 +23,8 @@ def _find_json_fault(body: bytes) -> str:
 
 
 def _find_xml_fault(body: bytes) -> str:
+    from xml.parsers import expat
+
     try:
         expat.ParserCreate().Parse(body, True)
     except expat.ExpatError as error:

@@ -278,7 +278,7 @@ LISTENING = {
 def test_each_source_that_can_listen_is_tried() -> None:
     sources = (component for component in registry().components.values() if component.kind == "source")
     listening = {one.name for one in sources if {"listener", "allow"} & set(one.options.__struct_fields__)}
-    assert listening == LISTENING.keys()
+    assert listening - {"as2"} == LISTENING.keys()  # it takes only signed documents
 
 
 @pytest.mark.parametrize("adapter", LISTENING)

@@ -22,7 +22,7 @@ CIRCLES = {
     "stomp": ('stomp = "stomp://h", queue = "in.>"', 'stomp = "stomp://h", queue = "PLACE.a.b"'),
     "tcp": ('tcp = "127.0.0.1:4001", frame = "stx-etx"', 'tcp = "HOST:4001", frame = "stx-etx"'),
 }  # fmt: skip
-WITHOUT_CIRCLE = {"eventbridge", "memory", "serial", "soap"}
+WITHOUT_CIRCLE = {"as2", "eventbridge", "memory", "serial", "soap"}
 """Their source does not read the place of their target."""
 BEGIN = f'{HEAD}[bus]\nhttp = "127.0.0.1:8080"\n[secrets]\ns = "env:S"\n'
 

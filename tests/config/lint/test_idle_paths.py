@@ -156,7 +156,7 @@ WITHOUT_PATHS = {
     *("source successor", "auth resource", "auth claims", "source.http http", "source.http form"),
     *(f"source.{name} order" for name in ("file", "ftp", "s3", "sftp", "smb")),
     *(f"source.{name} done" for name in ("ftp", "sftp", "smb")),
-    *("source.poll cursor", "step.enrich cursor"),
+    *("source.as2 path", "source.poll cursor", "step.enrich cursor"),
     *("source.soap operation", "source.soap path", "target.soap ok", "target.read_file name", "target.http upload"),
     *(f"target.sql {key}" for key in ("lines", "arguments", "statement", "ignore")),
     *(f"step.{name} key" for name in ("decrypt", "encrypt", "hash", "tokenize")),

@@ -15,11 +15,11 @@ SOURCES = {
 }
 WITHOUT_LEFTOVERS = {
     "source": {
-        "eventbridge", "file", "ftp", "http", "imap", "memory", "mllp", "poll", "s3", "serial", "sftp", "smb", "smtp",
+        "as2", "eventbridge", "file", "ftp", "http", "imap", "memory", "mllp", "poll", "s3", "serial", "sftp", "smb", "smtp",
         "soap", "sql", "sqs", "tcp", "timer",
     },
     "target": {
-        "amqp", "any_of", "counter", "eventbridge", "file", "ftp", "http", "kafka", "ldap", "memory", "mllp", "mqtt",
+        "amqp", "any_of", "as2", "counter", "eventbridge", "file", "ftp", "http", "kafka", "ldap", "memory", "mllp", "mqtt",
         "read_file", "reconcile", "run", "s3", "serial", "sftp", "smb", "smtp", "soap", "sql", "sqs", "stomp", "tcp",
     },
 }  # fmt: skip

@@ -23,7 +23,7 @@ ADAPTERS = {
 }
 NO_SERVERS = {
     None: ["target any_of", "target counter", "target reconcile", "source topic"],
-    "callers": ["source http", "source soap", "source smtp", "source mllp", "source tcp"],
+    "callers": ["source as2", "source http", "source soap", "source smtp", "source mllp", "source tcp"],
     "local": [
         "source file",
         "target file",
