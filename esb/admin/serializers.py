@@ -177,6 +177,8 @@ class ProblemJson(TypedDict):
     message_count: NotRequired[int]
     awaited: NotRequired[list[TargetName]]
     """The targets whose next answers end the problem."""
+    seen: NotRequired[Cursors[str]]
+    """Of a notice or a drift. The request that ends it with this `seen` leaves alone what has come later."""
 
 
 class InformationJson(TypedDict):
@@ -189,6 +191,7 @@ class InformationJson(TypedDict):
     command: str
     commands: NotRequired[list[str]]
     summary: NotRequired[StatusText]
+    seen: NotRequired[Cursors[str]]
 
 
 class Contacts(TypedDict):

@@ -107,7 +107,7 @@ OPERATION_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/resume",
-        seen=NO_PREVIEW,
+        seen="seen",
         about="Ends a pause, or acknowledges a notice",
         handler=resume,
         scope=scopes.RESUME_PART,

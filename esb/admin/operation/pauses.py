@@ -15,13 +15,15 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.connections import read_connections
 from esb.admin.request_parsing import BadRequest, NotFound, check_name, parse_action, parse_time
 from esb.admin.request_types import Action, PauseRequest, ResumeRequest
-from esb.admin.serializers import WithNext
+from esb.admin.serializers import WithLater, WithNext
 from esb.admin.store import message_queries
+from esb.admin.store.held_marks import find_mark
 from esb.config.specs.routes import RouteSpec
 from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
 from esb.engine.ingress.stored_problems import acknowledge_problem
-from esb.engine.store.notice_table import acknowledge_notice
+from esb.engine.store.notice_table import acknowledge_earlier, acknowledge_notice
+from esb.engine.store.outbox.transaction import Transaction
 from esb.errors import EsbError
 
 log = logging.getLogger("esb.admin")
@@ -31,7 +33,7 @@ class Paused(WithNext):
     paused: str
 
 
-class Resumed(WithNext):
+class Resumed(WithNext, WithLater):
     """The response to a resume. `dead` counts the dead letters of each resumed target, which stay held."""
 
     resumed: str
@@ -99,10 +101,20 @@ def _list_targets(control: ControlBus, scope: str, name: str) -> list[str]:
 
 
 async def _acknowledge(control: ControlBus, request: ResumeRequest) -> Resumed:
-    """Ends a stored notice, also of a stopped bus. Raises NotFound."""
+    """Ends a stored notice, also of a stopped bus. It stays for the messages after `seen`. Raises NotFound."""
     name = request.get("name", "")
     action = parse_action(request, "acknowledge")
-    was_stored = await control.access.commit(partial(acknowledge_notice, name=name, action=action))
+    mark = await control.query(find_mark, request["seen"]) if request.get("seen") else None
+
+    def acknowledge(transaction: Transaction) -> tuple[int, bool]:
+        later = 0 if mark is None else acknowledge_earlier(transaction, name, mark, action)
+        return later, not later and acknowledge_notice(transaction, name, action)
+
+    if control.bus is not None:
+        await control.bus.notices.wrong_results.save()
+    later, was_stored = await control.access.commit(acknowledge)
+    if later:
+        return {"resumed": f"notice {name} in part", "outdated": None, "later": later, "next": "esb status"}
     effect = ""
     if not was_stored:
         effect = ": from the next poll on, pages of this form count as empty. Other pages are still reported"

@@ -35,7 +35,17 @@ Item = TypeVar("Item", bound=HeldItem)
 
 def read_seen(db: sqlite3.Connection) -> str:
     """Returns this store's entry of `seen`. Read it before the items, so that it covers none that is not shown."""
-    return f"{select_value(db, _STORE)}:{select_value(db, 'SELECT coalesce(max(mark), 0) FROM held_mark')}"
+    return format_seen(db, select_value(db, "SELECT coalesce(max(mark), 0) FROM held_mark"))
+
+
+def format_seen(db: sqlite3.Connection, mark: int) -> str:
+    """Returns this store's entry of `seen` for a mark. Notices and drift have marks of their own."""
+    return f"{select_value(db, _STORE)}:{mark}"
+
+
+def find_mark(db: sqlite3.Connection, seen: str) -> int:
+    """Returns this store's mark in `seen`, or -1 if it has shown nothing. Raises BadRequest."""
+    return parse_seen(seen).get(select_value(db, _STORE), -1)
 
 
 def parse_seen(seen: str) -> dict[str, int]:
@@ -44,7 +54,7 @@ def parse_seen(seen: str) -> dict[str, int]:
     for entry in seen.split(","):
         match = _ENTRY.fullmatch(entry)
         if match is None:
-            raise BadRequest("seen must be the value from a list or a preview of held items")
+            raise BadRequest("seen must be the value from a list or a preview of held items, or from the status")
         marks[match[1]] = int(match[2])
     return marks
 
@@ -56,8 +66,6 @@ def keep_seen(db: sqlite3.Connection, items: Sequence[Item], seen: str | None) -
     """
     if seen is None:
         return list(items)
-    highest = parse_seen(seen).get(select_value(db, _STORE))
-    if highest is None:
-        return []
+    highest = find_mark(db, seen)
     query = "SELECT mark FROM held_mark WHERE id = ? AND is_message = ?"
     return [item for item in items if (select_value(db, query, (item.row, item.is_message)) or 0) <= highest]

@@ -123,10 +123,10 @@ def run_discard(file: Path | None, as_json: bool, request: dict[str, Any]) -> No
     print_next(response)
 
 
-def check_later(response: WithLater) -> None:
+def check_later(response: WithLater, listing: str = "esb held list") -> None:
     """Ends with 1 if an action has left alone items that its preview did not show."""
     if later := response.get("later"):
-        raise CommandError(f"{describe_later(later)}. See esb held list", 1)
+        raise CommandError(f"{describe_later(later)}. See {listing}", 1)
 
 
 def _describe_none(kind: str, names: Sequence[str] | None) -> str:

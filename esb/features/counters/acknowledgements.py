@@ -5,7 +5,7 @@ from typing import Final, NotRequired, TypedDict
 
 from esb.admin.api.payload_fields import Reason
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
+from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action, parse_limit
 from esb.admin.request_types import ActionWithReason, Limited
 from esb.admin.serializers import ProblemJson, WithNext, format_time
@@ -136,7 +136,7 @@ ACKNOWLEDGEMENT_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/acks/close",
-        seen=NO_PREVIEW,
+        seen="ids",
         about="Closes interchanges by their ids, or all refused and overdue ones of a target",
         handler=close_acknowledgements,
         request=CloseAcksRequest,

@@ -9,11 +9,12 @@ from uuid import uuid4
 from aiohttp import web
 
 from esb.admin.endpoints import list_endpoints
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.request_parsing import BadRequest, NotFound
 from esb.features.page.overview import read_overview
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.parts import done
-from esb.features.page.remedies import DECISIONS, Decision
+from esb.features.page.remedies import DECISIONS, Decision, list_remedies
 from esb.features.page.rendering import url
 
 
@@ -51,10 +52,22 @@ async def _render(page_request: PageRequest, typed: Mapping[str, str], **values:
         kind=kind,
         decision=_find_decision(page_request),
         problems=problems,
+        seen=_find_seen(overview.status, address),
         typed=typed,
         token=uuid4().hex,
         **values,
     )
+
+
+def _find_seen(status: BusStatus, address: str) -> str | None:
+    """Returns the marks of the entries of the status that the decision at this address ends, if they have any."""
+    marks = [
+        entry["seen"]
+        for entry in (*status["problems"], *status["information"])
+        if entry.get("seen")
+        and any(item.address == address for item in list_remedies(entry["component"], "", entry.get("commands", ())))
+    ]
+    return ",".join(marks) or None
 
 
 async def decide(page_request: PageRequest) -> web.Response:
@@ -91,6 +104,8 @@ def _read_fields(kind: str, form: Mapping[str, str]) -> dict[str, object]:
     fields: dict[str, object] = {**decision.fields, "reason": form.get("reason", "").strip()}
     if decision.name_field:
         fields[decision.name_field] = [name] if kind == "ack" else name
+    if kind in ("notice", "drift"):
+        fields["seen"] = form.get("seen")
     if kind == "counter":
         try:
             fields["number"] = int(value)

@@ -11,6 +11,7 @@ import click
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import print_table, print_with_next
+from esb.cli.repair.selection import check_later
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted
 
@@ -34,12 +35,14 @@ def quality(context: click.Context, days: int, file: Path | None, as_json: bool)
 
 @quality.command(epilog="Example: esb quality agree orders")
 @click.argument("route")
+@click.option("--seen", metavar="MARK", help="Leave alone the changes after this `seen` of `status --json`.")
 @config_option
 @json_option
-def agree(route: str, file: Path | None, as_json: bool) -> None:
+def agree(route: str, seen: str | None, file: Path | None, as_json: bool) -> None:
     """Accept the reported changes in the messages of a route as normal. They are not reported again."""
-    response: DriftAccepted = call_api(file, "POST", "/quality/agree", {"route": route})
+    response: DriftAccepted = call_api(file, "POST", "/quality/agree", {"route": route, "seen": seen})
     print_with_next(response, as_json, lambda result: print_line(f"{counted(result['agreed'], 'change')} accepted"))
+    check_later(response, "esb quality")
 
 
 def _print_quality(response: Quality) -> None:

@@ -10,10 +10,12 @@ from esb.admin.access.route_scope import Fields, Limit, RouteScope
 from esb.admin.api.merge_rules import Identity
 from esb.admin.api.name_fields import PartName, RouteName
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import NO_PREVIEW, Endpoint, scopes
+from esb.admin.endpoints import Endpoint, scopes
+from esb.admin.held.seen_items import count_later
 from esb.admin.request_parsing import BadRequest, parse_action
-from esb.admin.request_types import Action, Count
-from esb.admin.serializers import InformationJson, NamedCount, NamedTime, ProblemJson, WithNext, format_time
+from esb.admin.request_types import Action, Count, Seeing
+from esb.admin.serializers import InformationJson, NamedCount, NamedTime, ProblemJson, WithLater, WithNext, format_time
+from esb.admin.store.held_marks import find_mark, format_seen
 from esb.config.model import Config
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
@@ -32,8 +34,8 @@ class QualityRequest(TypedDict, total=False):
     days: Count
 
 
-class AcceptDriftRequest(Action):
-    """A request to accept the changes in a route's messages as normal."""
+class AcceptDriftRequest(Action, Seeing):
+    """A request to accept the changes in a route's messages as normal. `seen` is that of the drift in the status."""
 
     route: str
 
@@ -94,7 +96,7 @@ class Quality(WithNext):
     drift: list[RouteDrift]
 
 
-class DriftAccepted(WithNext):
+class DriftAccepted(WithNext, WithLater):
     """The number of changes that were accepted as normal."""
 
     agreed: int
@@ -135,7 +137,13 @@ async def drift_problems(control: ControlBus) -> list[ProblemJson]:
     """Routes whose messages differ from the usual ones in their volume or a used field. The bus stays ready."""
     drift = await control.query(field_profile.read_news)
     return [
-        {"component": f"drift.{route}", "state": "degraded", "reason": f"{news}. See esb quality", "summary": news}
+        {
+            "component": f"drift.{route}",
+            "state": "degraded",
+            "reason": f"{news}. See esb quality",
+            "summary": news,
+            "seen": await _read_seen(control, baseline),
+        }
         for route, baseline in drift.items()
         if (news := "; ".join(text for text in baseline.news if text not in baseline.unused))
     ]
@@ -149,22 +157,29 @@ async def drift_information(control: ControlBus) -> list[InformationJson]:
             "title": f"Fields that route {control.names.shown('route', route)} does not use have changed",
             "reason": "; ".join(news),
             "command": "esb quality",
+            "seen": await _read_seen(control, baseline),
         }
         for route, baseline in (await control.query(field_profile.read_news)).items()
         if (news := [text for text in baseline.news if text in baseline.unused])
     ]
 
 
+async def _read_seen(control: ControlBus, baseline: field_profile.Baseline) -> str:
+    return await control.query(format_seen, field_profile.mark_of(max(baseline.news.values())))
+
+
 async def accept_drift(control: ControlBus, request: AcceptDriftRequest) -> DriftAccepted:
     """Accepts the drift of a route, so that it is no longer reported."""
     route = request["route"]
     action = parse_action(request, "agree")
+    mark = await control.query(find_mark, request["seen"]) if request.get("seen") else None
 
-    def accept(transaction: Transaction) -> int:
+    def accept(transaction: Transaction) -> tuple[int, int]:
         log_action(transaction, action, f"route {route}")
-        return field_profile.accept_news(transaction, route)
+        return field_profile.accept_news(transaction, route, mark)
 
-    return {"agreed": await control.access.commit(accept), "next": "esb quality"}
+    agreed, later = await control.access.commit(accept)
+    return {"agreed": agreed, **count_later(later), "next": "esb quality"}
 
 
 def _score_sources(scores: Mapping[str, Score], config: Config, route: str) -> list[SourceScore]:
@@ -245,7 +260,7 @@ ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/quality/agree",
-        seen=NO_PREVIEW,
+        seen="seen",
         about="Accepts the reported changes in the messages of a route as normal",
         handler=accept_drift,
         scope=scopes.EDIT_ROUTE,

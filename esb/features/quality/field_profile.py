@@ -328,11 +328,17 @@ def save_baselines(
         cursor_table.save(transaction.db, _SOURCE + route, "", msgspec.msgpack.encode(baseline))
 
 
-def accept_news(transaction: Transaction, route: str) -> int:
-    """Accepts the deviations of a route as usual from now on; returns their number."""
+def mark_of(found_at: float) -> int:
+    """Returns the mark of a deviation, which is its time in microseconds."""
+    return round(found_at * 1e6)
+
+
+def accept_news(transaction: Transaction, route: str, mark: int | None = None) -> tuple[int, int]:
+    """Accepts the deviations of a route as usual from now on, except those after a `mark`. Returns both numbers."""
     known = read_baselines(transaction.db).get(route)
     if known is None or not known.news:
-        return 0
-    count, known.news = len(known.news), {}
+        return 0, 0
+    count = len(known.news)
+    known.news = {text: at for text, at in known.news.items() if mark is not None and mark_of(at) > mark}
     save_baselines(transaction, {route: known}, {})
-    return count
+    return count - len(known.news), len(known.news)

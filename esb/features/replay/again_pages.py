@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from esb.admin.access.message_excerpts import MAX_EXAMPLES
 from esb.admin.api.merge_rules import gaps_of
+from esb.admin.changes.config_view import ConfigJson
 from esb.admin.messages.message_view import MessageWithBody
 from esb.admin.request_parsing import BadRequest, Forbidden
 from esb.errors import EncodeError
@@ -264,6 +265,8 @@ async def show_preview(page_request: PageRequest) -> web.Response:
     name = page_request.request.query.get("run")
     run = await page_request.get(ReplayJson, "/replays/{name}", name=name) if name else None
     is_running = run is not None and run["phase"] == "running"
+    # Read before the preview, so that a change between the two refuses "Send again".
+    running = (await page_request.get(ConfigJson, "/config"))["hash"] if "id" in selection.query else None
     preview = RenderedSection("") if is_running else await selection.render(page_request)
     repeatable = {}
     if "id" in selection.query and run is None:
@@ -272,7 +275,7 @@ async def show_preview(page_request: PageRequest) -> web.Response:
             page_request.routes = [message["route"]]
             repeatable = list_repeatable(message)
     page = page_request.render(
-        "replay/again.html", chosen=selection.query, run=run, preview=preview, repeatable=repeatable
+        "replay/again.html", chosen=selection.query, run=run, preview=preview, repeatable=repeatable, running=running
     )
     return with_refresh(page, is_running=is_running)
 

@@ -35,9 +35,11 @@ async def send_again(page_request: PageRequest) -> web.Response:
     reason = form.get("reason", "").strip()
     address = url("/ui/messages", name[:36])
     try:
-        response = await page_request.post(SentAgain, "/send-again", id=name, through=through, reason=reason)
+        response = await page_request.post(
+            SentAgain, "/send-again", id=name, through=through, reason=reason, configuration=form.get("configuration")
+        )
     except Refused as error:
-        if error.status != 400:
+        if error.status not in (400, 409):
             raise
         return page_request.redirect(address, ActionNotice("failing", f"Nothing was sent: {error}."))
     trial = response["trial"]

@@ -45,17 +45,24 @@ if TYPE_CHECKING:
     from esb.features.replay.send_again import SentAgain
 
 
-def send_again(file: Path | None, name: str, which: Mapping[str, Any], options: ReplayOptions, as_json: bool) -> None:
-    """Sends the one delivery that an id or a key names, with `route` and `target` of `which`."""
+def send_again(
+    file: Path | None, name: str, which: Mapping[str, Any], options: ReplayOptions, *, seen: str | None, as_json: bool
+) -> None:
+    """Sends the one delivery that an id or a key names, with `route` and `target` of `which`.
+
+    `seen` is the hash of the configuration that must still be running.
+    """
     if any(value for option, value in which.items() if option not in ("route", "target")):
         raise CommandError("with an ID or a key, only --route and --target can narrow the selection", 2)
     config, _ = find_bus(file)
     chosen = _choose(config, name, which["route"], which["target"])
     fields = {"id": chosen, "through": options.through, "dry": options.diff, "reason": options.why}
     fields |= {"keep_newer": False} if options.overwrite else {}
+    fields |= {"configuration": seen} if seen else {}
     response: SentAgain = call_api(config, "POST", "/send-again", fields, local=False)
     if options.diff and response["trial"]["sent"]:
-        response["next"] = f"esb messages replay {chosen} --through {options.through}"
+        guard = f"--configuration {response['configuration'][:12]}"
+        response["next"] = f"esb messages replay {chosen} --through {options.through} {guard}"
     print_with_next(response, as_json, _print_result)
     check_failed_items(response.get("held_again", ()), ())
 
@@ -156,6 +163,7 @@ replay_options = combine_options(
     help="With --process-again: write the deliveries at wrong targets to this CSV file.",
 )
 @click.option("--first-time", is_flag=True, help="Leave out messages that were already replayed.")
+@click.option("--configuration", metavar="HASH", help="With an ID or a key: only if this configuration still runs.")
 @why_option
 @overwrite_option
 @replay_options
@@ -169,6 +177,9 @@ def replay_messages(
     --route and --target, or name one message by its ID or key; that may also be a message that its route has
     dropped."""
     options = ReplayOptions.take(which)
+    configuration = which.pop("configuration")
+    if configuration and (process_again or name is None):
+        raise click.UsageError("--configuration needs an ID or a key, and does not go with --process-again")
     if process_again:
         from esb.features.replay.again.command import run_again
 
@@ -182,7 +193,7 @@ def replay_messages(
     if wrong_list is not None or options.causes:
         raise click.UsageError(f"{'--cause' if options.causes else '--wrong-list'} needs --process-again")
     if name is not None:
-        send_again(file, name, which, options, as_json)
+        send_again(file, name, which, options, seen=configuration, as_json=as_json)
         return
     if not (which["changed"] or which["group"] or (which["route"] and which["target"])):
         raise click.UsageError("name one message by its ID or key, or select many with --route and --target")

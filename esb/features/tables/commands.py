@@ -16,6 +16,7 @@ from esb.cli.bus_config import load_reachable_config
 from esb.cli.client import call_api
 from esb.cli.options import combine_options, config_option, table_options
 from esb.cli.output import CommandError, print_next, print_paths, print_response
+from esb.cli.repair.selection import check_later, seen_option
 from esb.cli.terminal import print_line
 from esb.config.durable_write import write_whole
 from esb.config.stored_tables import StoredTable, read_all_stored, version_of
@@ -380,15 +381,23 @@ def accept(file: Path | None, as_json: bool, **fields: Any) -> None:
 def _follow_up(verb: str, file: Path | None, as_json: bool, dry_run: bool, reason: str | None, **fields: Any) -> None:
     """Updates or replays the undelivered messages that a change of a table alters, or only counts them."""
     if dry_run:
-        response: Affected = _call(file, "GET", "/tables/affected", **fields)
+        table, change = fields["table"], fields["change"]
+        response: Affected = _call(file, "GET", "/tables/affected", table=table, change=change)
         print_response(response, as_json, output.print_affected)
+        if not as_json and (response["held"] if verb == "replay" else response["outdated"]):
+            seen = ("--seen", response["seen"]) if verb == "replay" else ()
+            _suggest(verb, table, change, "--configuration", response["configuration"][:12], *seen)
     else:
         finished: Finished = _call(file, "POST", f"/tables/{verb}", reason=reason, **fields)
         print_response(finished, as_json, output.print_finished)
+        check_later(finished)
 
 
 _change_options = combine_options(
-    click.argument("table"), click.argument("change"), click.option("--dry-run", is_flag=True, help="Only count them.")
+    click.argument("table"),
+    click.argument("change"),
+    click.option("--dry-run", is_flag=True, help="Only count them."),
+    click.option("--configuration", metavar="HASH", help="Only if the configuration of the dry run still runs."),
 )
 
 
@@ -402,6 +411,7 @@ def update(**options: Any) -> None:
 
 @_subcommand("replay plants.csv CHANGE")
 @_change_options
+@seen_option
 @click.option("--delivered", is_flag=True, help="Instead process the earlier messages again.")
 @click.option("--overwrite", is_flag=True, help="With --delivered: also send what a newer value has replaced.")
 @click.option("--since", help="With --delivered: only messages accepted from this time on, such as 3d.")
@@ -410,6 +420,8 @@ def update(**options: Any) -> None:
 def replay(delivered: bool, overwrite: bool, since: str | None, until: str | None, **options: Any) -> None:
     """Replay the held items that a change alters."""
     if delivered:
+        if any([options.pop("seen"), options.pop("configuration")]):
+            raise click.UsageError("--delivered makes its own preview, so it takes neither --seen nor --configuration")
         from esb.features.tables.again_command import process_change_again
 
         process_change_again(overwrite=overwrite, since=since, until=until, **options)

@@ -56,7 +56,12 @@ def test_a_row_is_changed_reviewed_applied_and_undone(bus: CommandBus) -> None:
     assert file.read_text() == PARTNERS.replace("Acme,erp", "Acme,wms")
     assert 'to "erp" -> "wms"' in run(bus, "history partners.csv")
     assert "would be different: 0" in run(bus, f"replay partners.csv {change} --dry-run")
-    assert bus.json("tables", "update", "partners.csv", change)["count"] == 0
+    seen = bus.json("tables", "replay", "partners.csv", change, "--dry-run")
+    guard = ("--configuration", seen["configuration"][:12])
+    assert bus.json("tables", "update", "partners.csv", change, *guard)["count"] == 0
+    assert bus.json("tables", "replay", "partners.csv", change, *guard, "--seen", seen["seen"])["count"] == 0
+    for verb in ("update", "replay"):
+        assert "has changed since" in run(bus, f"{verb} partners.csv {change} --configuration 000000000000", 1)
     printed = run(bus, f"apply {draft_of(bus, f'undo partners.csv {change}')} --why back --yes")
     assert "done: new messages use the new rows" in printed and "next:" not in printed
     hint = printed.partition("were the old rows a mistake?")[2].splitlines()[1]
