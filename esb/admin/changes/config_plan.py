@@ -173,6 +173,7 @@ def build_plan(
     routes = affected_routes(before, after, files_changed=bool(files))
     sides = (before, running.registry), (after, registry)
     compared = asyncio.run(compare_stores(folders, last, *sides, routes, [file.name for file in files]))
+    name = requested_plan(before, after, moves).hash  # first, so that a later edit of the canary outdates it
     with open_canary_share(before, after, registry) as (canary, canary_notes):
         impact = compared[0] if canary is None else asyncio.run(with_canary(compared, folders, last, sides[1], canary))
     impact.left_out += [] if running.exact else ["the code of plugins: esb does not keep the old code"]
@@ -185,7 +186,6 @@ def build_plan(
     if moves and not can_apply:
         why = "this change needs a restart" if running.running else "the bus is stopped"
         raise BadMove("C455", f"--move: {why}. Only esb apply can move waiting deliveries. A start parks them")
-    name = requested_plan(before, after, moves).hash
     memory = describe_memory(before, after, register, SystemClock().now(), moved)
     return {
         "running": before.hash,

@@ -6,6 +6,7 @@ the journal of actions.
 
 from __future__ import annotations
 
+import os
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
@@ -14,6 +15,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.config.contracts.contract import hash_files
+from esb.config.file_paths import included_files, relative_name
 from esb.config.model import Config
 from esb.config.names.renames import find_renames
 from esb.engine.store.config_changes import LOOKUP_CHANGE, MOVED_TARGETS, PlannedChange, RecordedChange, read_history
@@ -27,7 +30,19 @@ def requested_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {
 
     `moved` maps removed targets to those that get their deliveries.
     """
-    return PlannedChange(running.hash, wanted.hash, dict(moved))
+    # Where changes need signatures, a canary sends nothing until its own content is signed.
+    canary = "" if running.bus.approve else _hash_canary_files(wanted)
+    return PlannedChange(running.hash, wanted.hash, dict(moved), canary=canary)
+
+
+def _hash_canary_files(config: Config) -> str:
+    """Returns the digest of the files that only the canary of a configuration has, or "" without such a file."""
+    spec = config.bus.canary
+    if spec is None or spec.is_config_hash or not (config.folder / spec.config).is_file():
+        return ""
+    main = config.folder / spec.config
+    own = [path for path in (main, *included_files(main)) if relative_name(path, main.parent) not in config.file_texts]
+    return hash_files([path for path in own if os.access(path, os.R_OK)])
 
 
 def actual_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) -> PlannedChange:

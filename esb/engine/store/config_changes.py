@@ -105,20 +105,21 @@ def replace_definition(transaction: Transaction, name: str, body: bytes) -> None
     save_definition(transaction, name, "table", body)
 
 
-def plan_hash(running: str, wanted: str, moved: Mapping[str, str]) -> str:
+def plan_hash(running: str, wanted: str, moved: Mapping[str, str], canary: str = "") -> str:
     """Returns the id of a planned change: a SHA-256 (hex) over the hashes of the running and the wanted configuration,
-    and the moves of deliveries from removed targets.
+    the moves of deliveries from removed targets, and the digest of a canary's files.
     """
     digest = hashlib.sha256(f"esb plan 1\0{running}\0{wanted}\0".encode())
     for target, instead in sorted(moved.items()):
         digest.update(f"{target}\0{instead}\0".encode())
+    digest.update(canary.encode())
     return digest.hexdigest()
 
 
 class PlannedChange(Struct, frozen=True):
     """A change from one configuration to another, by their hashes ("" before the first), and where the deliveries of
     removed targets go. `name` is the hash that operators see, if it differs. A rollback went to `origin`.
-    An editor has changed only the `table`."""
+    An editor has changed only the `table`. `canary` is the digest of the files that a canary will start from."""
 
     before: str
     after: str
@@ -126,10 +127,11 @@ class PlannedChange(Struct, frozen=True):
     name: str = ""
     origin: str = ""
     table: str = ""
+    canary: str = ""
 
     @property
     def hash(self) -> str:
-        return plan_hash(self.before, self.after, self.moved)
+        return plan_hash(self.before, self.after, self.moved, self.canary)
 
 
 class RecordedChange(Struct, frozen=True, kw_only=True):

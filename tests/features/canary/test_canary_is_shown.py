@@ -78,3 +78,12 @@ async def test_status_and_pages_name_a_canary_while_it_runs(tmp_path: Path, caps
         assert (await page.client.post("/canary/undo", json={})).status == 200
         assert await count_places() == 0
         assert "was undone" in (await plan(page, with_canary() + "# a remark\n"))["notes"][0]["text"]
+
+
+async def test_a_plan_is_outdated_when_the_file_of_its_canary_changes(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG, FILES) as page:
+        first = await plan(page, with_canary())
+        (tmp_path / "next.toml").write_text(CONFIG.replace("north", "west"))
+        assert (await page.client.post("/apply", json={"plan": first["hash"]})).status == 409
+        second = await plan(page, with_canary())
+        assert (await page.client.post("/apply", json={"plan": second["hash"]})).status == 200
