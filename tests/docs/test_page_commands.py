@@ -99,6 +99,13 @@ def test_the_page_of_openpgp(reader: Reader) -> None:
     walk(DOCS / "tasks" / "openpgp.md", reader, {})
 
 
+def test_the_page_of_as2(reader: Reader) -> None:
+    walk(DOCS / "reference" / "adapters" / "as2.md", reader, {})
+    shutil.copy(reader.folder / "mill.pem", reader.folder / "certificates" / "bolt.pem")
+    checked = reader.terminal.type("esb check")
+    assert checked.text.strip().endswith("no errors"), checked.text
+
+
 def test_the_page_of_debezium(reader: Reader) -> None:
     walk(DOCS / "reference" / "formats" / "debezium.md", reader, {})
 
