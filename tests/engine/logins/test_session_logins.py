@@ -35,7 +35,7 @@ MARKS = {
 }
 WITH_OWN_TEST = {"kafka", "imap"}
 WITH_SESSIONS_OF_HTTP = {"http", "poll", "soap"}
-WITH_LOGIN_IN_EACH_CALL = {"eventbridge", "ldap", "s3", "sqs"}
+WITH_LOGIN_IN_EACH_CALL = {"as2", "eventbridge", "ldap", "s3", "sqs"}
 WITHOUT_LOGIN = {"mllp", "tcp"}
 
 

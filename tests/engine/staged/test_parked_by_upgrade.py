@@ -124,7 +124,8 @@ async def test_open_work_is_counted_and_parked_and_arrives_once_after_its_releas
         causes = await go_on(bus)
         assert (set(causes), delivered(bus)) == ({"no-table"}, [])
         assert await release(bus) == []
-        assert delivered(bus) == way.delivered
+        has_order = "order_by" in way.keys or "resequence" in way.steps  # other requests end in any order
+        assert (delivered(bus) if has_order else sorted(delivered(bus), key=str)) == way.delivered
         assert await balanced(bus)
     assert upgrade.count() == []
 

@@ -102,7 +102,7 @@ async def test_page_and_metrics_report_workers_that_are_not_up(plant: Harness, t
     async with TestClient(TestServer(api.build_application())) as client:
         response = await client.get("/")
         assert (response.status, response.content_type) == (503, "text/html")
-        assert "no worker responds" in await response.text()
+        assert "No worker responds" in await response.text()
         assert 'esb_problem{worker="1",component="worker"} 1.0' in await text_of(client, "/metrics")
 
 
