@@ -418,7 +418,7 @@ def _format_read_time(read_at: float) -> str:
 
 
 def decode_decision(trace: bytes) -> dict[str, object]:
-    """The stored routing decisions, without the bits of the conditions, which are shown elsewhere."""
+    """The stored routing decisions, without the reason and the bits of the conditions, which are shown elsewhere."""
     fields = unpack_values(trace or None)
     if rows := read_part_rows(trace):
         fields["rows"] = len(rows.index_steps)
@@ -427,7 +427,7 @@ def decode_decision(trace: bytes) -> dict[str, object]:
     return {
         name: to_plain(value)
         for name, value in fields.items()
-        if name not in ("leaves", "doubts", USED_ROWS_KEY, ORIGINALS_KEY, UNSTORED_KEY)
+        if name not in ("leaves", "doubts", "own_reason", USED_ROWS_KEY, ORIGINALS_KEY, UNSTORED_KEY)
     }
 
 

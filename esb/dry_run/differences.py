@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from textwrap import shorten
 from typing import Final, Literal, NamedTuple, get_args
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.sections.waivers import GUESS_WARNING
-from esb.config.tools.error_pages import code_title
 from esb.dry_run.changed_fields import FieldNames
+from esb.dry_run.destinations import Destination, end_of, name_cause
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.replayed_requests import OutputKind
 from esb.dry_run.request_changes import find_request_change
 from esb.dry_run.template_changes import TemplateComparison
-from esb.engine.store.outbox.rows import fingerprint
 from esb.engine.store.records import NewDelivery
 from esb.message.bodies.diff import describe_changes, describe_placeholders
 from esb.message.delivery_marks import planned_values
@@ -32,32 +28,6 @@ DifferenceKind = Literal["fails", "passes", "elsewhere", "body", "otherwise"]
 elsewhere: it goes to other targets. body: a target gets another body. otherwise: keys, headers or addresses differ."""
 
 FAILED_STATES: Final = ("quarantined", "unmatched", "dead", "refused")
-MAX_CAUSE_CHARS: Final = 95
-"""Less than a fingerprint has, so that no cause ends within a word."""
-_LIST_INDEX: Final = re.compile(r"\[\d+\]")
-_STATE_WORDS: Final = {"unmatched": "parked", "dead": "kept as a dead letter"}
-
-
-class Destination(Struct, frozen=True):
-    """Where a planned message ends: its targets, or else its final state with code and reason."""
-
-    targets: str = ""
-    state: str = ""
-    why: str = ""
-    code: str = ""
-
-    def without_reason(self) -> Destination:
-        """Returns a copy that says why only by its code and title, because a reason may have a value of the message."""
-        return replace(self, why=_name_code(self.code))
-
-    def __str__(self) -> str:
-        return f"to {self.targets}" if self.targets else f"{self.state} {self.why}".strip()
-
-    def describe(self, go: str = "go", be: str = "be") -> str:
-        """Returns the destination as a verb phrase, such as "go to erp" or "be dropped (has not paid)"."""
-        if self.targets:
-            return f"{go} {self}"
-        return f"{be} {_STATE_WORDS.get(self.state, self.state)}" + f" ({self.why})" * bool(self.why)
 
 
 class PlanDifference(Struct, frozen=True):
@@ -388,13 +358,13 @@ def _compare_failures(before: Sequence[ReplanResult], after: ReplanResult, names
         for side in plans
     )
     fresh = Counter(key for key, _ in new) - Counter(key for key, _ in old)
-    for end, item in {_end_of(item): item for key, item in reversed(new) if key in fresh}.items():
+    for end, item in {end_of(item): item for key, item in reversed(new) if key in fresh}.items():
         effect = f"fail and {end.describe()}"
         trouble = f"fail and {end.without_reason().describe()}"
         yield PlanDifference("fails", str(end), effect, partial(_describe_failure, item), trouble=trouble)
     if corrected := Counter(key[0] for key, _ in old) - Counter(key[0] for key, _ in new):
         now = _destination(after, names)
-        was = next(_end_of(item) for key, item in old if key[0] in corrected)
+        was = next(end_of(item) for key, item in old if key[0] in corrected)
         trouble = f"no longer fail, and {now.without_reason().describe()}"
         yield PlanDifference("passes", f"{now}, was {was}", f"no longer fail, and {now.describe()}", trouble=trouble)
 
@@ -458,7 +428,7 @@ def _end_states(result: ReplanResult) -> list[tuple[str, str]]:
     Of an error only the cause counts, because its text may quote a limit or a line that has changed.
     """
     ended = [item for item in result.with_inner() if not (item.deliveries or _is_event(item))]
-    return [(item.state, _name_cause(item) if item.code else item.reason) for item in ended]
+    return [(item.state, name_cause(item) if item.code else item.reason) for item in ended]
 
 
 def _moved(kind: DifferenceKind, after: Destination, before: Destination) -> PlanDifference:
@@ -474,24 +444,4 @@ def _moved(kind: DifferenceKind, after: Destination, before: Destination) -> Pla
 
 def _destination(result: ReplanResult, names: Names) -> Destination:
     targets = sorted(names.shown("target", name) for name in _sent_by_target(result))
-    return Destination(", ".join(targets)) if targets else _end_of(result)
-
-
-def _end_of(result: ReplanResult) -> Destination:
-    """Returns the final state of a plan with its code and cause, in words that are equal for equal failures."""
-    return Destination(state=result.state, code=result.code, why=_name_cause(result))
-
-
-def _name_cause(result: ReplanResult) -> str:
-    """Names why a plan has ended: by its error and the place of that, else by the beginning of its reason."""
-    if not result.code:
-        return shorten(fingerprint(result.reason).replace("#", "…"), MAX_CAUSE_CHARS, placeholder=" …")
-    error = next(iter(result.decision.errors), None)
-    if error is not None and error.code == GUESS_WARNING:
-        return f"{error.code} {error.message}"
-    place = _LIST_INDEX.sub("[]", error.place) if error is not None else ""
-    return _name_code(result.code) + (f", at {place}" if place else "")
-
-
-def _name_code(code: str) -> str:
-    return f"{code} {code_title(code)}" if code else ""
+    return Destination(", ".join(targets)) if targets else end_of(result)

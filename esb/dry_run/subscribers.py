@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
-from esb.dry_run.differences import FAILED_STATES, Destination, PlanDifference, TargetChange
+from esb.dry_run.destinations import Destination
+from esb.dry_run.differences import FAILED_STATES, PlanDifference, TargetChange
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.purpose import previewing
 from esb.engine.staged.topic_subscriptions import event_fields

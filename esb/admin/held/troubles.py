@@ -1,6 +1,7 @@
 """Says what is wrong with a message without any of its values, for users who may not see payloads. Pure functions.
 
-A trouble is made of stored facts: the cause, the error code, the field and the rule. It has no part of a reason.
+A trouble is made of stored facts: the cause, the error code, the field, the rule, and the reason that the configuration
+gives. It has no part of the text of an error.
 """
 
 from __future__ import annotations
@@ -59,6 +60,7 @@ class Trouble(Struct, frozen=True, kw_only=True):
     rule: str = ""
     step: str = ""
     cases: tuple[str, ...] = ()
+    own_reason: str = ""
 
     @classmethod
     def of_message(cls, cause: Cause, trace: bytes) -> Trouble:
@@ -69,7 +71,9 @@ class Trouble(Struct, frozen=True, kw_only=True):
             rule = name_rule(error.code, error.message)
             return cls(cause=cause, code=error.code, field=error.place, rule=rule, step=decisions.step)
         missing = "" if decisions.cases else next(iter(decisions.missing.values()), "")
-        return cls(cause=cause, field=missing, step=decisions.step, cases=decisions.cases)
+        return cls(
+            cause=cause, field=missing, step=decisions.step, cases=decisions.cases, own_reason=decisions.own_reason
+        )
 
     def describe(self) -> str:
         """The trouble as a sentence, such as "Field body.qty: division by zero (M257)"; "" without any fact."""
@@ -82,6 +86,8 @@ class Trouble(Struct, frozen=True, kw_only=True):
                 return f"Field {field}: {describe_code(self.code)}{rule}"
             place = f", at {field}" if field else self.step and f", in the step {self.step}"
             return capitalize(describe_code(self.code)) + rule + place
+        if self.own_reason:
+            return one_line(self.own_reason, MAX_NAME_CHARS)
         if field:
             return f"Field {field} has no value, so the route cannot choose a target"
         if self.cases and self.step in ("", "cases"):

@@ -37,6 +37,8 @@ class DecisionLog(Struct, omit_defaults=True):
     errors: tuple[Problem, ...] = ()
     step: str = ""
     """The step where planning ended."""
+    own_reason: str = ""
+    """The reason that the configuration gives for that end, such as the `drop` of a case."""
     part: tuple[int, int | None, bool, int | None] | None = None
     """The position of a part in its split message: index, count, last, line."""
     carry: bytes = b""

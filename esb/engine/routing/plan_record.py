@@ -86,6 +86,7 @@ class PlanRecorder:
         context = pending.context
         state = outcome.state
         reason = outcome.reason if outcome.step is None else self._note_reason(pending, outcome)
+        context.decisions.own_reason = outcome.own_reason
         made_messages = context.handed_over
         if context.copies:
             made_messages = [*made_messages, *self._copies.plan_all(context, is_held=state in HELD_STATES)]

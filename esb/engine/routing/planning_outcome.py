@@ -25,6 +25,8 @@ class PlanningOutcome(Struct, frozen=True):
     """The step that has failed or filtered; None after any other end."""
     has_values: bool = False
     """Whether the reason may quote the message, and so must be masked."""
+    own_reason: str = ""
+    """The reason that the configuration gives for this end, which has no value of the message."""
 
     @property
     def is_held(self) -> bool:

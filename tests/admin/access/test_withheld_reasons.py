@@ -18,7 +18,8 @@ from esb.admin.api.payload_fields import PayloadMark
 from esb.admin.changes.impact_view import hide_in_impact
 from esb.admin.endpoints import list_endpoints
 from esb.admin.store import message_queries
-from esb.dry_run.differences import Destination, _moved
+from esb.dry_run.destinations import Destination
+from esb.dry_run.differences import _moved
 
 TEXT_FIELDS = {"reason", "why", "failing", "failure", "failures", "fault", "said", "error", "errors", "summary"}
 NOT_ABOUT_A_MESSAGE = {

@@ -136,4 +136,4 @@ async def test_a_new_row_does_not_count_a_message_that_it_drops_as_released(tmp_
         await tables.order(1, partner="c")
         outcome = await tables.change("partners", key="c", drop="unwanted")
         assert outcome["notes"] == []
-        assert "is not sent but dropped: The route has chosen the case" in str(outcome["warnings"])
+        assert "order 1 is not sent but dropped: unwanted" in str(outcome["warnings"])
