@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 
 import pytest
-from playwright.async_api import Browser
+from playwright.async_api import Browser, expect
 from support.page_bus import open_tab
 from support.table_bus import TableBus, open_table_bus
 from support.users import bearer, user_section
@@ -103,3 +103,19 @@ async def test_no_page_cuts_off_a_column_at_1280_pixels(browser: Browser, tmp_pa
             assert response is not None and response.ok, path
             cut_off[path] = await tab.evaluate(FIND_CUT_OFF)
     assert {path: found for path, found in cut_off.items() if found} == {}
+
+
+async def test_a_table_with_twelve_columns_shows_them_all(browser: Browser, tmp_path: Path) -> None:
+    columns = ["code", "plant", "size", *(f"{COLUMN}_{number}" for number in range(9))]
+    rows = ";".join(columns) + "\nB;Bonn;2" + ";maria.schneider@example.org" * 9 + "\n"
+    options = {"viewport": {"width": 1280 - SCROLL_BAR_PX, "height": 800}, "extra_http_headers": bearer("edda")}
+    async with (
+        open_table_bus(tmp_path, files={"lookups/plants.csv": rows.encode()}) as bus,
+        open_tab(browser, str(bus.client.make_url("")), **options) as tab,
+    ):
+        draft = await bus.draft(code="B", **{columns[-1]: "mine"})
+        await bus.act("/apply", await bus.draft(by="ada", code="B", **{columns[-1]: "theirs"}), "ada")
+        for page in ("", "/edit", "/history", f"/review?draft={draft['id']}"):
+            await tab.goto(f"/ui/tables/plants.csv{page}")
+            await expect(tab.locator(f"td[data-column={columns[-1]}]").first).to_be_visible()
+            assert await tab.evaluate(FIND_CUT_OFF) == [], page
