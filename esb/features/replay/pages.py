@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.repair.commands import KEEPING_EDITS
+from esb.admin.request_parsing import parse_integer
 from esb.features.page.held_offers import needs_consent
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
 from esb.features.page.outcome_notice import report_outcomes
@@ -132,7 +133,19 @@ async def start(page_request: PageRequest) -> web.Response:
         return page_request.redirect(
             url("/ui/held", selection.kind), notice or ActionNotice("info", "Nothing is left to replay.")
         )
+    notice = notice or _warn_of_fewer(parse_integer(form.get("total")) or 0, found["selected"])
     return page_request.redirect(url("/ui/replays", found["name"]), notice)
+
+
+def _warn_of_fewer(shown: int, selected: int) -> ActionNotice | None:
+    """Says that a replay has fewer items than its preview had; None if it has them all."""
+    if selected >= shown:
+        return None
+    return ActionNotice(
+        "attention",
+        f"This replay has {selected:,} of the {shown:,} items that you saw. "
+        "The others were sent, changed or discarded meanwhile.",
+    )
 
 
 async def list_replays(page_request: PageRequest) -> web.Response:

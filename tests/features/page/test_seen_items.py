@@ -136,3 +136,13 @@ def test_a_form_without_the_field_that_binds_it_is_not_drawn() -> None:
     assert PageRequest.require_bound("/pause", {}) == {}
     with pytest.raises(TypeError, match="needs the hidden field seen"):
         PageRequest.require_bound("/held/{kind}/discard", {"ids": ["a"]})
+
+
+async def test_try_again_says_that_a_colleague_has_discarded_some_of_its_items(
+    bus: PageBus, person: aiohttp.ClientSession
+) -> None:
+    first = await reject(bus)
+    await reject(bus, b"second")
+    form = (await visit(person, "/ui/held/held/replay")).form("/replay")
+    await call(bus, "/held/dead/discard", ids=[first], reason="a test")
+    assert "This replay has 1 of the 2 items that you saw" in (await form.send()).text
