@@ -61,3 +61,13 @@ async def test_the_form_for_hidden_values_demands_a_key_or_says_what_is_needed(t
         opened = await (await bus.client.post(f"{address}/unmask", data={"reason": "a claim", "key": key})).text()
     assert [('name="key"' in page, "[bus] unmask" in page) for page in pages] == [(has_keys, not has_keys)] * 2
     assert ("DE991234" in opened) == has_keys
+
+
+async def test_the_list_of_items_says_what_is_wrong_beside_an_answer(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG + USERS) as bus:
+        bus.harness.targets["out"].answer(Rejected("answered 422", evidence='{"error": "Huber is blocked"}'))
+        await send(bus, "orders", {"customer": "Huber"})
+        bus.client.session.headers.update(bearer("otto"))
+        page = await bus.text("/ui/held")
+    assert '<td class="long">The target refuses the message' in page
+    assert "Huber" not in page
