@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlencode
 
 from esb.admin.held.body_editing import readable_text
+from esb.admin.held.troubles import capitalize
 from esb.features.page import formats
 from esb.features.page.states import show_state
 from esb.hooks import list_features
@@ -96,6 +97,7 @@ def _environment() -> jinja2.Environment:
         show_state=show_state,
         largest=max,
         printable=printable,
+        sentence=capitalize,
         duration=formats.format_duration,
         counted=formats.format_count,
         age=jinja2.pass_context(_age),

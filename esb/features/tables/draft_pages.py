@@ -137,7 +137,7 @@ async def upload(page_request: PageRequest) -> web.Response:
     if not any(draft["counts"].values()):
         await page_request.post(TableOutcome, "/tables/discard", draft=draft["id"], revision=draft["revision"])
         return page_request.redirect(
-            table_url(page_request), ActionNotice("info", f"{file.filename} has the same rows as the table.")
+            table_url(page_request), ActionNotice("info", f"{file.filename} changes no row of the table.")
         )
     if any(item["row"] for item in edited["errors"]):
         return page_request.redirect(table_url(page_request, "edit", draft=draft["id"], only="errors"))

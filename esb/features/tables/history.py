@@ -58,6 +58,28 @@ class TableChange(Struct, frozen=True, kw_only=True):
     """False if the edits stayed in force."""
 
 
+def find_rolled_back(entries: Sequence[TableChange], running: str) -> set[str]:
+    """Returns the IDs of the changes that a return to an earlier version has taken back.
+
+    The `entries` are the newest first, and `running` is the version that is in force.
+    """
+    rolled_back: set[str] = set()
+    passed: list[str] = []
+    wanted = running
+    for entry in entries:
+        if entry.is_deployment:
+            continue
+        if entry.after == wanted:
+            passed = []
+            wanted = entry.before
+            continue
+        passed.append(entry.id)
+        if entry.before == wanted:
+            rolled_back.update(passed)
+            passed = []
+    return rolled_back
+
+
 def pack_contents(before: bytes, after: bytes) -> bytes:
     return zlib.compress(msgspec.msgpack.encode((before, after)), 3)
 

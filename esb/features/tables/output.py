@@ -166,7 +166,8 @@ def print_finished(response: Finished) -> None:
 def print_history(response: TableHistory) -> None:
     for item in response["history"]:
         who = ", ".join(item["authors"]) + (f", approved by {item['approver']}" if item["approver"] else "")
-        print_line(f"{item['id']}  {item['at']}  by {who}: {item['reason']}")
+        state = " (rolled back)" if item["is_rolled_back"] else ""
+        print_line(f"{item['id']}  {item['at']}  by {who}: {item['reason']}{state}")
         _print_changes(item["columns"], item["changes"], _count_changes(item["counts"]))
 
 

@@ -194,6 +194,7 @@ async def show_affected(page_request: PageRequest) -> web.Response:
         delivered=delivered,
         may_act=may_act,
         is_mistake=is_mistake,
+        is_rolled_back=any(entry["id"] == change and entry["is_rolled_back"] for entry in found["history"]),
     )
     return with_refresh(page, is_running=bool(affected["resends_running"]))
 

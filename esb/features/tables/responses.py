@@ -324,6 +324,7 @@ class TableChangeJson(TypedDict):
     columns: list[str]
     changes: list[RowChange]
     can_undo: bool
+    is_rolled_back: bool
 
 
 class TableHistory(TypedDict):

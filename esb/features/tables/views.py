@@ -232,7 +232,9 @@ async def show_history(control: ControlBus, request: HistoryRequest) -> TableHis
 
 async def read_history(control: ControlBus, table: Table, limit: int) -> list[TableChangeJson]:
     entries: list[TableChangeJson] = []
-    for at, item in enumerate(await control.query(history.read_entries, table.name, limit)):
+    stored = await control.query(history.read_entries, table.name, limit)
+    rolled_back = history.find_rolled_back(stored, table.version)
+    for at, item in enumerate(stored):
         counts, columns, changes = msgspec.json.decode(item.summary)
         entries.append(
             {
@@ -246,6 +248,7 @@ async def read_history(control: ControlBus, table: Table, limit: int) -> list[Ta
                 "columns": columns,
                 "changes": changes,
                 "can_undo": at < history.MAX_CONTENTS and columns == table.columns and item.took_effect,
+                "is_rolled_back": item.id in rolled_back,
             }
         )
     return entries

@@ -46,7 +46,7 @@ async def test_an_upload_without_a_change_or_with_a_fault_says_so(bus: PageBus) 
     assert "mine.csv was not taken: the first row lacks" in await upload(bus, "edith", "a;b\n1;2\n")
     assert "the file is empty" in await upload(bus, "edith", "")
     page = await upload(bus, "edith", await bus.text(f"{TABLE}/download"))
-    assert "has the same rows as the table" in page
+    assert "changes no row of the table" in page
     assert "Draft by" not in page
     assert "<h1>Edit partners.csv" in await upload(bus, "edith", PARTNERS.replace("wms", "wsm"))
 
